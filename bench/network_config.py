@@ -94,7 +94,8 @@ class Network:
                 f'purpose = "{purpose}"\nhome_partition = "{symbol_partitions[number % len(symbol_partitions)]}"\n'
                 + (cancels if session.endswith(f"-{self.sessions_each}") else "")
             )
-        yield "[limits]\n" + "".join(f"{name} = {value}\n" for name, value in self.limits.items())
+        limits = {"stall_timeout_ms": 120_000, **self.limits}  # as in bench.toml
+        yield "[limits]\n" + "".join(f"{name} = {value}\n" for name, value in limits.items())
 
     def _processes(self, symbol_partitions: list[str]) -> Iterator[str]:
         yield '[process.sequencer]\nruns = ["sequencer"]\n'

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.records.user_feed import tick_stream
+from exchange.records.user_feed import EVERYBODY, Beacon, tick_stream, user_stream
 from exchange.streams.block_reader import BlockReader, ReadGapError, ReadRun
 from exchange.streams.client import StreamClient
 from exchange.streams.levels import SEQUENCED
@@ -26,6 +26,7 @@ from gateway.fix.instant import Instant
 from gateway.mass_requests import Message
 from gateway.reports import REFUSED_AT, TAKEN_IN, recipients, refusal_code
 from gateway.served_session import ServedSession
+from gateway.stall_detector import StallDetector
 
 Records = Sequence[tuple[Any, ...]]
 """Decoded, kind first."""
@@ -100,7 +101,8 @@ class Delivery:
     `feed_names` are the names of all streams that this gateway reads, by the numbers that sessions are given for them.
     """
 
-    def __init__(self, partition: str, client: StreamClient, feed_names: list[str]) -> None:
+    def __init__(self, partition: str, client: StreamClient, feed_names: list[str], stalls: StallDetector) -> None:
+        self.stalls = stalls
         self.level = SEQUENCED
         self.streams: tuple[str, ...] | None = None
         self.partition = partition
@@ -152,6 +154,7 @@ class Delivery:
         if not live and not copies:
             if payloads and feed.is_of_all:
                 self.last_ticks[feed.name] = decode(payloads[-1])[3]
+                self._on_heartbeat(feed, payloads[-1], run.sequencing_time)
             return
         now = self._now = self._now or instant()
         records = [decode(payload) for payload in payloads]
@@ -166,6 +169,12 @@ class Delivery:
                 self._touched[session] = None
         if len(records) >= _MANY:
             self._write_out()
+
+    def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
+        partition = feed.symbol_partition_name
+        if feed.name == user_stream(partition, EVERYBODY):  # projections repeat heartbeats, possibly much later
+            tick_time = Beacon(*decode(payload)).sequencing_time
+            self.stalls.on_heartbeat(partition, tick_time, sequencing_time, time.monotonic_ns())
 
     def level_passed(self, end: End) -> None:
         """A block is through: one write per session that got something."""

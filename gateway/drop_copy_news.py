@@ -80,7 +80,7 @@ def beacon_news(totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, in
     UTC.
     """
     parts = [_beacon_part(stream, of, last_ticks.get(stream), now) for stream, of in totals.items()]
-    return _news("BEACON", parts or ("none",))
+    return news("BEACON", parts or ("none",))
 
 
 def beacon_report(totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int) -> Message:
@@ -119,23 +119,23 @@ def history_removed_news(begin: int, end: int, lost: Iterable[Lost]) -> Message:
 
     It is sent under the number `begin`, as what was first sent there; a gap fill covers the rest.
     """
-    return _news("HISTORY_REMOVED", (f"MsgSeqNum {begin} to {end}", *map(lost_part, lost)))
+    return news("HISTORY_REMOVED", (f"MsgSeqNum {begin} to {end}", *map(lost_part, lost)))
 
 
 def not_delivered_news() -> Message:
     """What is said of a record that the operator had the venue's decoders pass over unread."""
-    return _news("NOT_DELIVERED", ("what stands here could not be read: an event may be missing",))
+    return news("NOT_DELIVERED", ("what stands here could not be read: an event may be missing",))
 
 
 def reset_news(reset: int, left_s: int) -> Message:
     """The session's numbers begin again at `reset`, in seconds UTC, which is `left_s` seconds from now."""
     at = timestamp_text(reset * NANOSECONDS_PER_SECOND)[:17].decode()
-    return _news("SESSION_RESET", (f"numbers begin again at {at} UTC, in {left_s} s",))
+    return news("SESSION_RESET", (f"numbers begin again at {at} UTC, in {left_s} s",))
 
 
 def never_sent_news(lost: Lost) -> Message:
     """What is said of history that retention removed before the session was sent anything of it."""
-    return _news("HISTORY_REMOVED", (lost_part(lost),))
+    return news("HISTORY_REMOVED", (lost_part(lost),))
 
 
 def lost_part(lost: Lost) -> str:
@@ -143,6 +143,6 @@ def lost_part(lost: Lost) -> str:
     return f"{lost.stream} {lost.first + 1} to {lost.last + 1}"
 
 
-def _news(headline: str, parts: Iterable[str]) -> Message:
-    """In one Text(58): QuickFIX without a dictionary rejects a tag that comes twice, unseen by its application."""
+def news(headline: str, parts: Iterable[str]) -> Message:
+    """Build a News(B) with all parts in one Text(58): QuickFIX without a dictionary rejects a repeated tag."""
     return NEWS, b"148=%b\x0133=1\x0158=%b\x01" % (headline.encode(), "; ".join(parts).encode("latin-1"))

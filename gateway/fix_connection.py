@@ -42,6 +42,7 @@ from gateway.gate import Record, let_through
 from gateway.order_entry import APPLICATION_TYPES, MASS_REQUEST_TYPES, SessionReject
 from gateway.presence import ConnectionEnd
 from gateway.served_session import Ownership, ServedSession
+from gateway.stall_detector import StallDetector
 from gateway.versions_taken import version_fault
 
 if TYPE_CHECKING:
@@ -50,6 +51,10 @@ if TYPE_CHECKING:
 
 LAST_WORDS_S = 2.0
 """How long a peer may take to read what we said before we closed."""
+STALL_CHECK_MS = 250
+"""The interval between calls of FixConnection.check_stalls."""
+_BLOCKED_DURING_STALL_MS = 500
+"""How long a connection may stay blocked while a partition is stalled."""
 _LATE_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 log = logger()
@@ -83,6 +88,9 @@ class FixConnection(asyncio.Protocol):
         self._timer_due = 0
         self._cut_off: asyncio.TimerHandle | None = None
         self._closing = False
+        self._announced_stalls: list[str] = []
+        self._blocked_on: tuple[str, int] | None = None
+        self._blocked_ms = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -340,7 +348,8 @@ class FixConnection(asyncio.Protocol):
 
     def _act(self, session: ServedSession, owned: Ownership, events: list[Event], now: Instant) -> None:
         convert, home = self._acceptor.order_entry.convert, session.entry.home_partition
-        default_account, is_throttled = session.default_account, session.throttle is not None
+        stalled = self._stalls(session).stalled_partitions(now.monotonic)
+        default_account, is_unrestricted = session.default_account, session.throttle is None and not stalled
         staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
         for event in events:
             if not isinstance(event, ApplicationMessage):
@@ -351,7 +360,7 @@ class FixConnection(asyncio.Protocol):
             if default_account is not None and event.msg_type == NEW_ORDER_SINGLE:
                 event.fields.setdefault(b"1", default_account)
             outcome: tuple[str | tuple[str, ...], bytes] | SessionReject
-            if not is_throttled and type(event) is ApplicationMessage and event.msg_type in APPLICATION_TYPES:
+            if is_unrestricted and type(event) is ApplicationMessage and event.msg_type in APPLICATION_TYPES:
                 outcome = convert(home, event)
             else:
                 outcome = self._let_through(session, owned, event, now)
@@ -378,8 +387,9 @@ class FixConnection(asyncio.Protocol):
             event.msg_type != ORDER_MASS_STATUS_REQUEST
             or owned.mass_requests.being_listed(now.monotonic) < self._acceptor.limits.mass_status_requests
         )
+        stalled = self._stalls(session).stalled_partitions(now.monotonic)
         outcome, too_much = let_through(
-            self._acceptor.order_entry, session, event, owned.fix.asked_until, now.monotonic, has_room
+            self._acceptor.order_entry, session, event, owned.fix.asked_until, now.monotonic, has_room, stalled
         )
         if event.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
             owned.mass_requests.ask(outcome[1], now.monotonic)
@@ -400,7 +410,8 @@ class FixConnection(asyncio.Protocol):
         session.in_flight += len(payloads)
         self._acceptor.requests += len(payloads)
         writer = owned.orders[partition]
-        self._acceptor.clients[partition].stage(writer, payloads, Nanoseconds(now.wall))
+        received = self._stalls(session).receive_time(partition, now.wall)
+        self._acceptor.clients[partition].stage(writer, payloads, Nanoseconds(received))
         owned.published(first.session_epoch, first.msg_seq_num, writer)
 
     def _session_event(self, session: ServedSession, owned: Ownership, event: Event) -> None:
@@ -453,6 +464,41 @@ class FixConnection(asyncio.Protocol):
         for partition, writer in owned.orders.items():
             session.in_flight += 1
             self._acceptor.clients[partition].stage(writer, [payload])
+
+    # --- stalled partitions
+
+    def _stalls(self, session: ServedSession) -> StallDetector:
+        return self._acceptor.deliveries[session.user_partition].stalls
+
+    def check_stalls(self, timeout_ms: int, now: Instant) -> None:
+        """Announce partitions that have stalled or recovered, and disconnect the client if the connection is blocked.
+
+        A client whose journal cannot be written receives nothing. Orders in a socket that is not being read would
+        look new after the stall, and trade.
+        """
+        session, owned = self._session, self._owned
+        if session is None or owned is None or not owned.fix.established:
+            return
+        detector = self._stalls(session)
+        stalled = detector.stalled_partitions(now.monotonic)
+        if stalled != self._announced_stalls:
+            for partition in sorted(set(stalled) ^ set(self._announced_stalls)):
+                owned.fix.send_passing(*detector.build_news(partition, partition in stalled), now)
+            self._announced_stalls = stalled
+            self.write_out()
+        blocked_on = None
+        if "in_flight_orders" in self._held:
+            blocked_on = "in_flight_orders", session.in_flight
+        elif self._unjournalled:
+            blocked_on = "session journal", owned.journal_writer.appended
+        # Count checks rather than elapsed time: a gateway that was suspended has not read its acknowledgements yet.
+        self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if blocked_on == self._blocked_on else 0
+        self._blocked_on = blocked_on
+        if blocked_on and self._blocked_ms >= (_BLOCKED_DURING_STALL_MS if stalled else timeout_ms):
+            log.error(
+                "client disconnected because the venue is stalled", session=session.name, blocked_on=blocked_on[0]
+            )
+            self.abort()
 
     # --- holding the client back
 

@@ -4,8 +4,11 @@ Whatever is refused here could be judged differently when it comes again, so it 
 (architecture, sessions: refusals). Only a message that breaks FIX is answered by the session, with Reject(3).
 """
 
+from collections.abc import Collection
+
 from exchange.records.refusals import Refusal
 from exchange.records.routes import with_route
+from gateway.fix.dictionary import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
 from gateway.fix.routing import routed_back
 from gateway.fix.session_events import ApplicationMessage, UnusualOrder
 from gateway.fix.throttle import Verdict
@@ -23,11 +26,12 @@ def let_through(
     asked_until: int,
     now: int,
     has_room: bool,
+    stalled: Collection[str] = (),
 ) -> tuple[Record | SessionReject, bool]:
     """What the message becomes, and whether the session is to be logged out behind it: it has sent far too much.
 
     Up to `asked_until` the member was asked to send again. `now` in monotonic nanoseconds. `has_room` is False for a
-    mass status request above `mass_status_requests`.
+    mass status request above `mass_status_requests`. Orders and replaces for `stalled` partitions are rejected.
     """
     verdict = Verdict.PASSES
     if session.throttle is not None:
@@ -41,6 +45,10 @@ def let_through(
         of_all = session.entry.options.mass_cancel == "participant"
         asked = order_entry.convert_mass_request(home, message, of_all, refusal)
         return _with_way_back(order_entry, message, asked), False
+    if stalled and refusal is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
+        routed = order_entry.convert(home, message)
+        if not isinstance(routed, SessionReject) and routed[0] in stalled:
+            refusal = Refusal.GATE_CLOSED
     if isinstance(message, UnusualOrder):
         outcome = order_entry.convert_unusual(home, message, session.entry.options.stale_after_s, refusal)
     elif refusal is not None:

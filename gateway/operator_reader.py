@@ -10,6 +10,7 @@ from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.reference_data import (
     CopyScopeSet,
     InstrumentAdded,
+    LimitSet,
     ParticipantAdded,
     ResetScheduleSet,
     SessionAdded,
@@ -55,6 +56,7 @@ class OperatorReader:
         """By name, the sessions that were added with this partition as their home, and not removed since."""
         self.copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
         """By drop-copy session with this partition as its home: its scopes, each with its sequencing time."""
+        self.stall_timeout_ms: int | None = None
         self.end = 0
         self.commands_end: int | None = None
         """Up to here commands have been obeyed, or were given before this gateway began; None: not known yet."""
@@ -109,6 +111,8 @@ class OperatorReader:
                 scope = Scope.of(added.participants, added.accounts, added.sessions, added.projections)
                 self.copy_scopes.setdefault(added.session, []).append((run.sequencing_time, scope))
                 self._on_changed(added.session)
+            elif isinstance(added, LimitSet) and added.name == reference_data.STALL_TIMEOUT_MS:
+                self.stall_timeout_ms = added.value
             elif isinstance(added, ResetScheduleSet):
                 self._schedule(added.schedule, run.sequencing_time // NANOSECONDS_PER_SECOND)
         self.end = run.first + len(run.payloads)

@@ -18,6 +18,7 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
+from exchange.records.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.tls import server_context
 from exchange.telemetry.facts import Facts
 from exchange.telemetry.log import logger
@@ -32,15 +33,18 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
 from gateway.fix.refusal_table import SessionRefusal
 from gateway.fix.throttle import Throttle
+from gateway.fix_connection import STALL_CHECK_MS
 from gateway.operator_reader import OperatorReader, reference_data_known
 from gateway.order_entry import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
 from gateway.passwords import first_password
 from gateway.scope_history import ScopeHistory
 from gateway.served_session import ServedSession
 from gateway.session_journal import Resets
+from gateway.stall_detector import StallDetector
 from gateway.taking_over import Taker
 
 _LOGOUT_S = 2.0
+_FIRST_HEARTBEAT_POLL_S = 0.01
 _TAKEN = APPLICATION_TYPES | MASS_REQUEST_TYPES
 _Kind = TypeVar("_Kind", Limits, LogonLimits)
 log = logger()
@@ -62,6 +66,7 @@ class Gateway:
         self._references = {name: self._reader(name) for name in entry.symbol_partitions}
         self.sessions = self._sessions("order_entry")
         self._feed_names: list[str] = []
+        self._stalled_partitions: list[str] = []
         self._deliveries = {name: self._delivery(name) for name in sorted(set(entry.user_partitions.values()))}
         order_entry = OrderEntry(self._references, self._limits.identifier_bytes)
         presences = CancelOnDisconnect(config.name, self._clients, self._limits.presence_answer_s)
@@ -119,7 +124,9 @@ class Gateway:
         return next((delivery for delivery in deliveries if delivery.ready.is_set()), None)
 
     def _delivery(self, user_partition: str) -> Delivery:
-        return Delivery(user_partition, self._clients[user_partition], self._feed_names)
+        return Delivery(
+            user_partition, self._clients[user_partition], self._feed_names, StallDetector(self._references)
+        )
 
     def _served(self, entry: SessionEntry, user_partition: str) -> ServedSession:
         throttle = Throttle(self._limits) if entry.options.throttle else None
@@ -195,6 +202,23 @@ class Gateway:
             self.announce_resets()
             await asyncio.sleep(1 - instant().wall % NANOSECONDS_PER_SECOND / NANOSECONDS_PER_SECOND)
 
+    async def monitor_stalls(self) -> None:
+        """Log stalled partitions and notify order-entry clients, until cancelled."""
+        while True:
+            await asyncio.sleep(STALL_CHECK_MS / 1000)
+            if not self.acceptor.listening:
+                continue
+            now = instant()
+            detectors = [delivery.stalls for delivery in self._deliveries.values()]
+            stalled = sorted({name for each in detectors for name in each.stalled_partitions(now.monotonic)})
+            if stalled and stalled != self._stalled_partitions:
+                log.error("gate closed", stalled_partitions=stalled, limit="stall_timeout_ms")
+            elif self._stalled_partitions and not stalled:
+                log.info("gate open")
+            self._stalled_partitions = stalled
+            for connection in list(self.acceptor.connections):
+                connection.check_stalls(self._config.limits[STALL_TIMEOUT_MS], now)
+
     async def grow(self, config: ProcessConfig) -> None:
         """Serve what the config has gained: symbol partitions, then sessions. Passwords are the config's of now.
 
@@ -235,6 +259,9 @@ class Gateway:
             await delivery.ready.wait()
         if self._opening:
             await asyncio.wait(self._opening.values())
+        # A gateway that starts during a stall must not accept orders. Checking all detectors starts all timeouts.
+        while False in [each.stalls.has_status(instant().monotonic) for each in self._deliveries.values()]:  # noqa: ASYNC110
+            await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         port = await self.acceptor.listen(entry.host, entry.port, _tls(entry))
         if entry.echoes:
             log.warning("orders are echoed, not entered, and nobody is asked for a password")
@@ -282,6 +309,7 @@ class Gateway:
             "refdata": {name: reader.end for name, reader in self._references.items()},
             "operator": {name: reader.commands_end for name, reader in self._references.items()},
             "user_partitions": {name: delivery.facts() for name, delivery in self._deliveries.items()},
+            "stalled_partitions": self._stalled_partitions,
             "refusals": dict(refusals),
             "counters": {
                 "logons_refused": sum(acceptor.logons_refused for acceptor in acceptors),
@@ -299,9 +327,10 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
     loop = asyncio.get_running_loop()
     opening = loop.create_task(gateway.open())
     schedule = loop.create_task(gateway.keep_schedule())
+    stalls = loop.create_task(gateway.monitor_stalls())
     awake = loop.create_task(keep_awake_while_busy(lambda: gateway.acceptor.requests, config.limits["cpus_awake_ms"]))
     try:
-        failures = [*gateway.failures, schedule]
+        failures = [*gateway.failures, schedule, stalls]
         first: list[asyncio.Future[Any]] = [opening, stop.requested, *failures]
         await asyncio.wait(first, return_when=asyncio.FIRST_COMPLETED)
         if opening.done():
@@ -313,6 +342,7 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
         opening.cancel()
         awake.cancel()
         schedule.cancel()
+        stalls.cancel()
         facts_server.close()
         await gateway.close()
     return 0

@@ -24,6 +24,7 @@ from exchange.decoding.rederive import Derived, rederive
 from exchange.decoding.runner import DecoderCrashedError
 from exchange.decoding.stored_snapshot import digest_of_state
 from exchange.records.codec import encode
+from exchange.records.heartbeat import STREAM as HEARTBEAT
 from exchange.records.partitions import COMMAND, VENUE_PARTITIONS
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.projection import STREAMS as PROJECTIONS
@@ -379,7 +380,7 @@ class PartitionAudit:
         if stream.startswith(PROJECTIONS):
             return stream if stream in self._sources else None
         if self._is_tape:
-            return self._partition if stream == TAPE else None
+            return self._partition if stream in (TAPE, HEARTBEAT) else None
         scoped = scope_projection_of(stream)
         if scoped is not None:
             return self._source_of(projection_stream(self._partition, scoped))

@@ -6,7 +6,7 @@ from typing import Any
 
 import typer
 
-from exchange.records import clock, operator_commands, reference_data, trade_tape
+from exchange.records import clock, heartbeat, operator_commands, reference_data, trade_tape
 from exchange.records.order_entry import order_stream
 from exchange.records.user_feed import user_stream
 from operations.config import load_venue
@@ -44,7 +44,14 @@ def _given(ctx: typer.Context) -> dict[str, Any]:
 def _streams(venue: Venue, partition: str) -> list[str]:
     if partition in venue.symbol_partitions:
         orders = [order_stream(session.participant, session.comp_id) for session in venue.sessions]
-        return [trade_tape.STREAM, clock.STREAM, reference_data.STREAM, operator_commands.STREAM, *orders]
+        return [
+            trade_tape.STREAM,
+            clock.STREAM,
+            heartbeat.STREAM,
+            reference_data.STREAM,
+            operator_commands.STREAM,
+            *orders,
+        ]
     told = [participant.name for participant in venue.participants if participant.user_partition == partition]
     return [user_stream(source, participant) for source in venue.symbol_partitions for participant in told]
 

@@ -218,6 +218,8 @@ class HealthJudge:
             track.observe(reading["position"], now)
             source = self._track(partition)
             checks.append(self._moving(partition, track, source.a_moment_ago, source, now))
+        stalled = [partition for partition in facts.get("stalled_partitions", ()) if partition not in self._beginning]
+        checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
         return Check(
             name,
             True,

@@ -7,6 +7,7 @@ from dataclasses import fields
 from typing import Any
 
 from exchange.decoding.limits import CheckpointLimits
+from exchange.records.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition import cl_ord_ids
 from exchange.symbol_partition.order_rules import LONGEST_PAYLOAD
@@ -14,11 +15,11 @@ from gateway.credentials import LogonLimits
 from gateway.fix.limits import Limits as FixLimits
 
 REMEMBERED_ORDERS = "remembered_orders"
-"""The one limit that decoders obey: it reaches them as a record, never as config (architecture, rule 1)."""
+"""A limit that decoders obey: it reaches them as a record, never as config (architecture, rule 1)."""
 
 _OF_STREAMS = {limit.name: limit.default for limit in fields(StreamLimits)}
 _OF_DECODERS = {limit.name: limit.default for limit in fields(CheckpointLimits)}
-_OF_MATCHERS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS}
+_OF_MATCHERS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS, STALL_TIMEOUT_MS: 3_000}
 _OF_FIX = {limit.name: limit.default for limit in fields(FixLimits)}
 _OF_GATEWAYS = {limit.name: limit.default for limit in fields(LogonLimits)}
 _OF_GATEWAYS |= {"in_flight_orders": 10_000, "cpus_awake_ms": 1_000}

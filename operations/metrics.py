@@ -124,7 +124,13 @@ def _by_writer(sequencers: Mapping[str, Facts], fact: str) -> dict[tuple[str, ..
 
 
 def _writer_of(stream: str) -> str:
-    known = {"tape": "matcher", "clock": "clock", "refdata": "operator", "operator": "operator"}
+    known = {
+        "tape": "matcher",
+        "heartbeat": "heartbeat",
+        "clock": "clock",
+        "refdata": "operator",
+        "operator": "operator",
+    }
     if stream in known:
         return known[stream]
     return "gateway" if stream.startswith(("orders/", "gateways/")) else "partitioner"

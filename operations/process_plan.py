@@ -12,7 +12,15 @@ from exchange.hosting.process_config import (
     Role,
     SessionEntry,
 )
-from exchange.records import clock, decoder_commands, operator_commands, passwords, reference_data, trade_tape
+from exchange.records import (
+    clock,
+    decoder_commands,
+    heartbeat,
+    operator_commands,
+    passwords,
+    reference_data,
+    trade_tape,
+)
 from exchange.records.checkpoints import checkpoint_stream, snapshot_stream
 from exchange.records.partitions import COMMAND, SESSION, STATE
 from exchange.records.projection import projected_user_stream, projection_stream
@@ -164,7 +172,7 @@ def _needs(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ...], tuple[s
     states_of_pair = snapshot_stream(role.kind, role.partition, "*")
     kept = [(COMMAND, (decoder_commands.STREAM, names_of_pair), (named,)), (STATE, (states_of_pair,), (state,))]
     if role.kind == "matcher":
-        return [(role.partition, ("*",), (trade_tape.STREAM,)), *kept]
+        return [(role.partition, ("*",), (trade_tape.STREAM, heartbeat.STREAM)), *kept]
     for name, projection in venue.projections.items():
         if role.kind == kind_of_projection(name):
             return [

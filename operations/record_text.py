@@ -10,6 +10,7 @@ from exchange.records import (
     checkpoints,
     decoder_commands,
     epochs,
+    heartbeat,
     operator_commands,
     order_entry,
     passwords,
@@ -30,8 +31,8 @@ from exchange.records.routes import split_route
 from gateway.fix.fields import decimal_text
 
 _MODULES = (
-    bindings, checkpoints, decoder_commands, epochs, operator_commands, order_entry, passwords, presence, projection,
-    reference_data, session_journal, trade_tape, user_feed,
+    bindings, checkpoints, decoder_commands, epochs, heartbeat, operator_commands, order_entry, passwords, presence,
+    projection, reference_data, session_journal, trade_tape, user_feed,
 )  # fmt: skip
 
 

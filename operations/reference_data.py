@@ -9,15 +9,18 @@ import asyncio
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import TypeGuard
 
 from exchange.records.codec import encode
 from exchange.records.reference_data import (
     CONFIG,
+    STALL_TIMEOUT_MS,
     STREAM,
     AccountAdded,
     CopyScopeSet,
     DayEndSet,
     InstrumentAdded,
+    LimitSet,
     ParticipantAdded,
     ResetScheduleSet,
     SessionAdded,
@@ -174,7 +177,7 @@ def _values(entry: ReferenceData) -> dict[str, str]:
 
 
 def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> list[ReferenceData]:
-    """The entries of a `refdata` stream but for removed sessions, scopes of copies and schedules of resets.
+    """The entries of a `refdata` stream except removed sessions and the settings that a later record may change.
 
     ConfigError when one is of a later version.
     """
@@ -186,7 +189,7 @@ def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> lis
             sessions[entry.session] = entry
         elif isinstance(entry, SessionRemoved):
             sessions.pop(entry.session, None)
-        elif not isinstance(entry, CopyScopeSet | ResetScheduleSet):
+        elif not isinstance(entry, CopyScopeSet | ResetScheduleSet) and not _is_stall_timeout(entry):
             entries.append(entry)
     return [*entries, *sessions.values()]
 
@@ -226,7 +229,12 @@ def missing_records(venue: Venue, told: Mapping[str, Sequence[bytes]]) -> dict[s
     """
     published = {partition: read_entries(venue, partition, payloads) for partition, payloads in told.items()}
     return {
-        partition: [*missing, *missing_scopes(venue, partition, told[partition]), *_schedule(venue, told[partition])]
+        partition: [
+            *missing,
+            *missing_scopes(venue, partition, told[partition]),
+            *_schedule(venue, told[partition]),
+            *_update_stall_timeout(venue, told[partition]),
+        ]
         for partition, missing in missing_at_start(venue, published).items()
     }
 
@@ -235,6 +243,17 @@ def _schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetScheduleSet]
     """When sessions are reset, if a `refdata` stream was last told otherwise."""
     told = [entry.schedule for entry in map(decode_reference_data, payloads) if isinstance(entry, ResetScheduleSet)]
     return [] if ["", *told][-1] == venue.session_reset else [reset_schedule_set(venue.session_reset)]
+
+
+def _update_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
+    """Return the record that sets the configured stall timeout, unless that value is already in force."""
+    configured = venue.limits[STALL_TIMEOUT_MS]
+    published = [entry.value for entry in map(decode_reference_data, payloads) if _is_stall_timeout(entry)]
+    return [] if published[-1:] == [configured] else [limit_set(STALL_TIMEOUT_MS, configured)]
+
+
+def _is_stall_timeout(entry: News | None) -> TypeGuard[LimitSet]:
+    return isinstance(entry, LimitSet) and entry.name == STALL_TIMEOUT_MS
 
 
 def missing_at_start(venue: Venue, published: Mapping[str, Sequence[ReferenceData]]) -> dict[str, list[News]]:

@@ -55,6 +55,7 @@ class Kind(IntEnum):
     PRESENCE_TOLD = 55
     ORDER_LISTED = 56
     ORDER_RESTATED = 57
+    MATCHER_HEARTBEAT = 58
 
     FILL = 60
     BEACON = 61

@@ -13,6 +13,9 @@ STREAM = "refdata"
 Units = tuple[int, int, int, int]
 """(tick mantissa, tick decimals, lot mantissa, lot decimals): a tick of 0.05 and a lot of 1 are (5, 2, 1, 0)."""
 
+STALL_TIMEOUT_MS = "stall_timeout_ms"
+"""The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
+
 CONFIG = "config"
 """`who` of what was published because the config has it."""
 

@@ -16,11 +16,13 @@ class Refusal(IntEnum):
     NOT_ENTITLED = 52
     """The session may not ask for this."""
     GATE_CLOSED = 53
-    """The gateway takes no orders from the session at present."""
+    """The symbol partition was stalled when the gateway received the order or replace."""
     UNKNOWN_PARTICIPANT = 1
     """The participant is not in this partition's reference data."""
     DUPLICATE_CL_ORD_ID = 2
     """ClOrdID(11) names a live order of this participant, or one of the remembered ended or refused ones."""
+    LATE_ORDER = 54
+    """The request was sequenced more than `stall_timeout_ms` after the gateway received it."""
     STALE_ORDER = 15
     """The request was sent again, too long after it was first sent or after the session's orders were canceled."""
     UNKNOWN_SYMBOL = 3

@@ -50,7 +50,9 @@ class Fill(NamedTuple):
 
 
 class Beacon(NamedTuple):
-    """A clock tick of the symbol partition, seen downstream: everything below `symbol_position` has been delivered.
+    """A matcher heartbeat, seen downstream: everything below `symbol_position` has been delivered.
+
+    `sequencing_time` is that of the clock tick which the matcher acknowledged.
 
     In a stream of its own: a member's history must not be as long as the venue has stood, nor what every tick costs
     grow with the members.

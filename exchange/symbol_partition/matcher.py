@@ -10,7 +10,7 @@ from typing import Any
 
 from exchange.decoding.build import digest_of_sources
 from exchange.decoding.snapshot import Part
-from exchange.records import clock, epochs, operator_commands, projection, reference_data, trade_tape
+from exchange.records import clock, epochs, heartbeat, operator_commands, projection, reference_data, trade_tape
 from exchange.records.codec import decode, encode
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
@@ -32,6 +32,7 @@ from exchange.symbol_partition.order_routes import OrderRoutes
 from exchange.symbol_partition.order_rules import (
     FILL_OR_KILL,
     GOOD_TILL_CANCEL,
+    LARGEST_INT,
     LIMIT,
     MARKET,
     decode_gateway_alive,
@@ -77,6 +78,7 @@ SOURCES = (
     "exchange.records.codec",
     "exchange.records.end_reasons",
     "exchange.records.epochs",
+    "exchange.records.heartbeat",
     "exchange.records.kinds",
     "exchange.records.operator_commands",
     "exchange.records.order_entry",
@@ -125,14 +127,13 @@ _REFUSED_REQUESTS = {
     int(Kind.UNACCEPTABLE_REPLACE): Kind.REPLACE_REFUSED,
 }
 
-_NOT_READ = (_TAPE, "streams")
+_NOT_READ = (_TAPE, heartbeat.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
 _MASS_REQUESTS = (int(Kind.MASS_CANCEL), int(Kind.MASS_STATUS_REQUEST))
 _USE_NO_ID = REFUSED_AT_THE_GATE | {Refusal.DUPLICATE_CL_ORD_ID}
 """A request refused so leaves its ClOrdID as it was."""
-_SNAPSHOT_FORMAT = 7
-_FORMATS_READ = (5, 6, _SNAPSHOT_FORMAT)
-"""Format 5 does not say when orders were canceled on disconnect, and 6 has no routes."""
+_SNAPSHOT_FORMAT = 8
+_MILLISECOND = 1_000_000
 _STATE = "state"
 
 
@@ -144,6 +145,8 @@ class Matcher:
 
     def __init__(self, partition: str) -> None:
         self._to_tape = (partition, _TAPE)
+        self._to_heartbeats = (partition, heartbeat.STREAM)
+        self._stall_timeout_ns = LARGEST_INT
         self.instruments: dict[str, Instrument] = {}
         """By symbol, in creation order; for others to read."""
         self._participants: dict[str, ClOrdIds] = {}
@@ -171,7 +174,11 @@ class Matcher:
         if entrance is None:
             if not stream.startswith(_ORDER_STREAMS):
                 told = self._take_from_the_venue(position, now, stream, payload)
-                return self._routes.add(told, position, ()) if told and self._routes.live else told
+                if told and self._routes.live:
+                    told = self._routes.add(told, position, ())
+                if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
+                    return (*told, self._acknowledge_tick(stream_position, now))
+                return told
             entrance = self._find_entrance(stream)
             if entrance is None:
                 return self._alone(tape_payloads.input_refused(Cause(position, now), stream))
@@ -183,7 +190,9 @@ class Matcher:
                 self._routes.live[position] = route
                 self._routes.participants.add(entrance.participant)
         kind = fields[0]
-        if kind == _NEW_ORDER and is_new_order(fields):
+        if now - event_time > self._stall_timeout_ns and _can_trade(fields):
+            told = self._reject_late(Cause(position, now), event_time, entrance, fields)
+        elif kind == _NEW_ORDER and is_new_order(fields):
             told = self._enter(position, now, entrance, fields)
         elif kind == _CANCEL_ORDER and is_cancel_order(fields):
             told = self._cancel(position, now, entrance, fields)
@@ -201,7 +210,11 @@ class Matcher:
         self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
     ) -> Outputs:
         """What a quarantined record is answered with; see exchange.decoding.decoder.Decoder."""
-        return self._alone(refusal_of_unread(Cause(position, now), stream, payload, self._participants))
+        outputs = self._alone(refusal_of_unread(Cause(position, now), stream, payload, self._participants))
+        if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
+            # A replica that did not crash on this tick has already published the heartbeat.
+            return (*outputs, self._acknowledge_tick(stream_position, now))
+        return outputs
 
     # Inputs other than members' requests
 
@@ -234,6 +247,9 @@ class Matcher:
             self._cancel_disconnected(cause, disconnects, outputs)
         return outputs
 
+    def _acknowledge_tick(self, tick: int, now: int) -> tuple[Destination, bytes]:
+        return self._to_heartbeats, encode(heartbeat.MatcherHeartbeat(Kind.MATCHER_HEARTBEAT, tick, now))
+
     def _take_reference_data(self, payload: bytes, now: int) -> None:
         added = decode_reference_data(payload)
         if isinstance(added, InstrumentAdded):
@@ -250,6 +266,8 @@ class Matcher:
             self._day.set(added.time_of_day, now)
         elif isinstance(added, LimitSet) and added.name == "remembered_orders":
             self._remembered_orders = added.value
+        elif isinstance(added, LimitSet) and added.name == reference_data.STALL_TIMEOUT_MS:
+            self._stall_timeout_ns = min(added.value * _MILLISECOND, LARGEST_INT)
 
     def _obey(self, cause: Cause, payload: bytes) -> bytes | None:
         """What a command of the operator causes; None for one that is not for matchers."""
@@ -714,10 +732,10 @@ class Matcher:
             return answer(cause, entrance, *question)
         again = decode_sent_again(fields)
         if again is not None:
-            return self._take_again(cause, stream, entrance, again)
+            return self._take_again(cause, event_time, stream, entrance, again)
         return self._refuse_unacceptable(cause, stream, entrance, fields)
 
-    def _take_again(self, cause: Cause, stream: str, entrance: Entrance, again: SentAgain) -> Outputs:
+    def _take_again(self, cause: Cause, event_time: int, stream: str, entrance: Entrance, again: SentAgain) -> Outputs:
         """A request that the member has sent before, or may have: to be done once, and not long after."""
         fields, ids = again.request, entrance.ids
         _, session_epoch, msg_seq_num, cl_ord_id = fields[:4]
@@ -728,17 +746,33 @@ class Matcher:
             return self._tell_status(cause, entrance, by_id)
         if _is_held_back(fields):
             return self._refuse_unacceptable(cause, stream, entrance, fields)
+        if cause.now - event_time > self._stall_timeout_ns and _can_trade(fields):
+            return self._reject_late(cause, event_time, entrance, fields)
         canceled_at = self._presences.canceled_at(entrance.participant, entrance.session)
         if _refusal_of_request(entrance, cl_ord_id) is None and is_stale(again, cause.now, canceled_at):
-            if is_order:
-                return self._refuse(cause, entrance, fields, Refusal.STALE_ORDER)
-            target = None if ids is None else find_target(ids, *fields[4:6])
-            return self._refuse_request(Kind.REPLACE_REFUSED, cause, entrance, fields, target, Refusal.STALE_ORDER)
+            return self._reject_order_or_replace(cause, entrance, fields, Refusal.STALE_ORDER)
         if fields[0] == _NEW_ORDER:
             return self._enter(*cause, entrance, fields)
         if fields[0] == _REPLACE_ORDER:
             return self._replace(*cause, entrance, fields)
         return self._refuse_unacceptable(cause, stream, entrance, fields)
+
+    def _reject_late(self, cause: Cause, event_time: int, entrance: Entrance, fields: tuple[Any, ...]) -> Outputs:
+        """Reject an order or a replace that was sequenced more than the stall timeout after the gateway received it."""
+        refusal = _refusal_of_request(entrance, fields[3])
+        if refusal is not None:
+            return self._reject_order_or_replace(cause, entrance, fields, refusal)
+        delay_ms, limit_ms = (cause.now - event_time) // _MILLISECOND, self._stall_timeout_ns // _MILLISECOND
+        detail = f"delay {delay_ms} ms, limit {limit_ms} ms"
+        return self._reject_order_or_replace(cause, entrance, fields, Refusal.LATE_ORDER, detail)
+
+    def _reject_order_or_replace(
+        self, cause: Cause, entrance: Entrance, fields: tuple[Any, ...], refusal: Refusal, detail: str = ""
+    ) -> Outputs:
+        if fields[0] in ORDERS:
+            return self._refuse(cause, entrance, fields, refusal, detail)
+        target = None if entrance.ids is None else find_target(entrance.ids, *fields[4:6])
+        return self._refuse_request(Kind.REPLACE_REFUSED, cause, entrance, fields, target, refusal, detail)
 
     def _refuse_unacceptable(self, cause: Cause, stream: str, entrance: Entrance, fields: tuple[Any, ...]) -> Outputs:
         """What a gateway could not route or convert, or what no gateway writes."""
@@ -794,17 +828,18 @@ class Matcher:
                     for participant, ids in self._participants.items()
                 ],
                 list(self._routes.live.items()),
+                self._stall_timeout_ns,
             )
         )
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Take the state of a snapshot. ValueError if it is of a format that this build does not read."""
         state = decode(parts[_STATE])
-        if state[0] not in _FORMATS_READ:
-            raise ValueError(f"matcher snapshot of format {state[0]}; this build reads {_FORMATS_READ}")
+        if state[0] != _SNAPSHOT_FORMAT:
+            raise ValueError(f"matcher snapshot of format {state[0]}; this build reads {_SNAPSHOT_FORMAT}")
         _, self._remembered_orders, self._day.time_of_day, self._day.next_end = state[:4]
-        presences, accounts, instruments, participants, *routes = state[4:]
-        self._routes.live.update(*routes)
+        presences, accounts, instruments, participants, routes, self._stall_timeout_ns = state[4:]
+        self._routes.live.update(routes)
         self._presences.restore(presences)
         for account, participant in accounts:
             self._accounts.add(account, participant)
@@ -841,6 +876,11 @@ def _refusal_of_request(entrance: Entrance, cl_ord_id: str) -> Refusal | None:
     if entrance.ids is None:
         return Refusal.UNKNOWN_PARTICIPANT
     return Refusal.DUPLICATE_CL_ORD_ID if entrance.ids.knows(cl_ord_id) else None
+
+
+def _can_trade(fields: tuple[Any, ...]) -> bool:
+    """Return whether a record is a well-formed new order or replace."""
+    return is_new_order(fields) if fields[0] == _NEW_ORDER else fields[0] == _REPLACE_ORDER and is_replace_order(fields)
 
 
 def _is_held_back(fields: tuple[Any, ...]) -> bool:

@@ -1,7 +1,7 @@
 """The user partitioner: a symbol partition's tape in, what each participant is told out.
 
 Each participant has one stream per symbol partition, in the participant's own user partition; a record of the tape
-goes to the participants it concerns and to nobody else (architecture, sessions: delivery). A tick of the clock
+goes to the participants it concerns and to nobody else (architecture, sessions: delivery). A matcher heartbeat
 goes to each user partition once.
 """
 
@@ -12,18 +12,19 @@ from msgpack import unpackb
 
 from exchange.decoding.build import digest_of_sources
 from exchange.decoding.snapshot import Part
-from exchange.records import clock, reference_data, trade_tape
+from exchange.records import heartbeat, reference_data, trade_tape
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.record import Destination, Draft, Outputs, Record
 from exchange.records.reference_data import ParticipantAdded
 from exchange.records.user_feed import EVERYBODY, Liquidity, beacon, not_delivered, user_stream
+from exchange.symbol_partition.order_rules import decode_input
 from exchange.symbol_partition.reference_data import decode_reference_data
 
 SOURCES = (
     "exchange.decoding.snapshot",
-    "exchange.records.clock",
     "exchange.records.codec",
+    "exchange.records.heartbeat",
     "exchange.records.kinds",
     "exchange.records.order_entry",
     "exchange.records.positions",
@@ -46,7 +47,7 @@ _FILL = int(Kind.FILL)
 _ADDED = Liquidity.ADDED
 _REMOVED = Liquidity.REMOVED
 _TAPE = trade_tape.STREAM
-_READ = (_TAPE, clock.STREAM, reference_data.STREAM)
+_READ = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
 _FORWARDED = tuple(
     map(
         int,
@@ -77,7 +78,7 @@ class UserPartitioner:
         self._beacons: dict[Destination, None] = {}
 
     def reads(self, stream: str) -> bool:
-        """The tape, the clock and the reference data; what members ask for reaches them as the tape's answer."""
+        """The tape, heartbeats and the reference data; what members ask for reaches them as the tape's answer."""
         return stream in _READ
 
     def apply(self, record: Record) -> Sequence[Draft]:
@@ -90,8 +91,8 @@ class UserPartitioner:
         """What `apply` gives, from the fields of a record; see exchange.decoding.decoder.Decoder."""
         if stream == _TAPE:
             return self._deliver(payload)
-        if stream == clock.STREAM:
-            return self._deliver_beacons(stream_position, position, sequencing_time, payload)
+        if stream == heartbeat.STREAM:
+            return self._deliver_beacons(position, payload)
         if stream == reference_data.STREAM:
             self._take_reference_data(payload)
         return ()
@@ -152,10 +153,12 @@ class UserPartitioner:
             ordinal += 1
         return outputs
 
-    def _deliver_beacons(self, tick: int, position: int, sequencing_time: int, payload: bytes) -> Outputs:
-        if payload != clock.TICK_PAYLOAD:
+    def _deliver_beacons(self, position: int, payload: bytes) -> Outputs:
+        fields = decode_input(payload)
+        if tuple(map(type, fields)) != (int, int, int) or fields[0] != Kind.MATCHER_HEARTBEAT:
             return ()
-        told = encode(beacon(tick, position, sequencing_time))
+        _, tick, tick_time = fields
+        told = encode(beacon(tick, position, tick_time))
         return [(destination, told) for destination in self._beacons]
 
     def _take_reference_data(self, payload: bytes) -> None:

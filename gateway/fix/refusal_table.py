@@ -54,7 +54,10 @@ REQUEST_REFUSALS: Final[dict[int, RequestRefusal]] = {
         None, None, "the session may not ask for this", "Ask the operator for the entitlement."
     ),
     Refusal.GATE_CLOSED: RequestRefusal(
-        None, None, "no orders are taken from the session at present", "Wait, or ask the operator. Cancels are taken."
+        None,
+        None,
+        "the instrument's partition was stalled; send the order again after the GATE_OPEN News",
+        "The ClOrdID was not used. Cancels are accepted during a stall.",
     ),
     Refusal.UNKNOWN_PARTICIPANT: RequestRefusal(
         OTHER,
@@ -66,6 +69,12 @@ REQUEST_REFUSALS: Final[dict[int, RequestRefusal]] = {
         6, 6, "ClOrdID(11) was used before", "Send it again under an id that no session of the participant has used."
     ),
     # OrdRejReason 8 is a stale order (FIX 4.4 vol. 6, field 103); CxlRejReason has nothing like it.
+    Refusal.LATE_ORDER: RequestRefusal(
+        8,
+        OTHER,
+        "the venue sequenced the request too late; send it again with a new ClOrdID(11)",
+        "The venue was stalled, and the request had no effect. Check the price before sending it again.",
+    ),
     Refusal.STALE_ORDER: RequestRefusal(
         8,
         OTHER,

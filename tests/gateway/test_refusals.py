@@ -168,7 +168,10 @@ def test_a_refused_request_on_many_orders_is_answered_with_its_code(
 AT_THE_GATE = [
     (Refusal.THROTTLED, "THROTTLED: more orders than the session may send in so short a time"),
     (Refusal.NOT_ENTITLED, "NOT_ENTITLED: the session may not ask for this"),
-    (Refusal.GATE_CLOSED, "GATE_CLOSED: no orders are taken from the session at present"),
+    (
+        Refusal.GATE_CLOSED,
+        "GATE_CLOSED: the instrument's partition was stalled; send the order again after the GATE_OPEN News",
+    ),
 ]
 
 
@@ -376,6 +379,7 @@ def test_every_refusal_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -
     # is unknown only where some have been added: that has a test of its own.
     assert {code_of(said) for said in told} == {refusal.name for refusal in Refusal} - {
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO",
+        "LATE_ORDER",  # tests/processes/test_stalls.py
     }  # fmt: skip
     shown = {refusal.name for refusal, *_ in LOGONS} | {code_of(said) for *_, said in (*ENDS, *SILENT_ENDS, *REJECTS)}
     shown |= {"UNSUPPORTED_MESSAGE_TYPE", "COMP_ID_PROBLEM", "SENDING_TIME_ACCURACY"}

@@ -67,7 +67,7 @@ def access() -> list[Access]:
     for name in SYMBOL_PARTITIONS:
         rows += [
             Access("operator", name, (), ("refdata", "operator", "clock")),
-            Access("matcher", name, ("*",), ("tape",)),
+            Access("matcher", name, ("*",), ("heartbeat", "tape")),
             Access("partitioner", name, ("*",), ()),
             Access("gateway-1", name, ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         ]

@@ -55,6 +55,7 @@ class Case(NamedTuple):
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "NOBODY-1")
 STREAMS = (
     "refdata", "clock", "epochs", "gateways/gateway-1", "tape", "operator", "streams", "elsewhere", "orders/ACME",
+    "heartbeat",
     *(f"orders/{session.split('-')[0]}/{session}" for session in SESSIONS),
 )  # fmt: skip
 

@@ -187,7 +187,7 @@ def check_that_it_goes_on(case: Case, hostile: Hostile) -> None:
         for draft in drafts:
             fields = decode_fields(draft.payload)
             assert fields[0] in list(Kind)
-            assert case.name != "matcher" or fields[1] == position
+            assert draft.stream != "tape" or fields[1] == position
     restored = case.make()
     restored.restore(parts_of(whole(decoder.snapshot())))
     assert whole(restored.snapshot()) == whole(decoder.snapshot())

@@ -45,7 +45,10 @@ async def sequence_input(directory: Path) -> list[bytes]:
     Derived bytes hold sequencing times, so a correct output is derived from the very log that it is written into.
     """
     await write_log(directory, INPUT)
-    return [output.payload for output in rederive(lambda: Matcher("sym-1"), open_log(directory).records("sym-1"))]
+    outputs = rederive(lambda: Matcher("sym-1"), open_log(directory).records("sym-1"))
+    *tape, heartbeat = (output.payload for output in outputs)
+    await write_log(directory, [("sym-1", "heartbeat", "a", [heartbeat])])
+    return tape
 
 
 async def sequence_trade(directory: Path) -> Writes:
@@ -67,7 +70,11 @@ def difference(directory: Path) -> list[str]:
     return list(caught.value.lines)
 
 
-TAPES = [AuditedStream("sym-1", "tape", "sym-1", equal=3), AuditedStream("sym-2", "tape", "sym-2")]
+TAPES = [
+    AuditedStream("sym-1", "tape", "sym-1", equal=3),
+    AuditedStream("sym-1", "heartbeat", "sym-1", equal=1),
+    AuditedStream("sym-2", "tape", "sym-2"),
+]
 
 
 async def test_a_log_that_its_input_explains_has_no_difference(tmp_path: Path) -> None:
@@ -98,7 +105,7 @@ async def test_what_is_not_written_yet_is_counted_and_no_difference(tmp_path: Pa
 
 async def test_one_partition_can_be_audited_alone(tmp_path: Path) -> None:
     await write_log(tmp_path, await sequence_trade(tmp_path))
-    assert audit(tmp_path, "sym-1") == TAPES[:1]
+    assert audit(tmp_path, "sym-1") == TAPES[:2]
     with pytest.raises(WrongUseError):
         audit(tmp_path, "sym-9")
 
@@ -108,7 +115,7 @@ async def test_a_record_with_other_bytes_is_the_first_difference(tmp_path: Path)
     forged = encode((*decode_fields(tape[1])[:5], "C9", *decode_fields(tape[1])[6:]))
     await write_log(tmp_path, [("sym-1", "tape", "a", [tape[0], forged, tape[2]])])
     assert difference(tmp_path) == [
-        "sym-1 position 16: tape[1] differs from sym-1",
+        "sym-1 position 18: tape[1] differs from sym-1",
         f"  written: {payload_text(forged)}",
         f"  derived: {payload_text(tape[1])}",
     ]
@@ -121,7 +128,7 @@ async def test_a_difference_is_told_to_tools(tmp_path: Path) -> None:
     told = json.loads(done.stdout)["difference"]
     assert done.returncode == 1
     assert [told[key] for key in ("partition", "position", "stream", "stream_position", "source")] == [
-        "sym-1", 15, "tape", 0, "sym-1",
+        "sym-1", 17, "tape", 0, "sym-1",
     ]  # fmt: skip
     assert (told["kind"], told["payload"]) == describe_as_json(tape[1])
     assert (told["derived"]["kind"], told["derived"]["payload"]) == describe_as_json(tape[0])
@@ -136,7 +143,7 @@ async def test_a_record_that_nothing_caused_is_a_difference(tmp_path: Path) -> N
     tape = await sequence_input(tmp_path)
     await write_log(tmp_path, [("sym-1", "tape", "a", [*tape, tape[2]])])
     assert difference(tmp_path) == [
-        "sym-1 position 18: tape[3] differs from sym-1",
+        "sym-1 position 20: tape[3] differs from sym-1",
         f"  written: {payload_text(tape[2])}",
         "  derived: nothing: no input caused it",
     ]

@@ -242,6 +242,7 @@ def test_tail_shows_records_and_ends_where_it_is_told(venue: RunningVenue) -> No
         *["instrument_added"] * 2,
         *["participant_added"] * 3,
         *["copy_scope_set"] * 2,
+        "limit_set",
     ]
     live = ordinal("tail", CONFIG, "sym-1", "--data", data, "--level", "sequenced", "--to", "7", "--json")
     assert live.stdout.splitlines() == lines
@@ -253,9 +254,9 @@ def test_tail_shows_the_latest(venue: RunningVenue) -> None:
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
 
     refdata = positions("--stream", "refdata")
-    assert len(refdata) == 9
+    assert len(refdata) == 10
     assert positions("--stream", "refdata", "--last", "3") == refdata[-3:]
-    assert positions("--stream", "refdata", "--last", "10") == refdata
+    assert positions("--stream", "refdata", "--last", "11") == refdata
     assert positions("--stream", "refdata", "--last", "10", "--from", str(refdata[5])) == refdata[5:]
     assert positions("--last", "3", "--to", "9") == [6, 7, 8]
     assert positions("--last", "3", "--to", "9", "--follow") == [6, 7, 8]

@@ -36,9 +36,9 @@ async def test_a_trade_follows_from_the_taker_and_its_reports_from_the_tape(tmp_
     assert ends(directory) == (8, 12)
 
 
-async def test_a_beacon_follows_from_its_tick(tmp_path: Path) -> None:
+async def test_a_beacon_follows_from_its_heartbeat(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, [("sym-1", "clock", "a", [TICK_PAYLOAD] * 3)])
-    assert ends(tmp_path) == (0, 9)
+    assert ends(tmp_path) == (0, 13)
 
 
 async def test_a_projection_of_a_scope_follows_from_the_records_that_it_repeats(tmp_path: Path) -> None:
@@ -47,14 +47,14 @@ async def test_a_projection_of_a_scope_follows_from_the_records_that_it_repeats(
     entry = ProjectionEntry("user-1", "user-1", SCOPE, Scope.of(("ACME",), (), ()).encoded())
     records = list(open_log(tmp_path).records("user-1"))
     told = [(record.position, record.stream) for record in records if record.stream != "streams"]
-    assert told == [(1, "sym-1/*"), (3, "sym-1/ACME"), (4, "sym-1/ACME")]
+    assert told == [(1, "sym-1/ACME"), (2, "sym-1/ACME"), (4, "sym-1/*")]
     derived = [
         ("user-1", it.stream, "a", [it.payload]) for it in rederive(lambda: make_projection("desk", entry), records)
     ]
-    for made, end in ((1, 2), (2, 4), (3, 5)):
+    for made, end in ((1, 2), (2, 3), (3, 5)):
         await write_log(tmp_path, derived[:made])
         assert consequences_end(open_log(tmp_path), "projection.desk", "user-1") == end
     unread = encode(not_projected("user-1", "sym-1/ACME", 1))
     await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [unread])])
-    assert consequences_end(open_log(tmp_path), "projection.other", "user-1") == 5
-    assert consequences_end(open_log(tmp_path), "partitioner", "sym-1") == 13
+    assert consequences_end(open_log(tmp_path), "projection.other", "user-1") == 3
+    assert consequences_end(open_log(tmp_path), "partitioner", "sym-1") == 15

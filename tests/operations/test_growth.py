@@ -115,8 +115,8 @@ async def test_a_venue_grows_by_partitions_a_member_and_a_gateway_while_others_t
             "process.projector, session[DUNE-1], process.gateway-2, process.partitioner-a.runs, "
             "process.partitioner-b.runs added",
             "participant[DUNE], limits.remembered_orders, venue.day_end, instrument[HOTL], participant[ACME], "
-            "participant[BOLT], participant[CRUX] added: " + ", ".join(
-                f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 7
+            "participant[BOLT], participant[CRUX], limits.stall_timeout_ms added: " + ", ".join(
+                f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 8
             ),
         ])  # fmt: skip
         assert trades > 1

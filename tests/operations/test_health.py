@@ -212,6 +212,17 @@ def test_a_committer_that_settling_waits_for_is_failed() -> None:
     )
 
 
+def test_a_closed_gate_is_failed() -> None:
+    def close_gate(answers: Round, now: float) -> None:
+        facts = answers["gateway-1"].facts
+        assert facts is not None
+        facts["stalled_partitions"] = ["sym-2"]
+
+    health = judged(close_gate)
+    assert health.status == "failed"
+    assert unwell(health) == [Check("gateway-1", True, True, False, 0.0, "sym-2 is stalled: orders are rejected")]
+
+
 def test_twins_that_differ_are_failed() -> None:
     def differ(answers: Round, now: float) -> None:
         facts = answers["sequencer"].facts

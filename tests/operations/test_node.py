@@ -55,7 +55,7 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
         venue.stop()
         published = [event for event in venue.events() if event["event"] == "reference data published"]
     assert [(event["partition"], event["records"], event["end"]) for event in published] == [
-        ("sym-1", 9, 9), ("sym-2", 8, 8), ("sym-1", 0, 9), ("sym-2", 0, 8),
+        ("sym-1", 10, 10), ("sym-2", 9, 9), ("sym-1", 0, 10), ("sym-2", 0, 9),
     ]  # fmt: skip
     continued = read_log(data).partitions
     assert {name: partition.epochs for name, partition in continued.items()} == {

@@ -38,7 +38,8 @@ def faulty(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory, faulty: Path) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("quarantine")
-    config = write_demo(directory, append='\n[process.auditor]\nruns = ["auditor:sym-1", "auditor:user-2"]\n')
+    auditor = '\n[process.auditor]\nruns = ["auditor:sym-1", "auditor:user-2"]\n'
+    config = write_demo(directory, append=f"{auditor}[limits]\nstall_timeout_ms = 120000\n")
     with running_demo(directory / "data", config, faulty) as venue:
         yield venue
         venue.stop()

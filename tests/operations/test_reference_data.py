@@ -236,12 +236,21 @@ def test_a_schedule_of_resets_is_published_when_it_has_changed(tmp_path: Path) -
     told = {name: [*map(encode, configured_entries(without, name))] for name in ("sym-1", "sym-2")}
     told["sym-1"] += map(encode, missing_scopes(without, "sym-1", []))
     told["sym-2"] += map(encode, missing_scopes(without, "sym-2", []))
+    for payloads in told.values():
+        payloads.append(encode(limit_set("stall_timeout_ms", 3_000)))
     assert missing_records(without, told) == {"sym-1": [], "sym-2": []}
     news = reset_schedule_set("daily 17:00 UTC")
     assert missing_records(daily, told) == {"sym-1": [news], "sym-2": [news]}
     told["sym-1"].append(encode(news))
     assert missing_records(daily, told) == {"sym-1": [], "sym-2": [news]}
     assert missing_records(without, told) == {"sym-1": [reset_schedule_set("")], "sym-2": []}
+
+
+def test_a_changed_stall_timeout_is_published() -> None:
+    venue = demo_venue()
+    published = {"sym-1": [*map(encode, missing_records(venue, {"sym-1": []})["sym-1"])]}
+    changed = replace(venue, limits={**venue.limits, "stall_timeout_ms": 900})
+    assert missing_records(changed, published) == {"sym-1": [limit_set("stall_timeout_ms", 900)]}
 
 
 def test_the_scope_of_a_copy_that_reads_projections_is_theirs(tmp_path: Path) -> None:

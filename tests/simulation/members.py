@@ -25,7 +25,7 @@ class Member(FixClient):
     venue took for no request. `unanswered` has those that it waits for.
     """
 
-    REPORTS = frozenset((b"8", b"9", b"j", b"r"))
+    REPORTS = frozenset((b"8", b"9", b"B", b"j", b"r"))
 
     def __init__(
         self, name: str, venue: str, process: SimulatedProcess, port: tuple[str, int], symbols: list[str]
@@ -96,6 +96,8 @@ class Member(FixClient):
             self.unanswered.pop(asked, None)
 
     def _hear(self, number: int, fields: Fields) -> None:
+        if b"148" in fields:  # News about a stall
+            return
         report = body_of(fields)
         if fields.get(b"150") in (b"0", b"5"):
             self._accepted.add(fields[b"11"])
@@ -178,7 +180,7 @@ def _answered(fields: Fields) -> bytes:
     """What a report answers, if it answers anything."""
     if b"584" in fields:
         return fields[b"584"] if b"912" in fields else b""
-    return fields.get(b"790", fields[b"11"])
+    return fields.get(b"790") or fields.get(b"379") or fields[b"11"]
 
 
 def _instrument(symbol: str, side: int) -> bytes:

@@ -262,5 +262,6 @@ def _limits(choice: Any) -> dict[str, int]:
         "unsettled_numbers": choice.choice((20, 100, 10_000)),
         "checkpoint_records": choice.choice((10, 50, 300)),
         "checkpoint_s": choice.choice((1, 60)),
+        "stall_timeout_ms": choice.choice((400, 3_000, 3_000)),
         "cpus_awake_ms": 1,
     }

@@ -175,6 +175,7 @@ class SlowMatcher:
         self.days_ended_until = 0
         self.day_is_over = False
         self.position = self.event_time = self.now = 0
+        self.stall_timeout_ms: int | None = None
         self.ticks = self.ticks_before_epoch = 0
         self.sessions: list[tuple[str, str]] = []
         """(Participant, session) in the order in which gateways first spoke of them."""
@@ -205,6 +206,10 @@ class SlowMatcher:
             return []
         _, participant, session = stream.split("/")
         match request:
+            case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
+                detail = f"delay {(now - event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
+                reject = self.refuse_order if isinstance(request, NewOrder) else self.refuse_request
+                return [reject(participant, session, request, Refusal.LATE_ORDER, detail)]
             case NewOrder():
                 return numbered(self.enter(participant, session, request))
             case CancelOrder():
@@ -229,6 +234,12 @@ class SlowMatcher:
                 return [self.refuse_request(participant, session, request, refusal, detail)]
         raise AssertionError(request)
 
+    def is_late(self, participant: str, request: Any) -> bool:
+        if self.stall_timeout_ms is None or not isinstance(request, NewOrder | ReplaceOrder):
+            return False
+        is_new = participant in self.used and not self.is_duplicate(participant, request.cl_ord_id)
+        return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
+
     def head(self, kind: Kind) -> tuple[Kind, int, int, int]:
         """What every record of the tape begins with; `numbered` gives the ordinals."""
         return kind, self.position, 0, self.now
@@ -245,6 +256,8 @@ class SlowMatcher:
                 self.accounts.append((added.account, added.participant))
             case LimitSet(name="remembered_orders"):
                 self.remembered_orders = added.value
+            case LimitSet(name="stall_timeout_ms"):
+                self.stall_timeout_ms = added.value
             case DayEndSet():
                 self.day_is_over = self.is_day_over()  # by the former day end: changing it takes back no day's end
                 self.day_end, self.days_ended_until = added.time_of_day, self.now
@@ -503,7 +516,7 @@ class SlowMatcher:
             asked = status_request(request.session_epoch, request.msg_seq_num, None, *named)
             return [self.tell_status(participant, session, asked)]
         is_held_back = getattr(request, "refusal", None) in AT_THE_GATE
-        if is_held_back or participant not in self.used or is_known:
+        if is_held_back or participant not in self.used or is_known or self.is_late(participant, request):
             return self.take(self.position, self.event_time, self.now, stream, request)
         if self.is_stale(participant, session, again):
             if is_order:

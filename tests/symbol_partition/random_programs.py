@@ -311,6 +311,7 @@ class RandomProgram:
             account_added("DESK", "BOLT"),
             limit_set("remembered_orders", self.choice.choice((1, 3, 50))),
             limit_set("in_flight_orders", 1),
+            limit_set("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
             day_end_set(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
         )
         passing = 0

@@ -83,6 +83,7 @@ class EmptyPartition:
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
         """Sequence one record, or a tick for None; what it causes, as record classes in their own bytes."""
         drafts = self.put_bytes(stream, b"" if request is None else encode(request))
+        drafts = [draft for draft in drafts if draft.stream != "heartbeat"]
         caused = [tape_record(draft.payload) for draft in drafts]
         for draft, record in zip(drafts, caused, strict=True):
             assert type(draft) is Draft

@@ -580,7 +580,7 @@ def test_a_snapshot_of_another_format_is_refused() -> None:
         Matcher("sym-1").restore({"state": b"\x91\x63"})
 
 
-def test_each_shape_of_a_snapshot_has_a_format_and_the_former_one_is_read() -> None:
+def test_each_shape_of_a_snapshot_has_a_format() -> None:
     presences = (
         0, 0, (("gateway-1", 1, 0),),
         (("ACME", "ACME-1", (((1, 2),), 0, False, True, 0, "gateway-1", 0, False, 0, 1, 1)),),
@@ -592,6 +592,7 @@ def test_each_shape_of_a_snapshot_has_a_format_and_the_former_one_is_read() -> N
         (("ACME", (0, 0, ((), (), ())), (1, 0, ((), (), ()))),),
     )
     matcher = Matcher("sym-1")
-    matcher.restore({"state": encode((5, 100_000, None, None, presences, *rest))})
+    expected = (8, 100_000, None, None, (*presences, ()), *rest, (), 3_000_000_000)
+    matcher.restore({"state": encode(expected)})
     (state,) = matcher.snapshot()
-    assert decode(state.encode()) == (7, 100_000, None, None, (*presences, ()), *rest, ())
+    assert decode(state.encode()) == expected

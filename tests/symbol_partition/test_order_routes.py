@@ -133,7 +133,7 @@ def test_a_day_s_end_is_told_the_orders_ways() -> None:
     partition.enter("ACME-1", "A1", BUY, 10, DESK, DAY)
     partition.enter("ACME-1", "A2", BUY, 10, FIRM)
     partition.passed += 86_400_000_000_000
-    drafts = partition.put_bytes("clock", b"")
+    *drafts, _heartbeat = partition.put_bytes("clock", b"")
     assert [_ways_of(decode(draft.payload)) for draft in drafts] == [
         (Kind.ORDER_EXPIRED, DESK), (Kind.ORDER_RESTATED, FIRM),
     ]  # fmt: skip
@@ -157,7 +157,7 @@ def test_a_matcher_forgets_the_ways_of_orders_that_have_ended() -> None:
     partition.enter("BOLT-1", "B1", SELL, 3)
     partition.ask("ACME-1", cancel_order, "C1", "A1", None, "ALFA", BUY)
     partition.replace_it("ACME-1", "R1", "A2", 1, FIRM)
-    assert decode(next(iter(state())).encode())[-1] == ((7, FIRM),)
+    assert decode(next(iter(state())).encode())[-2] == ((7, FIRM),)
     partition.enter("BOLT-1", "B2", SELL, 1)
     assert partition.enter("ACME-1", "I1", BUY, 1, DESK, IOC) == [
         (Kind.ORDER_ACCEPTED, DESK),
@@ -170,7 +170,7 @@ def test_a_matcher_forgets_the_ways_of_orders_that_have_ended() -> None:
         (Kind.ORDER_REPLACED, FIRM),
         (Kind.TRADE, NONE, FIRM),
     ]
-    assert decode(next(iter(state())).encode())[-1] == ()
+    assert decode(next(iter(state())).encode())[-2] == ()
 
 
 def test_a_route_is_added_to_the_bytes_as_if_it_had_been_a_field_all_along() -> None:

@@ -81,14 +81,14 @@ def test_one_participant_on_both_sides_is_told_twice() -> None:
     assert [Fill(*decode_fields(draft.payload)).cl_ord_id for draft in drafts] == ["A1", "A2"]
 
 
-def test_a_tick_becomes_one_beacon_in_each_user_partition_however_many_participants_it_has() -> None:
+def test_a_heartbeat_becomes_one_beacon_in_each_user_partition_however_many_participants_it_has() -> None:
     delivery = Delivery()
-    payload = encode(Beacon(Kind.BEACON, 40, 3, time_of(3)))
-    assert delivery.put("clock", b"") == [
+    payload = encode(Beacon(Kind.BEACON, 12, 3, 999))
+    assert delivery.put("heartbeat", encode((Kind.MATCHER_HEARTBEAT, 12, 999))) == [
         Draft("user-1", "sym-1/*", payload),
         Draft("user-2", "sym-1/*", payload),
     ]
-    assert list(delivery.put("clock", b"\x92\x1e\x01")) == []
+    assert list(delivery.put("heartbeat", b"\x92\x1e\x01")) == []
 
 
 def test_an_unknown_participant_is_told_nothing_and_its_counterparty_all() -> None:
@@ -161,8 +161,8 @@ def test_no_depth_of_nesting_raises(depth: int) -> None:
 
 
 def test_the_partitioner_reads_the_tape_the_clock_and_reference_data() -> None:
-    streams = ("orders/ACME/ACME-1", "refdata", "clock", "tape", "streams", "new")
-    assert [stream for stream in streams if UserPartitioner("sym-1").reads(stream)] == ["refdata", "clock", "tape"]
+    streams = ("orders/ACME/ACME-1", "refdata", "clock", "heartbeat", "tape", "streams", "new")
+    assert [stream for stream in streams if UserPartitioner("sym-1").reads(stream)] == ["refdata", "heartbeat", "tape"]
 
 
 def test_a_snapshot_of_another_format_is_refused() -> None:

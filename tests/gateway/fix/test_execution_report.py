@@ -170,7 +170,8 @@ BODIES = [
     (THROTTLED, "CL1", "j",
      "45=2|372=D|379=A1|380=0|58=THROTTLED: more orders than the session may send in so short a time|"),
     (REPLACE_REFUSED._replace(refusal=Refusal.GATE_CLOSED, detail="maintenance"), "CL1", "j",
-     "45=9|372=G|379=C1|380=0|58=GATE_CLOSED: no orders are taken from the session at present (maintenance)|"),
+     "45=9|372=G|379=C1|380=0|58=GATE_CLOSED: the instrument's partition was stalled; "
+     "send the order again after the GATE_OPEN News (maintenance)|"),
 ]  # fmt: skip
 
 

@@ -20,6 +20,8 @@ from exchange.records.order_entry import (
     ReplaceOrder,
     SentAgain,
     StatusRequest,
+    UnacceptableOrder,
+    UnacceptableReplace,
 )
 from exchange.records.presence import (
     GATEWAY_STREAMS,
@@ -41,6 +43,8 @@ _CLASSES: dict[int, Any] = {
     Kind.CANCEL_ORDER: CancelOrder,
     Kind.REPLACE_ORDER: ReplaceOrder,
     Kind.STATUS_REQUEST: StatusRequest,
+    Kind.UNACCEPTABLE_ORDER: UnacceptableOrder,
+    Kind.UNACCEPTABLE_REPLACE: UnacceptableReplace,
     Kind.MASS_CANCEL: MassCancel,
     Kind.MASS_STATUS_REQUEST: MassStatusRequest,
     Kind.SESSION_PRESENT: SessionPresent,

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.rederive import rederive
+from exchange.records.heartbeat import STREAM as HEARTBEAT
 from exchange.records.presence import GATEWAY_STREAMS
 from exchange.records.trade_tape import STREAM as TAPE
 from exchange.symbol_partition.matcher import Matcher
@@ -41,7 +42,7 @@ def _made(make: type[Matcher | UserPartitioner], partition: str) -> Decoder:
 def _outputs(evidence: Evidence) -> Iterator[tuple[str, str, bytes]]:
     for partition in (*evidence.symbol_partitions(), *evidence.user_partitions()):
         for record in evidence.records[partition]:
-            if record.stream == TAPE or (
+            if record.stream in (TAPE, HEARTBEAT) or (
                 "/" in record.stream and not record.stream.startswith(("orders/", GATEWAY_STREAMS))
             ):
                 yield partition, record.stream, record.payload

@@ -1,0 +1,97 @@
+"""The demo venue with processes under SIGSTOP: orders that arrive during a stall never trade."""
+
+import asyncio
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.gateway.fix_client import FixClient, utc_now, values
+from tests.operations.running_demo import RunningVenue, running_demo
+
+pytestmark = pytest.mark.long
+
+
+@contextmanager
+def suspended(venue: RunningVenue, *processes: str) -> Iterator[None]:
+    pids = [venue.pids()[name] for name in processes]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+async def log_on(venue: RunningVenue, session: str = "ACME-1") -> FixClient:
+    client = await FixClient.connect(venue.port_base + 1, session)
+    await client.log_on("98=0|108=30|141=Y|554=demo|")
+    await client.until("35=A|")
+    return client
+
+
+async def log_on_and_offer(venue: RunningVenue) -> FixClient:
+    client = await log_on(venue)
+    await client.order("REST", "sell 5 ALFA 10")
+    await client.until("|11=REST|")
+    return client
+
+
+@pytest.mark.parametrize("role", ["matcher", "partitioner"])
+async def test_the_gate_closes_when_both_replicas_stop_and_reopens_by_itself(role: str, tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        client = await log_on_and_offer(venue)
+        with suspended(venue, f"{role}-a", f"{role}-b"):
+            await client.order("EARLY", "buy 1 ALFA 10")
+            news = await client.until("|148=GATE_CLOSED|33=1|58=sym-1")
+            assert values(news, 58)[-1] == (
+                "sym-1 is stalled: new orders and replaces are rejected, cancels are accepted, reports are delayed; "
+                "symbols: ALFA BETA"
+            )
+            await (await log_on(venue, "BOLT-1")).until("|148=GATE_CLOSED|")
+            await client.order("NEW", "buy 2 ALFA 10")
+            await client.send(client.frame("G", f"11=AMEND|41=REST|55=ALFA|54=2|60={utc_now()}|38=9|40=2|44=9|"))
+            await client.cancel("CANCEL", "REST", "sell")
+            await client.heartbeat("received")
+        frames = await client.until("|148=GATE_OPEN|33=1|58=sym-1")
+        await client.order("NEW", "buy 2 ALFA 10")
+        frames += await client.until("|11=NEW|")
+        assert values(frames, 379) == ["NEW", "AMEND"]
+        assert values(frames, 11) == ["EARLY", "REST", "EARLY", "CANCEL", "NEW"]
+        assert values(frames, 150) == ["0", "F", "F", "4", "0"]
+
+
+async def test_a_stopped_sequencer_disconnects_the_client_and_its_order_is_rejected(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        client = await log_on_and_offer(venue)
+        with suspended(venue, "sequencer"):
+            await client.order("LATE", "buy 1 ALFA 10")
+            assert values(await client.until_closed(), 150) == []
+            await asyncio.sleep(1)  # the stall began slightly before the order arrived
+        reject = (await (await log_on(venue)).until("|11=LATE|"))[-1]
+        assert "|150=8|39=8|103=8|" in reject
+        assert "|58=LATE_ORDER: " in reject
+
+
+async def test_an_order_that_waited_in_the_socket_of_a_stopped_gateway_is_rejected(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        client = await log_on_and_offer(venue)
+        with suspended(venue, "gateway-1"):
+            await asyncio.sleep(0.5)  # heartbeats reach the gateway's sockets first
+            await client.order("LATE", "buy 1 ALFA 10")
+            await asyncio.sleep(3)
+        assert "|379=LATE|380=0|58=GATE_CLOSED: " in (await client.until("=LATE|"))[-1]
+
+
+async def test_a_client_at_the_in_flight_limit_is_disconnected_during_a_stall(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        client = await log_on(venue)
+        with suspended(venue, "matcher-a", "matcher-b"):
+            await client.until("|148=GATE_CLOSED|")
+            await client.send(b"".join(client.order_frame(f"N{n}", "buy 1 ALFA 10") for n in range(10_000)))
+            await client.until_closed()
+        assert [event["blocked_on"] for event in venue.events() if "blocked_on" in event] == ["in_flight_orders"]
