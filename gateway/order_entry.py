@@ -112,7 +112,7 @@ class _NumberRefusals(NamedTuple):
 
 _PRICE_REFUSALS = _NumberRefusals(Refusal.PRICE_MISSING, Refusal.PRICE_MALFORMED, Refusal.PRICE_OFF_TICK)
 _QUANTITY_REFUSALS = _NumberRefusals(Refusal.QUANTITY_MISSING, Refusal.QUANTITY_MALFORMED, Refusal.QUANTITY_OFF_LOT)
-_WRONG_SIDE = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1 or 2")
+_WRONG_SIDE = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
 _SCOPES = {
     ORDER_MASS_CANCEL_REQUEST: (b"530", range(1, 8)),
     ORDER_MASS_STATUS_REQUEST: (b"585", range(1, 9)),

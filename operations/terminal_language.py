@@ -17,6 +17,7 @@ from operations.record_text import printable
 
 HELP = """\
 buy|sell SYMBOL QUANTITY [@ PRICE] [day|gtc|ioc|fok]   without a price: a market order
+short|short-exempt SYMBOL QUANTITY ...                 like sell, marked as a short sale
 replace NUMBER [QUANTITY] [@ PRICE]                    QUANTITY is the new total, what has traded included
 cancel NUMBER                                          NUMBER is the one behind the #
 status NUMBER                                          what the venue says of it now
@@ -25,8 +26,10 @@ help, quit
 An order of an earlier terminal: cancel|status ORDERID SYMBOL buy|sell; status gives it a number
 On a drop copy reports come by themselves, and nothing can be traded: status ORDERID SYMBOL buy|sell, help, quit"""
 
+_SIDES = {"buy": "1", "sell": "2", "short": "5", "short-exempt": "6"}
+_SIDE = f"(?P<side>{'|'.join(_SIDES)})"
 _ORDER = re.compile(
-    r"(?P<side>buy|sell)\s+(?P<symbol>\S+)\s+(?P<quantity>\S+)(?:\s+@\s*(?P<price>\S+))?"
+    rf"{_SIDE}\s+(?P<symbol>\S+)\s+(?P<quantity>\S+)(?:\s+@\s*(?P<price>\S+))?"
     r"(?:\s+(?P<tif>day|gtc|ioc|fok))?",
     re.IGNORECASE,
 )
@@ -34,10 +37,9 @@ _REPLACE = re.compile(
     r"replace\s+#?(?P<number>\d+)(?:\s+(?P<quantity>[^\s@]+))?(?:\s+@\s*(?P<price>\S+))?", re.IGNORECASE
 )
 _ASK = re.compile(
-    r"(?P<what>cancel|status)\s+(?:#?(?P<number>\d+)|(?P<order_id>\S+)\s+(?P<symbol>\S+)\s+(?P<side>buy|sell))",
+    rf"(?P<what>cancel|status)\s+(?:#?(?P<number>\d+)|(?P<order_id>\S+)\s+(?P<symbol>\S+)\s+{_SIDE})",
     re.IGNORECASE,
 )
-_SIDES = {"buy": "1", "sell": "2"}
 _TIMES_IN_FORCE = {"day": "0", "gtc": "1", "ioc": "3", "fok": "4"}
 _SIDE_NAMES = {side: name for name, side in _SIDES.items()}
 _TIME_IN_FORCE_NAMES = {code: name for name, code in _TIMES_IN_FORCE.items()}
@@ -77,6 +79,7 @@ class TypedOrder:
         self.order_id, self.state, self.leaves, self.average = text[b"37"], text[b"39"], text[b"151"], text[b"6"]
         self.quantity, self.price = text.get(b"38", self.quantity), text.get(b"44", self.price)
         self.time_in_force = text.get(b"59", self.time_in_force)
+        self.side = text.get(b"54", self.side)  # a later replace must not change the short-sale marking
         if text[b"150"] in ("5", "I"):
             self.cl_ord_id = text[b"11"]
 

@@ -4,6 +4,7 @@ The stream's name says which participant and session ask; each record carries th
 FIX message it came from, which together name it for ever (architecture, sessions).
 """
 
+from collections.abc import Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -26,6 +27,12 @@ class Side(IntEnum):
 
     BUY = 1
     SELL = 2
+    SELL_SHORT = 5
+    SELL_SHORT_EXEMPT = 6
+
+
+BOOK_SIDES: Mapping[int, int] = {int(side): int(Side.BUY if side is Side.BUY else Side.SELL) for side in Side}
+"""Maps each supported Side to BUY or SELL. A short sale matches as a sell and keeps its own value in reports."""
 
 
 class OrderState(IntEnum):

@@ -1,6 +1,6 @@
 """An instrument as the matcher keeps it."""
 
-from exchange.records.order_entry import Side
+from exchange.records.order_entry import BOOK_SIDES, Side
 from exchange.records.reference_data import Units
 from exchange.symbol_partition.book import Book
 from exchange.symbol_partition.order_rules import LARGEST_INT
@@ -37,7 +37,8 @@ class Instrument:
         self.lift_band()
         self.halted = False
         self.book = book = Book(symbol)
-        self.sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
+        sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
+        self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
         """By an order's side: where it rests, and what it trades against."""
 
     def move_band(self, price: int) -> None:

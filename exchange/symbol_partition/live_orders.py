@@ -6,6 +6,7 @@ Found among the participant's own live orders: nothing is kept for it when an or
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from exchange.records.order_entry import BOOK_SIDES
 from exchange.symbol_partition.book import Order
 from exchange.symbol_partition.cl_ord_ids import ClOrdIds
 from exchange.symbol_partition.order_rules import GOOD_TILL_CANCEL
@@ -14,13 +15,16 @@ from exchange.symbol_partition.terms import ORDER_POSITION, SESSION, SIDE, TIME_
 
 
 def asked_about(ids: ClOrdIds, session: str | None, symbol: str | None, side: int | None) -> list[Order]:
-    """The participant's live orders, of one session, symbol and side where these are given."""
+    """The participant's live orders, of one session, symbol and side where these are given.
+
+    SELL includes short sales. SELL_SHORT and SELL_SHORT_EXEMPT select only the orders with that value.
+    """
     return [
         order
         for order in ids.live_positions.values()
         if (session is None or order.terms[SESSION] == session)
         and (symbol is None or order.level.side.symbol == symbol)
-        and (side is None or order.terms[SIDE] == side)
+        and (side is None or side in (order.terms[SIDE], BOOK_SIDES[order.terms[SIDE]]))
     ]
 
 

@@ -488,7 +488,7 @@ class Matcher:
     def _replace(self, position: int, now: int, entrance: Entrance, fields: tuple[Any, ...]) -> Outputs:
         """A ReplaceOrder: give its order new terms, in its place or behind all others; or say why not."""
         cl_ord_id, orig_cl_ord_id, order_position = fields[3:6]
-        symbol, _, _, time_in_force, quantity, price = fields[7:]
+        symbol, side, _, time_in_force, quantity, price = fields[7:]
         cause = Cause(position, now)
         target = None if entrance.ids is None else find_target(entrance.ids, orig_cl_ord_id, order_position)
         refusal = self._refusal_of_replacement(entrance, fields, target)
@@ -500,7 +500,7 @@ class Matcher:
         if time_in_force is None:
             time_in_force = target.terms[TIME_IN_FORCE]
         # What has traded cannot be taken back: a new total below it is what has traded (docs/rules.md, replacing).
-        terms = replaced(target.terms, cl_ord_id, time_in_force, max(quantity, target.cumulative), price)
+        terms = replaced(target.terms, cl_ord_id, side, time_in_force, max(quantity, target.cumulative), price)
         payload = tape_payloads.replaced(cause, entrance, fields, instrument.units, target, terms, not enters)
         outputs = [(self._to_tape, payload)]
         target.order.owner.supersede(
@@ -585,7 +585,7 @@ class Matcher:
             target = find_target(entrance.ids, cl_ord_id, order_position)
             if target is None or not (scope is None or scope.have(target.terms)):
                 refusal = Refusal.UNKNOWN_ORDER
-            elif (target.symbol != symbol or target.terms[SIDE] != side) and not by_order_id:
+            elif not target.matches(symbol, side) and not by_order_id:
                 refusal = Refusal.ORDER_MISMATCH
             else:
                 units = self.instruments[target.symbol].units
@@ -899,7 +899,7 @@ def _refusal_of_target(target: Target | None, symbol: str, side: int, account: s
     """Why a request may not change what it names. `account` is None when the request names none."""
     if target is None:
         return Refusal.UNKNOWN_ORDER
-    if target.symbol != symbol or target.terms[SIDE] != side:
+    if not target.matches(symbol, side):
         return Refusal.ORDER_MISMATCH
     if account is not None and target.terms[ACCOUNT] != account:
         return Refusal.ORDER_MISMATCH

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from msgpack import unpackb
 
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import OrderType, TimeInForce
+from exchange.records.order_entry import BOOK_SIDES, OrderType, TimeInForce
 from exchange.records.presence import DisconnectCompleted, GatewayAlive, SessionGone, SessionPresent
 from exchange.records.refusals import Refusal
 
@@ -102,7 +102,7 @@ def is_new_order(fields: tuple[Any, ...]) -> bool:
         and (price is None or type(price) is int)
         and 0 <= session_epoch <= LARGEST_INT
         and 0 <= msg_seq_num <= LARGEST_INT
-        and 1 <= side <= 2
+        and side in BOOK_SIDES
     )
 
 
@@ -122,18 +122,18 @@ def is_cancel_order(fields: tuple[Any, ...]) -> bool:
         and type(side) is int
         and 0 <= session_epoch <= LARGEST_INT
         and 0 <= msg_seq_num <= LARGEST_INT
-        and 1 <= side <= 2
+        and side in BOOK_SIDES
     )
 
 
 def is_replace_order(fields: tuple[Any, ...]) -> bool:
     """Whether the fields are those of a ReplaceOrder that a gateway can have written."""
-    return _has_types(fields, _REPLACE_ORDER) and 1 <= fields[8] <= 2
+    return _has_types(fields, _REPLACE_ORDER) and fields[8] in BOOK_SIDES
 
 
 def is_status_request(fields: tuple[Any, ...]) -> bool:
     """Whether the fields are those of a StatusRequest that a gateway can have written."""
-    return _has_types(fields, _STATUS_REQUEST) and 1 <= fields[7] <= 2
+    return _has_types(fields, _STATUS_REQUEST) and fields[7] in BOOK_SIDES
 
 
 def is_unacceptable_order(fields: tuple[Any, ...]) -> bool:
@@ -153,7 +153,7 @@ def is_mass_request(fields: tuple[Any, ...]) -> bool:
     scope, _, side, _, targets, refusal, _ = fields[4:]
     return (
         0 <= scope <= LARGEST_INT
-        and side in (None, 1, 2)
+        and (side is None or side in BOOK_SIDES)
         and all(type(target) is str for target in targets)
         and (refusal is None or refusal in _REFUSAL_NUMBERS)
     )

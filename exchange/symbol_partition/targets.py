@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import NO_ORDER, OrderState
+from exchange.records.order_entry import BOOK_SIDES, NO_ORDER, OrderState
 from exchange.records.routes import split_route
 from exchange.records.trade_tape import OrderCanceled, OrderExpired, OrderReplaced, Trade, TradeHalf
 from exchange.symbol_partition.book import Order
 from exchange.symbol_partition.cl_ord_ids import ClOrdIds
-from exchange.symbol_partition.terms import ORDER_POSITION, PRICE, QUANTITY, Terms
+from exchange.symbol_partition.terms import ORDER_POSITION, PRICE, QUANTITY, SIDE, Terms
 
 _NEW = int(OrderState.NEW)
 _PARTLY_FILLED = int(OrderState.PARTLY_FILLED)
@@ -36,6 +36,13 @@ class Target(NamedTuple):
     notional: int
     order: Order | None
     superseded: bool
+
+    def matches(self, symbol: str, side: int) -> bool:
+        """Return whether a request's Symbol(55) and Side(54) fit the order.
+
+        The sell sides are interchangeable (FIX 4.4 vol. 4, OrderCancelReplaceRequest). An unsupported side never fits.
+        """
+        return self.symbol == symbol and BOOK_SIDES[self.terms[SIDE]] == BOOK_SIDES.get(side)
 
 
 def find_target(ids: ClOrdIds, cl_ord_id: str, order_position: int | None) -> Target | None:

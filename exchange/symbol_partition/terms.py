@@ -11,6 +11,6 @@ Terms = tuple[Any, ...]
 PARTICIPANT, SESSION, ORDER_POSITION, CL_ORD_ID, ACCOUNT, SIDE, ORDER_TYPE, TIME_IN_FORCE, QUANTITY, PRICE = range(10)
 
 
-def replaced(terms: Terms, cl_ord_id: str, time_in_force: int, quantity: int, price: int) -> Terms:
+def replaced(terms: Terms, cl_ord_id: str, side: int, time_in_force: int, quantity: int, price: int) -> Terms:
     """The terms with what a replacement may change."""
-    return (*terms[:CL_ORD_ID], cl_ord_id, *terms[ACCOUNT:TIME_IN_FORCE], time_in_force, quantity, price)
+    return (*terms[:CL_ORD_ID], cl_ord_id, terms[ACCOUNT], side, terms[ORDER_TYPE], time_in_force, quantity, price)

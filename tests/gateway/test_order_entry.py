@@ -200,11 +200,12 @@ def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None
     assert outcome[1][3:6] == ("C1", "", 41)
 
 
-@pytest.mark.parametrize("side", ["0", "3", "5", "B", "11", "01"])
+@pytest.mark.parametrize("side", ["0", "3", "4", "B", "11", "01"])
 @pytest.mark.parametrize("msg_type", FIELDS)
 def test_a_side_that_is_none_is_answered_by_the_session(msg_type: str, side: str) -> None:
     fields = FIELDS[msg_type] | {"54": side, "55": "OMEGA"}
-    assert convert(msg_type, fields) == SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1 or 2")
+    reject = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
+    assert convert(msg_type, fields) == reject
 
 
 @pytest.mark.parametrize(

@@ -177,7 +177,7 @@ def _order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any
 
 def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
     symbol = choice.choice(("ALFA", "ALFA", "ALFA", "BETA", "NONE"))
-    side = choice.choice((1, 2))
+    side = choice.choice((1, 1, 1, 2, 5, 6))
     draw = choice.random()
     if draw < 0.85:
         return new_order(

@@ -92,7 +92,7 @@ class Reports:
     def follow_trade(self, trade: Trade) -> None:
         """Both halves say what the chain says, for the same quantity at the maker's price."""
         assert trade.quantity > 0
-        assert trade.maker.side != trade.taker.side
+        assert (trade.maker.side == 1) != (trade.taker.side == 1)
         assert trade.price == trade.maker.price
         if trade.taker.price is not None:
             assert (trade.price <= trade.taker.price) if trade.taker.side == 1 else (trade.price >= trade.taker.price)

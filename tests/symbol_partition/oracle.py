@@ -284,7 +284,7 @@ class SlowMatcher:
                         tape.append(
                             OrderExpired(
                                 *self.head(Kind.ORDER_EXPIRED), order.participant, order.session, order.position,
-                                order.cl_ord_id, order.account, symbol, self.instruments[symbol].units, side,
+                                order.cl_ord_id, order.account, symbol, self.instruments[symbol].units, order.side,
                                 order.order_type, order.time_in_force, order.quantity, order.price, order.cumulative,
                                 order.notional,
                             )
@@ -358,7 +358,7 @@ class SlowMatcher:
 
     def queue(self, symbol: str, side: int) -> list[SlowOrder]:
         """Live orders in the order in which they trade: best price first, then by place."""
-        resting = [order for order in self.orders if (order.symbol, order.side) == (symbol, side) and order.leaves > 0]
+        resting = [order for order in self.orders if book_of(order) == (symbol, side) and order.leaves > 0]
         return sorted(resting, key=lambda order: (sign(side) * (order.price or 0), order.place))
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
@@ -448,6 +448,7 @@ class SlowMatcher:
         order.cl_ord_id = request.cl_ord_id
         order.quantity = max(request.quantity, order.cumulative)
         order.price = request.price
+        order.side = request.side
         if request.time_in_force is not None:
             order.time_in_force = request.time_in_force
         tape: list[Any] = [
@@ -479,7 +480,7 @@ class SlowMatcher:
             refusal = Refusal.UNKNOWN_SYMBOL
         elif order is None:
             refusal = Refusal.UNKNOWN_ORDER
-        elif (order.symbol, order.side) != (request.symbol, request.side) and not by_order_id:
+        elif book_of(order) != book_of(request) and not by_order_id:
             refusal = Refusal.ORDER_MISMATCH
         else:
             asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
@@ -564,7 +565,7 @@ class SlowMatcher:
                 order.participant == participant
                 and (request.whole_participant or order.session == session)
                 and request.symbol in (None, order.symbol)
-                and request.side in (None, order.side)
+                and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
             ):
                 if cancels:
                     tape.append(self.end_canceled(order, asked, EndReason.MASS_CANCEL))
@@ -746,7 +747,7 @@ class SlowMatcher:
             yield Refusal.UNKNOWN_ORDER
             return
         instrument = self.instruments[order.symbol]
-        if (order.symbol, order.side) != (request.symbol, request.side):
+        if book_of(order) != book_of(request):
             yield Refusal.ORDER_MISMATCH
         if isinstance(request, ReplaceOrder) and request.account not in (None, order.account):
             yield Refusal.ORDER_MISMATCH
@@ -801,6 +802,11 @@ class SlowMatcher:
         if isinstance(request, CancelOrder | UnacceptableCancel):
             return CancelRefused(*self.head(Kind.CANCEL_REFUSED), *answer)
         return ReplaceRefused(*self.head(Kind.REPLACE_REFUSED), *answer)
+
+
+def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:
+    """Return the symbol and the side of its book: short sales (5 and 6) are sells."""
+    return order.symbol, SELL if order.side in (5, 6) else order.side
 
 
 def sign(side: int) -> int:

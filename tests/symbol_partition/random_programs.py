@@ -41,6 +41,8 @@ from tests.symbol_partition.tape import BUY, DAY, EPOCH, FOK, GTC, IOC, LIMIT, M
 
 LARGEST_ORDER = 30
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
+SELLS = (SELL, 5, 6)
+SIDES = (BUY, BUY, BUY, *SELLS)
 BANDS = (None, None, 150, 333, 500, 20_000)
 A_DAY = 86_400 * SECOND
 
@@ -122,7 +124,7 @@ class RandomProgram:
 
     def enter(self) -> Step:
         session = self.choice.choice(SESSIONS)
-        side = self.choice.choice((BUY, SELL))
+        side = self.choice.choice(SIDES)
         symbol = self.choice.choice(("ALFA",) * 30 + ("BETA", "BETA", "NONE"))
         order_type = MARKET if self.one_in(8) else LIMIT
         time_in_force = self.choice.choice((DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK))
@@ -170,8 +172,10 @@ class RandomProgram:
         if order is None:
             return session, None, (cl_ord_id, "N9", None), ("ALFA", BUY)
         symbol, side = order.symbol, order.side
+        if side != BUY and self.one_in(3):
+            side = self.choice.choice(SELLS)
         if self.one_in(15):
-            symbol, side = self.choice.choice(("ALFA", "BETA", "NONE")), self.choice.choice((BUY, SELL))
+            symbol, side = self.choice.choice(("ALFA", "BETA", "NONE")), self.choice.choice(SIDES)
         return session, order, (cl_ord_id, *self.name_of(session, order)), (symbol, side)
 
     def cancel(self) -> Step:
@@ -251,7 +255,7 @@ class RandomProgram:
             session,
             make(
                 EPOCH, self.position, self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
-                self.choice.choice((None, None, BUY, SELL)), self.one_in(3), ("sym-1", "sym-2"), *refused,
+                self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *refused,
             ),
         )  # fmt: skip
 

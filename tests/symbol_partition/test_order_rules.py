@@ -179,14 +179,14 @@ def test_an_order_passes_if_and_only_if_each_field_is_of_its_type_and_range(chan
         for at, (field, wanted) in enumerate(zip(fields, expected, strict=True))
     )
     assert is_new_order(fields) is (
-        proper and 0 <= fields[1] <= LARGEST_INT and 0 <= fields[2] <= LARGEST_INT and fields[6] in (1, 2)
+        proper and 0 <= fields[1] <= LARGEST_INT and 0 <= fields[2] <= LARGEST_INT and fields[6] in (1, 2, 5, 6)
     )
 
 
 @pytest.mark.parametrize(("fields", "check", "at"), [(ORDER, is_new_order, 6), (CANCEL, is_cancel_order, 7)])
 def test_a_side_is_buy_or_sell(fields: tuple[Any, ...], check: Any, at: int) -> None:
-    passed = [side for side in range(-1, 6) if check((*fields[:at], side, *fields[at + 1 :]))]
-    assert passed == [1, 2]
+    passed = [side for side in range(-1, 9) if check((*fields[:at], side, *fields[at + 1 :]))]
+    assert passed == [1, 2, 5, 6]
 
 
 @pytest.mark.parametrize(
