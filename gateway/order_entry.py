@@ -353,7 +353,7 @@ class OrderEntry:
             listing = self._listings.get(symbol) or self._find(symbol)
             partition = self._partition_of(fields, listing.partition)
             order_type, time_in_force, quantity, price = _terms(
-                fields, listing, _RESTING_ORDER_TYPES, _RESTING_TIMES_IN_FORCE, not_offered
+                fields, listing, _RESTING_ORDER_TYPES, _RESTING_TIMES_IN_FORCE, not_offered, is_replace=True
             )
         except _UnacceptableError as error:
             return _refused_by(partition, unacceptable_replace, message, error.refusal, error.detail)
@@ -475,8 +475,12 @@ def _terms(
     order_types: Mapping[bytes, int],
     times_in_force: Mapping[bytes, int],
     not_offered: bytes | None,
-) -> tuple[int, int, int, int | None]:
-    """(order type, time in force, lots, ticks or None). Refusals come in the order of `Refusal`'s members."""
+    is_replace: bool = False,
+) -> tuple[int, int, int | None, int | None]:
+    """(order type, time in force, lots, ticks or None). Refusals come in the order of `Refusal`'s members.
+
+    A replace request may omit Price(44) and OrderQty(38). An omitted value is returned as None.
+    """
     order_type = order_types.get(fields[b"40"])
     if order_type is None:
         raise _UnacceptableError(Refusal.UNSUPPORTED_ORDER_TYPE, fields[b"40"])
@@ -488,10 +492,11 @@ def _terms(
         raise _UnacceptableError(Refusal.UNSUPPORTED_TERM, not_offered)
     # A market order's Price is not looked at: it has none.
     mantissa, decimals, lot_mantissa, lot_decimals = listing.units
-    price = None
-    if order_type == _LIMIT:
+    price = quantity = None
+    if order_type == _LIMIT and (b"44" in fields or not is_replace):
         price = _units_of(fields.get(b"44"), mantissa, decimals, listing.ticks, _PRICE_REFUSALS)
-    quantity = _units_of(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REFUSALS)
+    if b"38" in fields or not is_replace:
+        quantity = _units_of(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REFUSALS)
     return order_type, time_in_force, quantity, price
 
 

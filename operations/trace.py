@@ -189,7 +189,7 @@ class _Search:
     def _take_request(self, record: Record, kind: str, fields: Mapping[str, Any]) -> None:
         self._causes.add(record.position)
         self._learn(record.position)
-        if _asked(kind, fields) in (*_ORDERS, "replace_order"):
+        if _asked(kind, fields) in (*_ORDERS, "replace_order", "cancel_order"):
             self._cl_ord_ids.add(fields["cl_ord_id"])
             self._learn(fields["cl_ord_id"])
         _, _, session = record.stream.rpartition("/")

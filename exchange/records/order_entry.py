@@ -111,8 +111,8 @@ class CancelOrder(NamedTuple):
 class ReplaceOrder(NamedTuple):
     """OrderCancelReplaceRequest(G), converted. Names its order as a CancelOrder does.
 
-    `quantity` is the order's new total in lots, what has traded included; `price` in ticks. `time_in_force` and
-    `account` are None where the message had none: they stay as they are.
+    `quantity` is the order's new total in lots, what has traded included; `price` in ticks. `account`, `time_in_force`,
+    `quantity` and `price` are None if the message omits them: the order keeps its current value.
     """
 
     kind: int
@@ -126,7 +126,7 @@ class ReplaceOrder(NamedTuple):
     side: int
     order_type: int
     time_in_force: int | None
-    quantity: int
+    quantity: int | None
     price: int | None
 
 
@@ -311,7 +311,7 @@ def replace_order(
     side: int,
     order_type: int,
     time_in_force: int | None,
-    quantity: int,
+    quantity: int | None,
     price: int | None,
 ) -> ReplaceOrder:
     """A ReplaceOrder with its kind filled in."""

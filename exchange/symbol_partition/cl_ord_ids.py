@@ -6,7 +6,7 @@ use is seen (FIX 4.4 vol. 1, ClOrdID(11) is unique) and a late cancel gets the o
 """
 
 from collections.abc import Iterator, Mapping, Reversible, Sequence
-from itertools import compress, islice
+from itertools import compress, islice, repeat
 from typing import Any
 
 from exchange.decoding.snapshot import Part
@@ -32,7 +32,7 @@ class Generation:
     def __init__(self, number: int) -> None:
         self.number = number
         self.positions: dict[str, int] = {}
-        """ClOrdID to order position, NO_ORDER for a refused order or a request."""
+        """ClOrdID to order position, NO_ORDER for a rejected order or request and for a mass cancel."""
         self.ended: dict[int, bytes] = {}
         """Order position to the tape record that ended the order, as it was published."""
         self.pages: list[bytes] = []
@@ -70,7 +70,9 @@ class Generation:
         """The ids that are in no page, their positions, and the records that ended those orders."""
         count = len(self.positions) - self._in_pages
         positions = _last(self.positions.values(), count)
-        return _last(self.positions, count), positions, [*map(self.ended.get, positions)]
+        # An order has one ID per replace and cancel. Store its record only with the first of them in the page.
+        records = dict(zip(positions, map(self.ended.get, positions), strict=True))
+        return _last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))]
 
     def _add(self, ids: Sequence[str], positions: Sequence[int], records: Sequence[bytes | None]) -> None:
         self.positions.update(zip(ids, positions, strict=True))

@@ -471,7 +471,7 @@ class Matcher:
         assert ids is not None and target is not None and target.order is not None
         order = target.order
         order.level.side.remove(order)
-        ids.remember(cl_ord_id, NO_ORDER, None, self._remembered_orders)
+        ids.remember(cl_ord_id, target.position, None, self._remembered_orders)
         instrument = self.instruments[symbol]
         asked = (entrance.session, session_epoch, msg_seq_num, cl_ord_id)
         return self._alone(self._end_canceled(cause, asked, instrument, order, EndReason.REQUESTED))
@@ -496,6 +496,7 @@ class Matcher:
             return self._refuse_request(Kind.REPLACE_REFUSED, cause, entrance, fields, target, refusal)
         assert target is not None and target.order is not None
         instrument = self.instruments[symbol]
+        quantity, price = _fill_omitted(target, quantity, price)
         enters = _enters_again(target, quantity, price)
         if time_in_force is None:
             time_in_force = target.terms[TIME_IN_FORCE]
@@ -526,6 +527,7 @@ class Matcher:
         if refusal is not None:
             return refusal
         assert target is not None and instrument is not None
+        quantity, price = _fill_omitted(target, quantity, price)
         # What keeps its place enters nothing: it is judged by neither a halt nor the band.
         return refusal_of_the_moment(price, instrument) if _enters_again(target, quantity, price) else None
 
@@ -863,6 +865,12 @@ class Matcher:
             ids.rest(terms[CL_ORD_ID], terms[ORDER_POSITION], order)
             if terms[ORDER_POSITION] in self._routes.live:
                 self._routes.participants.add(terms[PARTICIPANT])
+
+
+def _fill_omitted(target: Target, quantity: int | None, price: int | None) -> tuple[int, int]:
+    """Return a replace request's total quantity and price, with the order's current value for an omitted one."""
+    terms = target.terms
+    return terms[QUANTITY] if quantity is None else quantity, terms[PRICE] if price is None else price
 
 
 def _enters_again(target: Target, quantity: int, price: int) -> bool:

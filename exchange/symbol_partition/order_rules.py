@@ -44,7 +44,7 @@ _INT_OR_NONE = (int, type(None))
 _STR_OR_NONE = (str, type(None))
 _HEAD = (int, int, int)
 """Kind, session epoch, MsgSeqNum."""
-_REPLACE_ORDER = _types(*_HEAD, str, str, _INT_OR_NONE, _STR_OR_NONE, str, int, int, _INT_OR_NONE, int, _INT_OR_NONE)
+_REPLACE_ORDER = _types(*_HEAD, str, str, _INT_OR_NONE, _STR_OR_NONE, str, int, int, *[_INT_OR_NONE] * 3)
 _STATUS_REQUEST = _types(*_HEAD, _STR_OR_NONE, str, _INT_OR_NONE, str, int)
 _UNACCEPTABLE_ORDER = _types(*_HEAD, str, _STR_OR_NONE, str, int, int, str)
 _UNACCEPTABLE_REQUEST = _types(*_HEAD, str, str, _INT_OR_NONE, str, int, int, str)
@@ -222,17 +222,19 @@ def refusal_of_terms(
 
 
 def refusal_of_replacement_terms(
-    order_type: int, time_in_force: int | None, price: int | None, quantity: int, limits: Limits
+    order_type: int, time_in_force: int | None, price: int | None, quantity: int | None, limits: Limits
 ) -> Refusal | None:
     """Why new terms for an order of a known instrument are refused, None if they are not.
 
     What is replaced rests in the book, so that its new terms must be able to: a limit, good for the day or till
-    canceled. `time_in_force` is None when the order keeps its own.
+    canceled. `time_in_force`, `price` and `quantity` are None when the order keeps its own.
     """
     if order_type != LIMIT:
         return Refusal.UNSUPPORTED_ORDER_TYPE
     if time_in_force not in _RESTING_TIMES_IN_FORCE:
         return Refusal.UNSUPPORTED_TIME_IN_FORCE
+    # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
+    price, quantity = 1 if price is None else price, 1 if quantity is None else quantity
     return refusal_of_terms(order_type, GOOD_TILL_CANCEL, price, quantity, limits)
 
 

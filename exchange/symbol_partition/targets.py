@@ -7,6 +7,7 @@ participant's (architecture, sessions).
 from typing import NamedTuple
 
 from exchange.records.codec import decode
+from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
 from exchange.records.order_entry import BOOK_SIDES, NO_ORDER, OrderState
 from exchange.records.routes import split_route
@@ -60,7 +61,7 @@ def find_target(ids: ClOrdIds, cl_ord_id: str, order_position: int | None) -> Ta
     order = ids.live_positions.get(order_position)
     if order is not None:
         return live_target(order, superseded)
-    return _ended(ids, order_position)
+    return _ended(ids, order_position, cl_ord_id)
 
 
 def live_target(order: Order, superseded: bool = False) -> Target:
@@ -73,7 +74,7 @@ def live_target(order: Order, superseded: bool = False) -> Target:
     )
 
 
-def _ended(ids: ClOrdIds, order_position: int) -> Target | None:
+def _ended(ids: ClOrdIds, order_position: int, cl_ord_id: str) -> Target | None:
     payload = ids.ended_order(order_position)
     if payload is None:
         return None
@@ -82,7 +83,9 @@ def _ended(ids: ClOrdIds, order_position: int) -> Target | None:
         return _traded(Trade(*fields), order_position)
     if fields[0] == Kind.ORDER_CANCELED:
         canceled = OrderCanceled(*fields)
-        return _not_traded(canceled, canceled.order_cl_ord_id, _CANCELED)
+        # A client that asks by the cancel's ClOrdID expects that ID in the reply, as in the report of the cancel.
+        by_cancel_id = canceled.reason == EndReason.REQUESTED and canceled.cl_ord_id == cl_ord_id
+        return _not_traded(canceled, cl_ord_id if by_cancel_id else canceled.order_cl_ord_id, _CANCELED)
     if fields[0] == Kind.ORDER_EXPIRED:
         expired = OrderExpired(*fields)
         return _not_traded(expired, expired.cl_ord_id, _EXPIRED)

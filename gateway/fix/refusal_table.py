@@ -109,7 +109,7 @@ REQUEST_REFUSALS: Final[dict[int, RequestRefusal]] = {
         "the order has a term that the venue does not offer",
         "Leave out the tag that is named; without it the order is another, so the venue does not do that by itself.",
     ),
-    Refusal.PRICE_MISSING: RequestRefusal(OTHER, OTHER, "a limit order needs Price(44)", "Send 44."),
+    Refusal.PRICE_MISSING: RequestRefusal(OTHER, None, "a limit order needs Price(44)", "Send 44."),
     Refusal.PRICE_MALFORMED: RequestRefusal(
         OTHER,
         OTHER,
@@ -119,7 +119,7 @@ REQUEST_REFUSALS: Final[dict[int, RequestRefusal]] = {
     Refusal.PRICE_OFF_TICK: RequestRefusal(
         OTHER, OTHER, "Price(44) is not a multiple of the tick", "Round the price to the instrument's tick."
     ),
-    Refusal.QUANTITY_MISSING: RequestRefusal(13, OTHER, "OrderQty(38) is missing", "Send 38."),
+    Refusal.QUANTITY_MISSING: RequestRefusal(13, None, "OrderQty(38) is missing", "Send 38."),
     Refusal.QUANTITY_MALFORMED: RequestRefusal(
         13,
         OTHER,

@@ -218,7 +218,7 @@ def _request_on(choice: random.Random, position: int, cl_ord_id: str, order: Ord
     if draw < 0.7:
         return replace_order(
             1, position, *which, order.account, order.symbol, order.side, 2, choice.choice((None, 0, 1)),
-            choice.randrange(1, 55), choice.choice((order.price, choice.randrange(95, 106))),
+            choice.choice((None, choice.randrange(1, 55))), choice.choice((None, order.price, choice.randrange(95, 106))),
         )  # fmt: skip
     if draw < 0.9:
         request_id = choice.choice((None, "Q"))

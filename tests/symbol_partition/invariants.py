@@ -33,6 +33,7 @@ class Told:
     traded: int = 0
     notional: int = 0
     ended_as: int | None = None
+    cancel_id: str | None = None
 
     @property
     def quantity(self) -> int:
@@ -77,7 +78,7 @@ class Reports:
                     assert record.leaves == told.leaves
                 case OrderStatus():
                     told = self.orders[record.order_position]
-                    assert terms_of(record) == told.terms
+                    assert terms_of(record) in (told.terms, (told.cancel_id, *told.terms[1:]))
                     assert (record.cumulative, record.notional) == (told.traded, told.notional)
                     assert (record.leaves, record.order_state) == (told.leaves, told.state)
                 case MassCanceled() | MassStatusTold():
@@ -125,6 +126,7 @@ class Reports:
         assert (id_of_the_order, *terms_of(record)[1:]) == told.terms
         assert (record.cumulative, record.notional) == (told.traded, told.notional)
         assert record.cumulative < record.quantity
+        told.cancel_id = record.cl_ord_id
         told.ended_as = CANCELED if isinstance(record, OrderCanceled) else EXPIRED
 
     def live(self, record: OrderReplaced | OrderCanceled | OrderExpired | OrderRestated | TradeHalf) -> Told:

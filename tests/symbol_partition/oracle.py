@@ -105,6 +105,7 @@ class SlowOrder:
     place: int
     fills: list[tuple[int, int]] = field(default_factory=list)
     ended_as: int | None = None
+    cancel_id: str | None = None
 
     @property
     def cumulative(self) -> int:
@@ -432,15 +433,19 @@ class SlowMatcher:
             return [self.refuse_request(participant, session, request, refusal, "")]
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
         assert order is not None
-        self.use(participant, request.cl_ord_id)
+        self.use(participant, request.cl_ord_id, order.position)
+        order.cancel_id = request.cl_ord_id
         asked = (session, request.session_epoch, request.msg_seq_num, request.cl_ord_id)
         return [self.end_canceled(order, asked, EndReason.REQUESTED)]
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
+        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        if order is not None and order.leaves and order.symbol == request.symbol:
+            omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
+            request = request._replace(**{name: getattr(order, name) for name in omitted})
         refusal = next(self.refusals_of_request(participant, request), None)
         if refusal is not None:
             return [self.refuse_request(participant, session, request, refusal, "")]
-        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
         assert order is not None
         loses_place = self.loses_place(order, request)
         former_id = order.cl_ord_id
@@ -484,7 +489,8 @@ class SlowMatcher:
             refusal = Refusal.ORDER_MISMATCH
         else:
             asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
-            return self.status_of(order, participant, asked)
+            status = self.status_of(order, participant, asked)
+            return status._replace(cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
         return StatusUnknown(
             *self.head(Kind.STATUS_UNKNOWN), participant, session, request.session_epoch, request.msg_seq_num,
             request.request_id, request.cl_ord_id, request.symbol, request.side, refusal,
@@ -698,16 +704,13 @@ class SlowMatcher:
             yield Refusal.DUPLICATE_CL_ORD_ID
 
     def refusals_of_price_and_quantity(
-        self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int
+        self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int | None
     ) -> Iterator[Refusal]:
-        if order_type == LIMIT:
-            if price is None:
-                yield Refusal.PRICE_MISSING
-            elif price < 1 or price * instrument.largest_order >= 2**63:
-                yield Refusal.PRICE_MALFORMED
-        if quantity < 1:
+        if order_type == LIMIT and price is not None and not 0 < price * instrument.largest_order < 2**63:
+            yield Refusal.PRICE_MALFORMED
+        if quantity is not None and quantity < 1:
             yield Refusal.QUANTITY_MALFORMED
-        if quantity > instrument.largest_order:
+        if quantity is not None and quantity > instrument.largest_order:
             yield Refusal.QUANTITY_TOO_LARGE
 
     def refusals_of_order(self, participant: str, order: NewOrder) -> Iterator[Refusal]:
@@ -719,6 +722,8 @@ class SlowMatcher:
         if order.time_in_force not in (DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL):
             yield Refusal.UNSUPPORTED_TIME_IN_FORCE
         instrument = self.instruments[order.symbol]
+        if order.order_type == LIMIT and order.price is None:
+            yield Refusal.PRICE_MISSING
         yield from self.refusals_of_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
         if self.is_account_unknown(participant, order.account):
             yield Refusal.UNKNOWN_ACCOUNT

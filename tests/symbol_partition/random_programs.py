@@ -186,8 +186,8 @@ class RandomProgram:
         session, order, ids, (symbol, side) = self.target()
         traded, quantity, price = (0, 9, 100) if order is None else (order.cumulative, order.quantity, order.price)
         totals = (traded - 1, traded, traded + 1, quantity - 1, quantity, quantity + 1, self.choice.randrange(1, 20))
-        total = max(1, self.choice.choice(totals))
-        new_price = self.choice.choice((price, price, price, self.price(side), self.price(side)))
+        total = None if self.one_in(5) else max(1, self.choice.choice(totals))
+        new_price = self.choice.choice((price, price, None, self.price(side), self.price(side)))
         order_type, time_in_force = LIMIT, self.choice.choice((None, None, DAY, GTC))
         account = None if order is None or self.one_in(2) else order.account
         if self.one_in(15):

@@ -185,10 +185,10 @@ def test_a_replacement_says_the_new_terms_who_asked_and_whether_the_place_was_ke
 def test_a_refused_replacement_says_which_order_it_named_and_its_state() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    assert partition.replace("ACME-2", "A2", "A1", BUY, 10, None) == [
+    assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
         ReplaceRefused(
             Kind.REPLACE_REFUSED, 6, 0, time_of(6), "ACME", "ACME-2", EPOCH, 6, "A2", "A1", 5, 0, None,
-            Refusal.PRICE_MISSING, "",
+            Refusal.PRICE_MALFORMED, "",
         )
     ]  # fmt: skip
 

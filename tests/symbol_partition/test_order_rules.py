@@ -45,7 +45,7 @@ CHECKS = [
     (CANCEL, is_cancel_order, {5}),
     (BAD_ORDER, is_unacceptable_order, {4}),
     (BAD_CANCEL, is_unacceptable_request, {5}),
-    (REPLACE, is_replace_order, {5, 6, 10, 12}),
+    (REPLACE, is_replace_order, {5, 6, 10, 11, 12}),
     (STATUS, is_status_request, {3, 5}),
     (BAD_REPLACE, is_unacceptable_request, {5}),
 ]
@@ -96,7 +96,7 @@ def test_terms_are_refused_for_the_first_reason_that_holds(
         (1, 9, None, 0, Refusal.UNSUPPORTED_ORDER_TYPE),
         (2, 3, None, 0, Refusal.UNSUPPORTED_TIME_IN_FORCE),
         (2, 4, None, 0, Refusal.UNSUPPORTED_TIME_IN_FORCE),
-        (2, None, None, 0, Refusal.PRICE_MISSING),
+        (2, None, None, 0, Refusal.QUANTITY_MALFORMED),
         (2, 0, 0, 0, Refusal.PRICE_MALFORMED),
         (2, 1, 5000, 0, Refusal.QUANTITY_MALFORMED),
         (2, None, 5000, 101, Refusal.QUANTITY_TOO_LARGE),
