@@ -15,7 +15,8 @@ Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Defau
 
 def console() -> Console:
     """Output for a human; in a pipe wide enough that no column is cut."""
-    return Console() if sys.stdout.isatty() else Console(width=200)
+    # Without emoji=False, rich would replace the ":X:" in a symbol such as "A:X:B".
+    return Console(width=None if sys.stdout.isatty() else 200, emoji=False)
 
 
 def read_password(command: str, prompt: str) -> str:

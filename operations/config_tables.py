@@ -96,11 +96,15 @@ class ProcessTable(Table):
 class InstrumentTable(Table):
     """`[[instrument]]`."""
 
-    symbol: Name
+    # Unlike a Name, a symbol is never part of a stream name, a role or a path, so it may contain their separators.
+    symbol: str = Field(
+        pattern=r"^[A-Za-z0-9][A-Za-z0-9_./:+=&-]{0,31}$",
+        description="1 to 32 of A-Z a-z 0-9 _ . - / : + = & in quotes, starting with a letter or digit",
+    )
     partition: SymbolPartitionName
     tick: DecimalText
     lot: DecimalText
-    largest_order: int = Field(ge=1, le=1_000_000_000, description="lots, 1 to 1000000000")
+    largest_order: int = Field(ge=1, le=10**18, description="lots, 1 to 10^18")
     price_band: str | None = Field(
         default=None,
         pattern=f"^{_PERCENT.pattern}$",

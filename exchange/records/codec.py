@@ -22,6 +22,16 @@ encode: Callable[[Sequence[Any]], bytes] = msgpack.Packer(autoreset=True).pack
 The packer's own method, reused and without a call around it: it runs for every record.
 """
 
+Notional = int | str
+"""The sum of price times quantity over an order's fills, in ticks times lots. Read it with `int()`.
+
+MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal digits (docs/decisions/0033).
+"""
+
+# msgpack calls `default` only for a value that it cannot pack, and `int.__repr__` raises TypeError for other types.
+encode_with_notional: Callable[[Sequence[Any]], bytes] = msgpack.Packer(autoreset=True, default=int.__repr__).pack
+"""Encode like `encode`, for a record or snapshot with a `Notional` that may exceed 64 bits."""
+
 
 decode: Callable[[bytes], tuple[Any, ...]] = partial(msgpack.unpackb, use_list=False)
 """The fields of a payload that a decoder of ours wrote. Raises ValueError or a subclass for bytes that are not msgpack.

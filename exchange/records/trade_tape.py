@@ -8,6 +8,7 @@ MsgSeqNum. All but Trade travel to the participant unchanged.
 
 from typing import NamedTuple
 
+from exchange.records.codec import Notional
 from exchange.records.reference_data import Units
 
 STREAM = "tape"
@@ -86,7 +87,7 @@ class TradeHalf(NamedTuple):
     price: int | None
     cumulative: int
     leaves: int
-    notional: int
+    notional: Notional
 
 
 class Trade(NamedTuple):
@@ -137,7 +138,7 @@ class OrderCanceled(NamedTuple):
     quantity: int
     price: int | None
     cumulative: int
-    notional: int
+    notional: Notional
     reason: int
 
 
@@ -206,7 +207,7 @@ class OrderReplaced(NamedTuple):
     price: int | None
     cumulative: int
     leaves: int
-    notional: int
+    notional: Notional
     keeps_priority: bool
 
 
@@ -230,7 +231,7 @@ class OrderExpired(NamedTuple):
     quantity: int
     price: int | None
     cumulative: int
-    notional: int
+    notional: Notional
 
 
 class OrderRestated(NamedTuple):
@@ -257,7 +258,7 @@ class OrderRestated(NamedTuple):
     price: int | None
     cumulative: int
     leaves: int
-    notional: int
+    notional: Notional
 
 
 class OrderStatus(NamedTuple):
@@ -288,7 +289,7 @@ class OrderStatus(NamedTuple):
     price: int | None
     cumulative: int
     leaves: int
-    notional: int
+    notional: Notional
     order_state: int
 
 

@@ -7,6 +7,7 @@ one Fill per own half, without the counterparty. What tells of the symbol partit
 
 from typing import NamedTuple
 
+from exchange.records.codec import Notional
 from exchange.records.kinds import Kind
 from exchange.records.reference_data import Units
 
@@ -42,7 +43,7 @@ class Fill(NamedTuple):
     price: int | None
     cumulative: int
     leaves: int
-    notional: int
+    notional: Notional
     last_price: int
     last_quantity: int
     liquidity: int

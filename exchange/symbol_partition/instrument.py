@@ -16,7 +16,7 @@ class Instrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
-        "book", "halted", "highest_price", "largest_order", "largest_price", "last_price", "lowest_price",
+        "book", "halted", "highest_price", "largest_order", "last_price", "lowest_price",
         "price_band", "sides", "symbol", "units",
     )  # fmt: skip
 
@@ -25,8 +25,6 @@ class Instrument:
         self.units = units
         self.largest_order = largest_order
         """In lots."""
-        self.largest_price = LARGEST_INT // largest_order
-        """In ticks: whatever an order trades at, its notional fits a record."""
         self.price_band = price_band
         """In hundredths of a percent of the last trade's price; None for no band."""
         self.last_price: int | None
@@ -47,10 +45,10 @@ class Instrument:
         width = price * self.price_band // WHOLE_BAND or 1  # or a price of few ticks could never move again
         self.last_price = price
         self.lowest_price = max(1, price - width)
-        self.highest_price = min(self.largest_price, price + width)
+        self.highest_price = min(LARGEST_INT, price + width)
 
     def lift_band(self) -> None:
         """Any price is inside until the next trade."""
         self.last_price = None
         self.lowest_price = 1
-        self.highest_price = self.largest_price
+        self.highest_price = LARGEST_INT

@@ -11,7 +11,7 @@ from typing import Any
 from exchange.decoding.build import digest_of_sources
 from exchange.decoding.snapshot import Part
 from exchange.records import clock, epochs, heartbeat, operator_commands, projection, reference_data, trade_tape
-from exchange.records.codec import decode, encode
+from exchange.records.codec import decode, encode, encode_with_notional
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
 from exchange.records.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
@@ -423,7 +423,7 @@ class Matcher:
                 (*maker_terms, maker_terms[QUANTITY] - maker_leaves, maker_leaves, maker.notional),
                 (*terms, quantity - leaves, leaves, notional),
             )  # fmt: skip
-            payload = encode(trade)
+            payload = encode_with_notional(trade)
             outputs.append((to_tape, routes.trade(trade, payload) if routes.live else payload))
             if not maker_leaves:
                 maker.owner.end(maker_terms[CL_ORD_ID], maker_terms[ORDER_POSITION], payload, self._remembered_orders)
@@ -804,7 +804,7 @@ class Matcher:
             yield from ids.younger.parts(participant)
 
     def _encode_state(self) -> bytes:
-        return encode(
+        return encode_with_notional(
             (
                 _SNAPSHOT_FORMAT,
                 self._remembered_orders,
@@ -860,7 +860,7 @@ class Matcher:
     def _restore_orders(self, side: BookSide, states: Sequence[tuple[Any, ...]]) -> None:
         for terms, leaves, notional in states:
             ids = self._participants[terms[PARTICIPANT]]
-            order = Order(terms[PRICE], leaves, notional, terms, ids)
+            order = Order(terms[PRICE], leaves, int(notional), terms, ids)
             side.add(order)
             ids.rest(terms[CL_ORD_ID], terms[ORDER_POSITION], order)
             if terms[ORDER_POSITION] in self._routes.live:

@@ -7,7 +7,7 @@ its end. What another session has asked for is told the order's own way, since a
 from collections.abc import Container
 from typing import Any
 
-from exchange.records.codec import decode, encode
+from exchange.records.codec import decode, encode_with_notional
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
 from exchange.records.record import Outputs
@@ -58,7 +58,9 @@ class OrderRoutes:
         other = self.live.get(taker[_ORDER_POSITION])
         if own is None and other is None:
             return payload
-        return encode((*told, maker if own is None else (*maker, own), taker if other is None else (*taker, other)))
+        return encode_with_notional(
+            (*told, maker if own is None else (*maker, own), taker if other is None else (*taker, other))
+        )
 
     def add(self, outputs: Outputs, request: int, live_orders: Container[int]) -> Outputs:
         """All else that the input at position `request` causes, with its way back; trades have theirs.

@@ -16,7 +16,7 @@ from exchange.records.presence import DisconnectCompleted, GatewayAlive, Session
 from exchange.records.refusals import Refusal
 
 LARGEST_INT = 2**63 - 1
-"""No int in a record is larger, so that any reader can keep it in 64 bits, signed."""
+"""No int in a record is larger, except a Notional, so that any reader can keep it in 64 bits, signed."""
 
 LONGEST_PAYLOAD = 65_536
 """Bytes of one input payload. A longer one is refused unread: no text in a record can be longer than its payload.
@@ -60,7 +60,6 @@ _GATEWAY_ALIVE = (int, int)
 class Limits(Protocol):
     """What an instrument says of the orders it takes: prices in ticks, `largest_order` in lots."""
 
-    largest_price: int
     largest_order: int
     halted: bool
     lowest_price: int
@@ -208,7 +207,7 @@ def refusal_of_terms(
             return Refusal.UNSUPPORTED_TIME_IN_FORCE
         if price is None:
             return Refusal.PRICE_MISSING
-        if not 0 < price <= limits.largest_price:
+        if not 0 < price <= LARGEST_INT:
             return Refusal.PRICE_MALFORMED
     elif order_type != MARKET:
         return Refusal.UNSUPPORTED_ORDER_TYPE

@@ -6,7 +6,7 @@ Each is made of its cause (position and sequencing time), of whom it answers, an
 from typing import Any, NamedTuple
 
 from exchange.records import trade_tape
-from exchange.records.codec import encode
+from exchange.records.codec import encode, encode_with_notional
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
 from exchange.records.reference_data import Units
@@ -59,7 +59,7 @@ def canceled(
         order.terms
     )
     # The order of the fields is that of OrderCanceled.
-    return encode(
+    return encode_with_notional(
         (
             _ORDER_CANCELED, cause.position, ordinal, cause.now, participant, session, *asked, order_position,
             cl_ord_id, account, symbol, units, side, order_type, time_in_force, quantity, price,
@@ -80,7 +80,7 @@ def replaced(
     """An OrderReplaced. `fields` are the ReplaceOrder's, `terms` the new ones; the target is as it was before."""
     _, session_epoch, msg_seq_num = fields[:3]
     # The order of the fields is that of OrderReplaced.
-    return encode(
+    return encode_with_notional(
         (
             _ORDER_REPLACED, cause.position, 0, cause.now, entrance.participant, terms[SESSION], entrance.session,
             session_epoch, msg_seq_num, terms[CL_ORD_ID], target.terms[CL_ORD_ID], target.position, terms[ACCOUNT],
@@ -94,7 +94,7 @@ def expired(cause: Cause, ordinal: int, symbol: str, units: Units, order: Order)
     """An OrderExpired of an order that has just left the book."""
     terms = order.terms
     # The order of the fields is that of OrderExpired: a terms' first, with the instrument behind the account.
-    return encode(
+    return encode_with_notional(
         (
             _ORDER_EXPIRED, cause.position, ordinal, cause.now, *terms[: ACCOUNT + 1], symbol, units,
             *terms[ACCOUNT + 1 :], terms[QUANTITY] - order.leaves, order.notional,
@@ -106,7 +106,7 @@ def restated(cause: Cause, ordinal: int, symbol: str, units: Units, order: Order
     """An OrderRestated of an order that stays in the book."""
     terms = order.terms
     # The order of the fields is that of OrderRestated, which begins as OrderExpired does.
-    return encode(
+    return encode_with_notional(
         (
             _ORDER_RESTATED, cause.position, ordinal, cause.now, *terms[: ACCOUNT + 1], symbol, units,
             *terms[ACCOUNT + 1 :], terms[QUANTITY] - order.leaves, order.leaves, order.notional,
@@ -120,7 +120,7 @@ def status(cause: Cause, entrance: Entrance, fields: tuple[Any, ...], units: Uni
     terms = target.terms
     leaves = 0 if target.order is None else target.order.leaves
     # The order of the fields is that of OrderStatus: a terms' from the order's position on, with the instrument.
-    return encode(
+    return encode_with_notional(
         (
             _ORDER_STATUS, cause.position, 0, cause.now, entrance.participant, entrance.session, session_epoch,
             msg_seq_num, request_id, *terms[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
@@ -136,7 +136,7 @@ def listed(
     _, session_epoch, msg_seq_num, request_id = fields[:4]
     terms = target.terms
     assert target.order is not None
-    return encode(
+    return encode_with_notional(
         (
             _ORDER_LISTED, cause.position, ordinal, cause.now, entrance.participant, entrance.session, session_epoch,
             msg_seq_num, request_id, *terms[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,

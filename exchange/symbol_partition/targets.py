@@ -98,7 +98,7 @@ def _traded(trade: Trade, order_position: int) -> Target:
     halves = (split_route(half)[0] for half in (trade.maker, trade.taker))
     half = TradeHalf(*next(half for half in halves if half[ORDER_POSITION] == order_position))
     terms = half[: PRICE + 1]
-    return Target(order_position, _FILLED, trade.symbol, terms, half.cumulative, half.notional, None, False)
+    return Target(order_position, _FILLED, trade.symbol, terms, half.cumulative, int(half.notional), None, False)
 
 
 def _not_traded(end: OrderCanceled | OrderExpired | OrderReplaced, cl_ord_id: str, state: int) -> Target:
@@ -107,4 +107,4 @@ def _not_traded(end: OrderCanceled | OrderExpired | OrderReplaced, cl_ord_id: st
         end.participant, end.session, end.order_position, cl_ord_id, end.account, end.side, end.order_type,
         end.time_in_force, end.quantity, end.price,
     )  # fmt: skip
-    return Target(end.order_position, state, end.symbol, terms, end.cumulative, end.notional, None, False)
+    return Target(end.order_position, state, end.symbol, terms, end.cumulative, int(end.notional), None, False)

@@ -10,6 +10,7 @@ takes them.
 from collections.abc import Callable
 from typing import Any, Final
 
+from exchange.records.codec import Notional
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
 from exchange.records.reference_data import Units
@@ -125,7 +126,7 @@ def _filled(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[by
     ) = fields  # fmt: skip
     texts = _texts[units]
     quantities = texts.quantities
-    ticks, between = divmod(notional, cumulative)
+    ticks, between = divmod(int(notional), cumulative)
     return EXECUTION_REPORT, (
         b"37=%b-%d\x0117=%b-%d-%d\x01527=%b-%d-T%d\x01150=F\x0139=%d\x0111=%b\x01"
         b"%b38=%b\x01%b"
@@ -326,7 +327,7 @@ def _account_field(account: str | None) -> bytes:
     return b"" if account is None else b"1=%b\x01" % account.encode("latin-1")
 
 
-def average_price(notional: int, cumulative: int, units: Units) -> bytes:
+def average_price(notional: Notional, cumulative: int, units: Units) -> bytes:
     """AvgPx(6): notional * tick / cumulative, exact, rounded once half up, without trailing zeros.
 
     `notional` in ticks times lots, `cumulative` in lots; 0 while nothing is filled.
@@ -335,7 +336,7 @@ def average_price(notional: int, cumulative: int, units: Units) -> bytes:
         return b"0"
     mantissa, decimals, _, _ = units
     places = AVG_PX_DECIMALS if decimals <= AVG_PX_DECIMALS else decimals
-    numerator = notional * mantissa * 10**places
+    numerator = int(notional) * mantissa * 10**places
     denominator = cumulative * 10**decimals
     text = decimal_text((2 * numerator + denominator) // (2 * denominator), places)
     return text.rstrip(b"0").rstrip(b".")

@@ -6,7 +6,7 @@ import pytest
 
 from exchange.records.reference_data import SessionOptions
 from gateway.fix.version import Version
-from tests.gateway.fix_client import FixClient
+from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.venue_of_gateway import Venue, on_uvloop, venue
 
 LOGON = "98=0|108=30|554=demo|"
@@ -41,6 +41,27 @@ async def test_the_logon_says_which_version_a_session_speaks(version: Version) -
         await client.send(client.frame("2", "7=2|16=2|"))
         assert await client.frames(1) == [report.replace("|52=T|", "|52=T|43=Y|122=T|")]
         assert client.received.count(b"8=" + version.begin_string.encode() + b"\x01") == 3
+
+
+@pytest.mark.parametrize("version", Version)
+@on_uvloop
+async def test_short_sale_and_partial_replaces_are_reported_and_copied(version: Version) -> None:
+    async with venue() as running:
+        await running.set_scopes()
+        drop_copy, buyer = await running.logged_on("ACME-DC"), await running.logged_on("BOLT-1")
+        await buyer.order("B1", "buy 4 ALFA 9.90")
+        await buyer.frames(1)
+        client = await client_of(running, version)
+        await client.log_on(LOGON + APPL.get(version, ""))
+        await client.frames(1)
+        for msg_type, body in (("D", "11=A|38=10|44=10|"), ("G", "11=B|41=A|38=8|"), ("G", "11=C|41=B|44=9.90|")):
+            await client.send(client.frame(msg_type, f"{body}55=ALFA|54=5|40=2|60={utc_now()}|"))
+        for reports in (await client.frames(4), await drop_copy.frames(4)):
+            assert values(reports, 54) == ["5", "5", "5", "5"]
+            assert values(reports, 38) == ["10", "8", "8", "8"]
+            assert values(reports, 44) == ["10.00", "10.00", "9.90", "9.90"]
+        await drop_copy.send(drop_copy.frame("AD", "568=T|569=0|"))
+        assert values(await drop_copy.until("35=AE|"), 54) == ["5"]
 
 
 @on_uvloop

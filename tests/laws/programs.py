@@ -179,6 +179,8 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence
     symbol = choice.choice(("ALFA", "ALFA", "ALFA", "BETA", "NONE"))
     side = choice.choice((1, 1, 1, 2, 5, 6))
     draw = choice.random()
+    if symbol == "BETA" and draw < 0.6:  # notionals above 64 bits
+        return new_order(1, position, cl_ord_id, None, symbol, side, 2, 1, choice.randrange(1, 55), 2**63 - 1)
     if draw < 0.85:
         return new_order(
             1, position, cl_ord_id, choice.choice((None, "HOUSE")), symbol, side, 2, choice.choice((0, 0, 1, 1, 3, 4)),
@@ -218,7 +220,8 @@ def _request_on(choice: random.Random, position: int, cl_ord_id: str, order: Ord
     if draw < 0.7:
         return replace_order(
             1, position, *which, order.account, order.symbol, order.side, 2, choice.choice((None, 0, 1)),
-            choice.choice((None, choice.randrange(1, 55))), choice.choice((None, order.price, choice.randrange(95, 106))),
+            choice.choice((None, choice.randrange(1, 55))),
+            choice.choice((None, order.price, choice.randrange(95, 106))),
         )  # fmt: skip
     if draw < 0.9:
         request_id = choice.choice((None, "Q"))

@@ -15,7 +15,7 @@ from gateway.credentials import hashed_password
 from operations.cli import run_command
 from operations.record_text import describe_payload
 from operations.venue_log import read_log
-from tests.gateway.fix_client import FixClient, values
+from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.operations.members import logged_on, logged_on_again
 from tests.operations.running_demo import RunningVenue, ordinal, running_demo
 from tests.operations.venues import DEMO, write_demo
@@ -92,6 +92,22 @@ async def test_an_order_is_canceled_on_behalf_of_its_member_who_is_told(venue: R
     await client.log_off()
 
 
+async def add_and_trade_btc(venue: RunningVenue) -> None:
+    """Trade 11 BTC in a symbol with a slash, at a notional above 64 bits."""
+    units = ("--tick", "0.00000001", "--lot", "0.00000001", "--largest-order", "2100000000000000")
+    assert admin(venue, "instrument", "add", "BTC/USD", "--partition", "sym-1", *units)[0] == 0
+    client = await logged_on(venue, "CRUX-1")
+    await client.order("BTC1", "buy 12 BTC/USD 100000.25")
+    await client.send(client.frame("D", f"50=DESK|11=BTC2|55=BTC/USD|54=5|60={utc_now()}|38=11|40=1|"))
+    fills = (await client.frames(4))[2:]
+    assert (values(fills, 32), values(fills, 6)) == (["11.00000000"] * 2, ["100000.25"] * 2)
+    book = ordinal("book", str(DEMO), "BTC/USD", "--json", "--data", str(venue.data))
+    assert json.loads(book.stdout)["bids"] == [{"price": "100000.25000000", "quantity": "1.00000000", "orders": 1}]
+    await client.cancel("BTC3", "BTC1", "buy", "BTC/USD")
+    assert values(await client.frames(1), 6) == ["100000.25"]
+    await client.log_off()
+
+
 async def test_a_reset_session_begins_again_at_1(venue: RunningVenue) -> None:
     client = await logged_on(venue, "BOLT-1")
     assert admin(venue, "session", "reset", "BOLT-1", "--why", "store lost") == (
@@ -123,6 +139,7 @@ async def test_what_is_added_trades_at_once_and_in_a_second_run_and_the_audit_ho
         assert told(await dune.frames(1)) == [("F", "")]
         dune.close()
         acme.close()
+        await add_and_trade_btc(venue)
         venue.stop()
     with running_demo(tmp_path / "data") as venue:
         dune = await logged_on_again(venue, dune, "secret")

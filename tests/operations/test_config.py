@@ -22,6 +22,11 @@ def faults(directory: Path, *replacements: tuple[str, str], append: str = "") ->
     return [line.replace(f"{directory}/", "") for line in caught.value.lines]
 
 
+@pytest.mark.parametrize("symbol", ["EUR/USD", "BRK.B", "BTC-USD", "BTC/USDT:USDT", "ES=F", "M&M", "BAC+A"])
+def test_common_symbol_formats_are_valid(tmp_path: Path, symbol: str) -> None:
+    assert load_venue(write_demo(tmp_path, ('"ALFA"', f'"{symbol}"'))).instruments[0].symbol == symbol
+
+
 def test_the_demo_venue_is_what_its_description_says() -> None:
     venue = load_venue(DEMO)
     assert (venue.name, venue.comp_id, venue.host, venue.port_base) == ("demo", "ORDINAL", "127.0.0.1", 9000)
@@ -457,7 +462,7 @@ def test_several_faults_are_told_at_once(tmp_path: Path) -> None:
         "allowed: the name of a symbol partition of this file",
         'venue.toml: instrument[ALFA].tick: missing; allowed: decimal text in quotes such as "0.01" (never a number)',
         'venue.toml: instrument[ALFA].lot: missing; allowed: decimal text in quotes such as "0.01" (never a number)',
-        "venue.toml: instrument[ALFA].largest_order: missing; allowed: lots, 1 to 1000000000",
+        "venue.toml: instrument[ALFA].largest_order: missing; allowed: lots, 1 to 10^18",
     ]
 
 

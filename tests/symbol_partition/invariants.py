@@ -74,12 +74,12 @@ class Reports:
                 case OrderRestated():
                     told = self.live(record)
                     assert terms_of(record) == told.terms
-                    assert (record.cumulative, record.notional) == (told.traded, told.notional)
+                    assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
                     assert record.leaves == told.leaves
                 case OrderStatus():
                     told = self.orders[record.order_position]
                     assert terms_of(record) in (told.terms, (told.cancel_id, *told.terms[1:]))
-                    assert (record.cumulative, record.notional) == (told.traded, told.notional)
+                    assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
                     assert (record.leaves, record.order_state) == (told.leaves, told.state)
                 case MassCanceled() | MassStatusTold():
                     assert record is tape[-1]
@@ -103,7 +103,7 @@ class Reports:
             told.traded += trade.quantity
             told.notional += trade.price * trade.quantity
             assert terms_of(half) == told.terms
-            assert (half.cumulative, half.notional) == (told.traded, told.notional)
+            assert (half.cumulative, int(half.notional)) == (told.traded, told.notional)
             assert half.leaves == half.quantity - half.cumulative >= 0
             if not half.leaves:
                 told.ended_as = FILLED
@@ -113,7 +113,7 @@ class Reports:
         told = self.live(record)
         assert record.orig_cl_ord_id == told.terms[0] != record.cl_ord_id
         assert record.account == told.terms[1]
-        assert (record.cumulative, record.notional) == (told.traded, told.notional)
+        assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
         assert record.quantity == record.cumulative + record.leaves > 0
         told.terms = terms_of(record)
         if not record.leaves:
@@ -124,7 +124,7 @@ class Reports:
         told = self.live(record)
         id_of_the_order = record.order_cl_ord_id if isinstance(record, OrderCanceled) else record.cl_ord_id
         assert (id_of_the_order, *terms_of(record)[1:]) == told.terms
-        assert (record.cumulative, record.notional) == (told.traded, told.notional)
+        assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
         assert record.cumulative < record.quantity
         told.cancel_id = record.cl_ord_id
         told.ended_as = CANCELED if isinstance(record, OrderCanceled) else EXPIRED

@@ -112,8 +112,9 @@ class SlowOrder:
         return sum(lots for _, lots in self.fills)
 
     @property
-    def notional(self) -> int:
-        return sum(price * lots for price, lots in self.fills)
+    def notional(self) -> int | str:
+        total = sum(price * lots for price, lots in self.fills)
+        return total if total < 2**64 else str(total)
 
     @property
     def leaves(self) -> int:
@@ -706,7 +707,7 @@ class SlowMatcher:
     def refusals_of_price_and_quantity(
         self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int | None
     ) -> Iterator[Refusal]:
-        if order_type == LIMIT and price is not None and not 0 < price * instrument.largest_order < 2**63:
+        if order_type == LIMIT and price is not None and not 0 < price < 2**63:
             yield Refusal.PRICE_MALFORMED
         if quantity is not None and quantity < 1:
             yield Refusal.QUANTITY_MALFORMED

@@ -74,7 +74,7 @@ class RandomProgram:
             self.steps[self.tick] = 20
         self.incarnation = self.life = 1
         self.spread = choice.choice((2, 4, 8))
-        self.first_price = choice.choice((100, 100, 10))
+        self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
 
     def beginning(self) -> list[Step]:
         """Reference data enough for the first order; the rest comes late or never."""
@@ -134,7 +134,7 @@ class RandomProgram:
             order_type = self.choice.randrange(4)
             time_in_force = self.choice.randrange(6)
             quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
-            price = self.choice.choice((None, -1, 0, 1, 100, (2**63 - 1) // LARGEST_ORDER, 2**63 // LARGEST_ORDER + 1))
+            price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
         account = self.choice.choice((None, "HOUSE"))
         return self.asks(
             session,

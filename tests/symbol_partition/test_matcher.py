@@ -561,12 +561,22 @@ def test_what_exists_is_not_added_again() -> None:
     assert whole(partition.matcher.snapshot()) == state
 
 
-def test_no_notional_outgrows_a_record() -> None:
-    partition = SymbolPartition(largest_order=2**62)
-    assert partition.order("ACME-1", "A1", SELL, 2**62, 2)[0].refusal == Refusal.PRICE_MALFORMED
-    assert outcomes(partition.order("ACME-1", "A2", SELL, 2**62, 1)) == ["OrderAccepted"]
-    (_, trade) = partition.order("BOLT-1", "B1", BUY, 2**62, None, order_type=MARKET)
-    assert trade.taker.notional == 2**62
+@pytest.mark.parametrize(
+    ("lots", "price", "notional"),
+    [
+        (3, 6_148_914_691_236_517_205, 18_446_744_073_709_551_615),
+        (4, 2**62, "18446744073709551616"),
+        (10**17, 2**63 - 1, "922337203685477580700000000000000000"),
+    ],
+)
+def test_notional_is_exact_beyond_64_bits_and_across_snapshots(lots: int, price: int, notional: int | str) -> None:
+    partition = SymbolPartition(largest_order=10**18)
+    partition.order("ACME-1", "A1", SELL, 10**18, price)
+    for cl_ord_id in ("B1", "B2"):
+        (_, trade) = partition.order("BOLT-1", cl_ord_id, BUY, lots, None, order_type=MARKET)
+        assert trade.taker.notional == notional
+        partition.restart()
+    assert trade.maker.notional == str(2 * int(notional))
 
 
 def test_the_matcher_reads_all_but_its_tape_the_stream_names_and_projections() -> None:

@@ -53,7 +53,6 @@ CHECKS = [
 
 @dataclass
 class Limits:
-    largest_price: int = 5000
     largest_order: int = 100
     halted: bool = False
     lowest_price: int = 900
@@ -70,7 +69,7 @@ class Limits:
         (2, 0, None, 0, Refusal.PRICE_MISSING),
         (2, 0, 0, 0, Refusal.PRICE_MALFORMED),
         (2, 0, -5, 0, Refusal.PRICE_MALFORMED),
-        (2, 0, 5001, 101, Refusal.PRICE_MALFORMED),
+        (2, 0, 2**63, 101, Refusal.PRICE_MALFORMED),
         (2, 0, 5000, 0, Refusal.QUANTITY_MALFORMED),
         (1, 0, None, -1, Refusal.QUANTITY_MALFORMED),
         (1, 0, None, 101, Refusal.QUANTITY_TOO_LARGE),

@@ -17,7 +17,6 @@ from exchange.records.reference_data import (
     session_added,
     session_removed,
 )
-from exchange.symbol_partition.instrument import Instrument
 from exchange.symbol_partition.order_rules import LARGEST_INT, LONGEST_PAYLOAD
 from exchange.symbol_partition.reference_data import decode_reference_data
 
@@ -113,9 +112,3 @@ def test_what_no_operator_publishes_is_not_taken(record: Any) -> None:
 @pytest.mark.parametrize("payload", [b"", b"\xc1", b"\x14", b"\x92\x14"])
 def test_bytes_that_are_no_record_are_not_taken(payload: bytes) -> None:
     assert decode_reference_data(payload) is None
-
-
-def test_the_largest_price_keeps_every_notional_in_64_bits() -> None:
-    for largest_order in (1, 3, 1_000_000, LARGEST_INT):
-        instrument = Instrument("ALFA", (1, 2, 1, 0), largest_order, None)
-        assert instrument.largest_price * largest_order <= LARGEST_INT < (instrument.largest_price + 1) * largest_order
