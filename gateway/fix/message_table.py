@@ -227,7 +227,7 @@ _SENT: Final = """
   851~45 151* 14* 6* 638~45 60 378 58 797~45
 9 OrderCancelReject 37* 11* 41* 39* 1 434* 102 60 58
 B News 148* 33*(58*)
-j BusinessMessageReject 45 372* 379 380* 58 1137~5
+j BusinessMessageReject 45 372* 379 380* 58
 r~45 OrderMassCancelReport 37* 1369~5* 11 530* 531* 532 533 55 54 60 58
 AE~45 TradeCaptureReport 571* 487 568 150 748 912 880 17 39~4 527 570* 55* 38~4 32* 31* 75* 6 60*
   552*(54* 37* 11 1 40 58) 797
@@ -260,7 +260,6 @@ _DERIVED: Final = """
 2 8 150:F,I 39
 5 r 1369 37
 5 A 1137 98 *=9
-5 j 1137 380 3=9
 extended45 8 880 527
 extended45 8 1003 527
 extended45 8 1057 851 1=N 2=Y

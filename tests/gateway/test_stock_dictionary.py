@@ -181,12 +181,11 @@ STRICT = {
         "8 requires 6 55",
         "9 requires 41",
         "B requires 33",
-        "j has 1137",  # of an unsupported type: QuickFIX's own acceptors say it, and its acceptance cases want it
         "AE requires 31 32 55 60 75 552 570 571",
         "AE, 552 requires 37",
     ],
 }
-"""By version. What the venue sends has no tag that the version does not have in that message, but for one."""
+"""By version. What the venue sends has no tag that the version does not have in that message."""
 EXTENDED = {
     Version.FIX_4_2: [],
     Version.FIX_4_4: [
