@@ -23,7 +23,7 @@ ANSWERS_TO_ASK_FOR_AGAIN: Final = frozenset((APPLICATION_MESSAGE_REQUEST_ACK, AP
 """After a reset they are not owed: what they announce has been sent under numbers of its own, or still will be."""
 
 _REQUEST_TYPES = frozenset((RETRANSMISSION, b"2", b"3"))
-_TAGS = HEADER_TAGS.union((b"1346", b"1347", APPL_IDS, b"58", b"354", b"355"))
+_TAGS = HEADER_TAGS.union((b"1346", b"1347", APPL_IDS, b"453", b"58", b"354", b"355"))
 _NUMBER_DIGITS = 18
 _MOST_RANGES = 1_000
 _LONGEST_APPL_ID = 64

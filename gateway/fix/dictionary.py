@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from gateway.fix.group_table import DATA_FIELDS, GROUP_MEMBERS
+from gateway.fix.passed_over_tags import expand_ranges, split_rows
 from gateway.fix.version import Version
 
 HEARTBEAT: Final = b"0"
@@ -48,51 +50,12 @@ APPLICATION_MSG_TYPES: Final = {
 }
 """Every application MsgType(35) of a version (FIX 4.4 vol. 2, and the others'): known, whether supported or not."""
 
-DATA_TAGS: Final[dict[bytes, bytes]] = {
-    b"90": b"91",
-    b"93": b"89",
-    b"95": b"96",
-    b"212": b"213",
-    b"348": b"349",
-    b"350": b"351",
-    b"352": b"353",
-    b"354": b"355",
-    b"356": b"357",
-    b"358": b"359",
-    b"360": b"361",
-    b"362": b"363",
-    b"364": b"365",
-    b"445": b"446",
-    b"618": b"619",
-    b"621": b"622",
-}
+DATA_TAGS: Final[dict[bytes, bytes]] = dict(pair.split(b":") for pair in DATA_FIELDS.encode().split())
 """Length tag to the data tag that must follow it: the value is taken by length and may hold SOH (vol. 1, data)."""
 
-_GROUP_TAGS = {
-    b"78": b"79 661 736 467 80 539",
-    b"232": b"233 234",
-    b"384": b"372 385",
-    b"386": b"336 625",
-    b"453": b"448 447 452 802",
-    b"454": b"455 456",
-    b"457": b"458 459",
-    b"539": b"524 525 538 804",
-    b"555": b"600 601 602 603 604 607 608 609 764 610 611 248 249 250 251 252 253 257 599 596 597 598 254 612 942 613 "
-    b"614 615 616 617 618 619 620 621 622 623 624 556 740 739 955 956",
-    b"580": b"75 60",
-    b"604": b"605 606",
-    b"711": b"311 241 242 243 244 245 246 247 256 305 306 307 308 309 310 312 313 315 316 317 318 362 363 364 365 435 "
-    b"436 457 462 463 542 592 593 594 595 763 810 877 878 879 882 883 884 885 886 887 941",
-    b"802": b"523 803",
-    b"804": b"545 805",
-    b"864": b"865 866 867 868",
-    b"870": b"871 872",
-    b"887": b"888 889",
-    b"1351": b"1355 1433 1182 1183 539",
-}
-
 GROUPS: Final[dict[bytes, tuple[bytes, frozenset[bytes]]]] = {
-    count: (tags.split()[0], frozenset(tags.split())) for count, tags in _GROUP_TAGS.items()
+    count.encode(): (members[0].encode(), frozenset(b"%d" % tag for tag in expand_ranges(members)))
+    for count, *members in split_rows(GROUP_MEMBERS)
 }
 """Count tag to the first tag of an entry and all tags of an entry: the groups of the messages taken (vol. 2)."""
 

@@ -16,7 +16,7 @@ FOREVER: Final = 2**63
 """Later than any time of a record, in nanoseconds UTC."""
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
-_CRITERIA = frozenset((b"568", b"569", b"263", b"17", b"880", b"55", DATES))
+_CRITERIA = frozenset((b"568", b"569", b"263", b"17", b"880", b"55", DATES, b"58", b"354", b"355"))
 _ACCEPTED, _COMPLETED, _REJECTED = 0, 1, 2
 _SUCCESSFUL = 0
 _EXEC_ID = re.compile(rb"([^\x01]+)-(\d{1,18})-(\d{1,18})").fullmatch

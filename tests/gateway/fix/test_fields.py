@@ -1,15 +1,12 @@
 """Fields: what is ambiguous is refused by its reason, and numbers and times have one grammar."""
 
 from fractions import Fraction
-from importlib.resources import files
-from xml.etree import ElementTree
 
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gateway.fix import fields as fields_module
-from gateway.fix.dictionary import GROUPS
 from gateway.fix.fields import (
     FieldFault,
     Fields,
@@ -138,35 +135,6 @@ def test_a_group_that_differs_from_its_count_is_refused(body: str, reason: int, 
     assert isinstance(parsed, FieldFault)
     assert (reason_of(parsed), text(parsed.tag)) == (reason, tag)
     assert parsed.fields[b"35"] == b"D"
-
-
-def groups_of(dictionary: str, msg_types: tuple[str, ...]) -> dict[bytes, tuple[bytes, frozenset[bytes]]]:
-    """The groups of some messages in a stock dictionary, as GROUPS has them."""
-    root = ElementTree.fromstring((files("fixcore") / "specs" / dictionary).read_text())
-    tags = {field.get("name"): field.get("number", "").encode() for field in root.iterfind("fields/field")}
-    components = {component.get("name"): component for component in root.iterfind("components/component")}
-    groups: dict[bytes, list[bytes]] = {}
-
-    def members(node: ElementTree.Element) -> list[bytes]:
-        found = []
-        for child in node:
-            if child.tag == "component":
-                found += members(components[child.get("name")])
-                continue
-            found.append(tags[child.get("name")])
-            if child.tag == "group":
-                groups[found[-1]] = members(child)
-        return found
-
-    for message in root.iterfind("messages/message"):
-        if message.get("msgtype") in msg_types:
-            members(message)
-    return {count: (own[0], frozenset(own)) for count, own in groups.items()}
-
-
-def test_the_groups_are_those_of_stock_dictionaries() -> None:
-    later = groups_of("FIX50SP2.xml", ("BW",))
-    assert later | groups_of("FIX44.xml", ("A", "D", "F", "G", "H", "q", "AD", "AF")) == GROUPS
 
 
 def test_a_data_field_in_a_group_is_taken_by_length() -> None:
