@@ -11,8 +11,9 @@ from typing import Any, Final
 
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import scoped_question
+from exchange.records.order_entry import MassScope, scoped_question
 from exchange.records.routes import split_route
+from exchange.records.trade_tape import MassAnswer
 from exchange.symbol_partition.copy_scope import Scope
 from gateway.fix.dialect import Dialect
 from gateway.fix.dictionary import (
@@ -140,6 +141,8 @@ class MassCancelCopies:
         participant, session = fields[4:6]
         if not scope.has_session(session, participant):
             return None
+        if MassAnswer(*fields).scope > MassScope.ALL:
+            return None  # a rejected scope of FIX 5.0 SP2: the report would be invalid on a FIX 4.4 drop copy
         requests = self._of_session.setdefault(session, MassRequests(session))
         report = requests.take(stream.symbol_partition, fields, 0)
         if report is None and scope.projections:

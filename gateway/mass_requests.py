@@ -37,6 +37,8 @@ _REQUESTS = {
 # MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
 _MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
     int(Refusal.UNSUPPORTED_SCOPE): 0,
+    int(Refusal.UNSUPPORTED_SIDE): 0,
+    int(Refusal.UNSUPPORTED_TERM): 0,
     int(Refusal.UNKNOWN_SYMBOL): 1,
 }
 _NO_SYMBOL = "[N/A]"
@@ -92,7 +94,7 @@ class _OpenRequest:
         report_id = f"{answers[0][0]}-{answers[0][1].cause}" if answers else "NONE"
         done = refusal is None and not self.pending
         reason = b"" if done else b"532=%d\x01" % _MASS_CANCEL_REJECT_REASONS.get(refusal, OTHER)
-        return b"37=%b\x0111=%b\x01530=%d\x01531=%d\x01%b533=%d\x01%b%b" % (
+        return b"37=%b\x0111=%b\x01530=%X\x01531=%d\x01%b533=%d\x01%b%b" % (
             report_id.encode("latin-1"),
             request.request_id.encode("latin-1"),
             request.scope,

@@ -31,7 +31,7 @@ A field with *yes* stands in each such message. When the venue sends one of the 
 have a value; without them it is in all. The extended dialect is for drop copies that
 [are agreed to have it](drop-copy.md#the-extended-dialect).
 
-What FIX has beside in a message, members may send too: its value is checked, and nothing comes of it.
+Other tags are accepted if they are informational, and rejected otherwise: see [rules.md](rules.md#other-tags).
 `ordinal dictionary` prints this page as a data dictionary for QuickFIX.
 
 It is made of [`message_table.py`](../gateway/fix/message_table.py) by

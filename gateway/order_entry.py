@@ -5,14 +5,17 @@ a symbol partition, whose matcher refuses it (architecture, refusals). Only a me
 the session, with Reject(3). Text travels byte for byte, one character a byte (Latin-1).
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from exchange.records.codec import decode, encode
+from exchange.records.decimal_text import decimal_text
 from exchange.records.kinds import Kind
 from exchange.records.order_entry import (
     NO_ORDER,
+    SIDE_CODES,
     MassScope,
     OrderType,
     Side,
@@ -52,7 +55,7 @@ from gateway.fix.limits import DEFAULT_LIMITS
 from gateway.fix.refusal_table import SessionRefusal
 from gateway.fix.routing import ROUTING_TAGS
 from gateway.fix.session_events import ApplicationMessage, UnusualOrder
-from gateway.fix.unusual_orders import term_not_offered
+from gateway.fix.unusual_orders import VALUE_BYTES, ZERO, term_not_offered
 
 APPLICATION_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
@@ -63,6 +66,8 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 """What an order-entry session takes that is about many orders."""
 
 _SIDES = {b"%d" % side: int(side) for side in Side}
+# Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). Its reject has 7 (undisclosed).
+_FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _ORDER_TYPES = {b"%d" % order_type: int(order_type) for order_type in OrderType}
 _TIMES_IN_FORCE = {b"%d" % time_in_force: int(time_in_force) for time_in_force in TimeInForce}
 _LIMIT = int(OrderType.LIMIT)
@@ -70,9 +75,9 @@ _LIMIT = int(OrderType.LIMIT)
 _RESTING_ORDER_TYPES = {b"%d" % _LIMIT: _LIMIT}
 _RESTING_TIMES_IN_FORCE = {b"%d" % time: int(time) for time in (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)}
 _NEW_ORDER = int(Kind.NEW_ORDER)
+_CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
+_VALID_NUMBERS = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _NUMBERS_KEPT = 16_384
-_DETAIL_BYTES = 64
-"""So much of a faulty value is repeated in the refusal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +105,8 @@ class _Listing(NamedTuple):
     units: Units
     ticks: dict[bytes, int]
     lots: dict[bytes, int]
+    base_currency: bytes
+    """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
 
 
 class _NumberRefusals(NamedTuple):
@@ -108,26 +115,29 @@ class _NumberRefusals(NamedTuple):
     missing: Refusal
     malformed: Refusal
     off_unit: Refusal
+    unit: bytes
 
 
-_PRICE_REFUSALS = _NumberRefusals(Refusal.PRICE_MISSING, Refusal.PRICE_MALFORMED, Refusal.PRICE_OFF_TICK)
-_QUANTITY_REFUSALS = _NumberRefusals(Refusal.QUANTITY_MISSING, Refusal.QUANTITY_MALFORMED, Refusal.QUANTITY_OFF_LOT)
+_PRICE_REFUSALS = _NumberRefusals(Refusal.PRICE_MISSING, Refusal.PRICE_MALFORMED, Refusal.PRICE_OFF_TICK, b"tick")
+_QUANTITY_REFUSALS = _NumberRefusals(
+    Refusal.QUANTITY_MISSING, Refusal.QUANTITY_MALFORMED, Refusal.QUANTITY_OFF_LOT, b"lot"
+)
 _WRONG_SIDE = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
 _SCOPES = {
-    ORDER_MASS_CANCEL_REQUEST: (b"530", range(1, 8)),
-    ORDER_MASS_STATUS_REQUEST: (b"585", range(1, 9)),
+    ORDER_MASS_CANCEL_REQUEST: (b"530", {b"%X" % scope: scope for scope in range(1, 13)}),
+    ORDER_MASS_STATUS_REQUEST: (b"585", {b"%d" % scope: scope for scope in range(1, 11)}),
 }
-"""The tag with the scope of a request on many orders, and the scopes that FIX 4.4 has."""
+"""The tag with the scope of a mass request, and the number in records of each scope that FIX defines."""
 _REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790")
 
 
 class _UnacceptableError(Exception):
     """Leaves this file as a record."""
 
-    def __init__(self, refusal: Refusal, text: bytes) -> None:
+    def __init__(self, refusal: Refusal, value: bytes = b"", explanation: bytes = b"") -> None:
         super().__init__(refusal.name)
         self.refusal = refusal
-        self.detail = text[:_DETAIL_BYTES].decode("latin-1")
+        self.detail = b"; ".join(filter(None, (value[:VALUE_BYTES], explanation))).decode("latin-1")
 
 
 class OrderEntry:
@@ -179,7 +189,7 @@ class OrderEntry:
         is_again = fields.get(b"43") == b"Y"
         first_sent = parse_timestamp(fields[b"122"]) if is_again else None
         if refusal is None:
-            routed = self.convert(home_partition, order, term_not_offered(fields))
+            routed = self.convert(home_partition, order, term_not_offered(order.msg_type, fields))
         else:
             routed = self.refuse(home_partition, order, refusal)
         may_be_known = order.msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
@@ -236,14 +246,18 @@ class OrderEntry:
         if reject is not None:
             return reject
         cancels = msg_type == ORDER_MASS_CANCEL_REQUEST
-        scope = int(fields[_SCOPES[msg_type][0]])
+        scope_tag, scopes = _SCOPES[msg_type]
+        scope = scopes[fields[scope_tag]]
         symbol = fields[b"55"].decode("latin-1") if scope == MassScope.SYMBOL else None
         targets, detail = tuple(self._references), ""
         try:
             if scope not in tuple(MassScope):
-                raise _UnacceptableError(Refusal.UNSUPPORTED_SCOPE, b"%d" % scope)
+                raise _UnacceptableError(Refusal.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
                 targets = ((self._listings.get(fields[b"55"]) or self._find(fields[b"55"])).partition,)
+            _check_side(fields)
+            if not_offered := term_not_offered(msg_type, fields):
+                raise _UnacceptableError(Refusal.UNSUPPORTED_TERM, explanation=not_offered)
         except _UnacceptableError as error:
             targets = (home_partition,)
             if refusal is None:
@@ -264,12 +278,11 @@ class OrderEntry:
 
     def _fault_of_mass_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         tag, scopes = _SCOPES[msg_type]
-        if fields[tag] not in [b"%d" % scope for scope in scopes]:
-            detail = f"{scopes.start} to {scopes.stop - 1}"
-            return SessionReject(SessionRefusal.VALUE_INCORRECT, tag, detail)
-        if b"54" in fields and fields[b"54"] not in _SIDES:
+        if fields[tag] not in scopes:
+            return SessionReject(SessionRefusal.VALUE_INCORRECT, tag, "1 or 7")
+        if b"54" in fields and fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
-        if int(fields[tag]) == MassScope.SYMBOL and b"55" not in fields:
+        if scopes[fields[tag]] == MassScope.SYMBOL and b"55" not in fields:
             return SessionReject(SessionRefusal.REQUIRED_TAG_MISSING, b"55", "")
         identifiers = (b"11", b"584", b"55")
         if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in identifiers):
@@ -284,7 +297,7 @@ class OrderEntry:
         account = fields.get(b"1")
         symbol = fields[b"55"]
         side = _SIDES.get(fields[b"54"])
-        if side is None:
+        if side is None and fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
         limit = self._identifier_bytes
         if len(cl_ord_id) > limit or len(symbol) > limit or (account is not None and len(account) > limit):
@@ -298,7 +311,8 @@ class OrderEntry:
             time_in_force = _TIMES_IN_FORCE.get(fields.get(b"59", b"0"))
             quantity = listing.lots.get(fields.get(b"38", b""))
             price = listing.ticks.get(fields.get(b"44", b""))
-            if order_type != _LIMIT or time_in_force is None or quantity is None or price is None or not_offered:
+            is_unknown = side is None or time_in_force is None or quantity is None or price is None
+            if order_type != _LIMIT or is_unknown or not_offered or (listing.base_currency and b"15" in fields):
                 order_type, time_in_force, quantity, price = _terms(
                     fields, listing, _ORDER_TYPES, _TIMES_IN_FORCE, not_offered
                 )
@@ -313,7 +327,7 @@ class OrderEntry:
 
     def _fault_of_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         """What is wrong with a request on an order, whatever order it names."""
-        if fields[b"54"] not in _SIDES:
+        if fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
         if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in _REQUEST_IDENTIFIERS):
             return self._too_long(fields, _REQUEST_IDENTIFIERS)
@@ -325,10 +339,13 @@ class OrderEntry:
     def _cancel(self, home_partition: str, message: ApplicationMessage) -> tuple[str, bytes]:
         msg_seq_num, _, fields, session_epoch = message
         symbol = fields[b"55"]
+        partition = home_partition
         try:
             listing = self._listings.get(symbol) or self._find(symbol)
+            partition = listing.partition
+            _check_side(fields)
         except _UnacceptableError as error:
-            partition = self._partition_of(fields, home_partition)
+            partition = self._partition_of(fields, partition)
             return _refused_by(partition, unacceptable_cancel, message, error.refusal, error.detail)
         partition = self._partition_of(fields, listing.partition)
         return partition, encode(
@@ -339,7 +356,7 @@ class OrderEntry:
                 fields.get(b"41", b"").decode("latin-1"),
                 order_position(fields.get(b"37"), partition),
                 listing.symbol,
-                _SIDES[fields[b"54"]],
+                _FIX_SIDES[fields[b"54"]],
             )
         )
 
@@ -367,7 +384,7 @@ class OrderEntry:
                 order_position(fields.get(b"37"), partition),
                 None if account is None else account.decode("latin-1"),
                 listing.symbol,
-                _SIDES[fields[b"54"]],
+                _FIX_SIDES[fields[b"54"]],
                 order_type,
                 time_in_force if b"59" in fields else None,
                 quantity,
@@ -391,7 +408,7 @@ class OrderEntry:
                 fields[b"11"].decode("latin-1"),
                 order_position(fields.get(b"37"), partition),
                 symbol.decode("latin-1"),
-                _SIDES[fields[b"54"]],
+                _FIX_SIDES[fields[b"54"]],
             )
         )
 
@@ -419,7 +436,8 @@ class OrderEntry:
         for partition, reference in self._references.items():
             units = reference.instruments.get(text)
             if units is not None:
-                listing = self._listings[symbol] = _Listing(partition, text, units, {}, {})
+                pair = _CURRENCY_PAIR.fullmatch(symbol)
+                listing = self._listings[symbol] = _Listing(partition, text, units, {}, {}, pair[1] if pair else b"")
                 return listing
         upper = symbol.upper()
         if any(upper.decode("latin-1") in reference.instruments for reference in self._references.values()):
@@ -438,7 +456,7 @@ def _refused_order(message: ApplicationMessage, refusal: Refusal, detail: str) -
             fields[b"11"].decode("latin-1"),
             None if account is None else account.decode("latin-1"),
             fields[b"55"].decode("latin-1"),
-            _SIDES[fields[b"54"]],
+            _FIX_SIDES[fields[b"54"]],
             refusal,
             detail,
         )
@@ -462,7 +480,7 @@ def _refused_by(
             fields.get(b"41", b"").decode("latin-1"),
             order_position(fields.get(b"37"), partition),
             fields[b"55"].decode("latin-1"),
-            _SIDES[fields[b"54"]],
+            _FIX_SIDES[fields[b"54"]],
             refusal,
             detail,
         )
@@ -481,16 +499,17 @@ def _terms(
 
     A replace request may omit Price(44) and OrderQty(38). An omitted value is returned as None.
     """
+    _check_side(fields)
     order_type = order_types.get(fields[b"40"])
     if order_type is None:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_ORDER_TYPE, fields[b"40"])
+        raise _UnacceptableError(Refusal.UNSUPPORTED_ORDER_TYPE, fields[b"40"], _list_allowed(order_types))
     # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
     time_in_force = times_in_force.get(fields.get(b"59", b"0"))
     if time_in_force is None:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"])
+        raise _UnacceptableError(Refusal.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"], _list_allowed(times_in_force))
+    not_offered = not_offered or _find_conflict(fields, listing, order_type)
     if not_offered is not None:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_TERM, not_offered)
-    # A market order's Price is not looked at: it has none.
+        raise _UnacceptableError(Refusal.UNSUPPORTED_TERM, explanation=not_offered)
     mantissa, decimals, lot_mantissa, lot_decimals = listing.units
     price = quantity = None
     if order_type == _LIMIT and (b"44" in fields or not is_replace):
@@ -500,23 +519,45 @@ def _terms(
     return order_type, time_in_force, quantity, price
 
 
+def _check_side(fields: Fields) -> None:
+    side = fields.get(b"54")
+    if side is not None and side not in _SIDES:
+        raise _UnacceptableError(Refusal.UNSUPPORTED_SIDE, side, _list_allowed(_SIDES))
+
+
+def _list_allowed(values: Mapping[bytes, int]) -> bytes:
+    return b"allowed: " + b", ".join(values)
+
+
+def _find_conflict(fields: Fields, listing: _Listing, order_type: int) -> bytes | None:
+    """Describe a field that the venue cannot honor with this order type or instrument. None if there is none."""
+    if order_type != _LIMIT and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
+        return b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:VALUE_BYTES]
+    # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
+    base = listing.base_currency
+    if base and fields.get(b"15", base) != base:
+        return b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:VALUE_BYTES], base)
+    return None
+
+
 def _units_of(
     text: bytes | None, mantissa: int, decimals: int, known: dict[bytes, int], refusals: _NumberRefusals
 ) -> int:
     """A positive decimal text as a number of units; `known` holds what texts read before meant."""
     if text is None:
-        raise _UnacceptableError(refusals.missing, b"")
+        raise _UnacceptableError(refusals.missing)
     number = known.get(text)
     if number is not None:
         return number
     try:
         number = parse_units(text, mantissa, decimals)
     except NotANumberError:
-        raise _UnacceptableError(refusals.malformed, text) from None
+        raise _UnacceptableError(refusals.malformed, text, _VALID_NUMBERS) from None
     except OffUnitError:
-        raise _UnacceptableError(refusals.off_unit, text) from None
+        unit_size = b"%b size %b" % (refusals.unit, decimal_text(mantissa, decimals))
+        raise _UnacceptableError(refusals.off_unit, text, unit_size) from None
     if not number:
-        raise _UnacceptableError(refusals.malformed, text)
+        raise _UnacceptableError(refusals.malformed, text, _VALID_NUMBERS)
     return _keep(known, text, number)
 
 

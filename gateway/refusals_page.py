@@ -10,7 +10,8 @@ _INTRODUCTION = """\
 # Refusals
 
 What the venue says when it does not do what a member asks, and what to do about it. Text(58) begins with a code, as in
-`PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)`; brackets hold what is particular about the message.
+`PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)`; brackets hold the rejected value and
+what is allowed.
 Programs may rely on codes and numbers; sentences may change, but for that of `MSG_SEQ_NUM_TOO_LOW`, which stock engines
 read. `ordinal_refusals_total{gateway,code}` counts them.
 
@@ -24,7 +25,7 @@ _REQUESTS = """\
 A refused order is answered with ExecutionReport(8), 150=8, 39=8 and OrdRejReason(103); a refused cancel or replacement
 with OrderCancelReject(9), CxlRejReason(102), 434=1 or 2, and the order's true OrdStatus(39). A status request that
 finds no order is answered with 150=I, 39=8 and 103=5, whatever the code. A refused mass cancel is answered with
-OrderMassCancelReport(r), 531=0 and MassCancelRejectReason(532): 0 for `UNSUPPORTED_SCOPE`, 1 for `UNKNOWN_SYMBOL`, else
+OrderMassCancelReport(r), 531=0 and MassCancelRejectReason(532): 0 for `UNSUPPORTED_*`, 1 for `UNKNOWN_SYMBOL`, else
 99; a refused mass status request with 150=I, 39=8, 103=99 and 912=Y. Orders and replacements with `THROTTLED`,
 `NOT_ENTITLED` or `GATE_CLOSED` are answered with BusinessMessageReject(j), 380=0 and the ClOrdID in 379.
 

@@ -7,10 +7,10 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
+from exchange.records.decimal_text import decimal_text
 from exchange.records.reference_data import SessionOptions, Units
 from exchange.symbol_partition.copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
-from gateway.fix.fields import decimal_text
 from gateway.fix.version import Version
 from gateway.reset_schedule import ALLOWED
 

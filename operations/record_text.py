@@ -22,13 +22,13 @@ from exchange.records import (
     user_feed,
 )
 from exchange.records.codec import MalformedPayloadError, decode_fields
+from exchange.records.decimal_text import decimal_text
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
 from exchange.records.record import Record
 from exchange.records.reference_data import Units
 from exchange.records.refusals import Refusal
 from exchange.records.routes import split_route
-from gateway.fix.fields import decimal_text
 
 _MODULES = (
     bindings, checkpoints, decoder_commands, epochs, heartbeat, operator_commands, order_entry, passwords, presence,

@@ -29,6 +29,8 @@ class Refusal(IntEnum):
     """Symbol(55) is not an instrument of this venue, or not one of the partition it was sent to."""
     UNSUPPORTED_SCOPE = 13
     """A mass cancel or a mass status request asks for another scope than one symbol or all orders."""
+    UNSUPPORTED_SIDE = 19
+    """Side(54) is valid in FIX, but the venue does not offer it."""
     UNSUPPORTED_ORDER_TYPE = 4
     """OrdType(40) is neither market nor limit."""
     UNSUPPORTED_TIME_IN_FORCE = 5

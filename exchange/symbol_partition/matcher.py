@@ -51,6 +51,7 @@ from exchange.symbol_partition.order_rules import (
 )
 from exchange.symbol_partition.presences import Disconnect, Presences
 from exchange.symbol_partition.reference_data import decode_reference_data
+from exchange.symbol_partition.reject_details import describe_limit, describe_order
 from exchange.symbol_partition.scoped_questions import OrdersInScope, question_in_scope
 from exchange.symbol_partition.sent_again import ORDERS, decode_sent_again, is_stale
 from exchange.symbol_partition.tape_payloads import NOBODY, Asked, Cause, Entrance
@@ -76,6 +77,7 @@ SOURCES = (
     "exchange.decoding.snapshot",
     "exchange.records.clock",
     "exchange.records.codec",
+    "exchange.records.decimal_text",
     "exchange.records.end_reasons",
     "exchange.records.epochs",
     "exchange.records.heartbeat",
@@ -101,6 +103,7 @@ SOURCES = (
     "exchange.symbol_partition.order_rules",
     "exchange.symbol_partition.presences",
     "exchange.symbol_partition.reference_data",
+    "exchange.symbol_partition.reject_details",
     "exchange.symbol_partition.scoped_questions",
     "exchange.symbol_partition.sent_again",
     "exchange.symbol_partition.tape_payloads",
@@ -361,7 +364,9 @@ class Matcher:
         if refusal is None and (instrument.halted or instrument.price_band is not None):
             refusal = refusal_of_the_moment(price, instrument)
         if refusal is not None:
-            return self._refuse(Cause(position, now), entrance, fields, refusal)
+            is_account = refusal is Refusal.UNKNOWN_ACCOUNT
+            detail = account if is_account else describe_limit(refusal, instrument, quantity, price)
+            return self._refuse(Cause(position, now), entrance, fields, refusal, detail)
         # The order of the fields is that of OrderAccepted and that of TradeHalf.
         accepted = (
             _ORDER_ACCEPTED, position, 0, now, participant, session, session_epoch, msg_seq_num, position, cl_ord_id,
@@ -467,7 +472,8 @@ class Matcher:
         target = None if ids is None else find_target(ids, orig_cl_ord_id, order_position)
         refusal = _refusal_of_request(entrance, cl_ord_id) or _refusal_of_target(target, symbol, side)
         if refusal is not None:
-            return self._refuse_request(Kind.CANCEL_REFUSED, cause, entrance, fields, target, refusal)
+            detail = describe_order(refusal, target)
+            return self._refuse_request(Kind.CANCEL_REFUSED, cause, entrance, fields, target, refusal, detail)
         assert ids is not None and target is not None and target.order is not None
         order = target.order
         order.level.side.remove(order)
@@ -493,7 +499,10 @@ class Matcher:
         target = None if entrance.ids is None else find_target(entrance.ids, orig_cl_ord_id, order_position)
         refusal = self._refusal_of_replacement(entrance, fields, target)
         if refusal is not None:
-            return self._refuse_request(Kind.REPLACE_REFUSED, cause, entrance, fields, target, refusal)
+            detail = describe_order(refusal, target)
+            if not detail and symbol in self.instruments:
+                detail = describe_limit(refusal, self.instruments[symbol], quantity, price)
+            return self._refuse_request(Kind.REPLACE_REFUSED, cause, entrance, fields, target, refusal, detail)
         assert target is not None and target.order is not None
         instrument = self.instruments[symbol]
         quantity, price = _fill_omitted(target, quantity, price)

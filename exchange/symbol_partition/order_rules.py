@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from msgpack import unpackb
 
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import BOOK_SIDES, OrderType, TimeInForce
+from exchange.records.order_entry import BOOK_SIDES, SIDE_CODES, OrderType, TimeInForce
 from exchange.records.presence import DisconnectCompleted, GatewayAlive, SessionGone, SessionPresent
 from exchange.records.refusals import Refusal
 
@@ -132,7 +132,7 @@ def is_replace_order(fields: tuple[Any, ...]) -> bool:
 
 def is_status_request(fields: tuple[Any, ...]) -> bool:
     """Whether the fields are those of a StatusRequest that a gateway can have written."""
-    return _has_types(fields, _STATUS_REQUEST) and fields[7] in BOOK_SIDES
+    return _has_types(fields, _STATUS_REQUEST) and fields[7] in SIDE_CODES
 
 
 def is_unacceptable_order(fields: tuple[Any, ...]) -> bool:

@@ -11,8 +11,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from exchange.records.codec import Notional
+from exchange.records.decimal_text import decimal_text
 from exchange.records.end_reasons import EndReason
 from exchange.records.kinds import Kind
+from exchange.records.order_entry import SIDE_CODES
 from exchange.records.reference_data import Units
 from exchange.records.refusals import REFUSED_AT_THE_GATE
 from exchange.records.routes import split_route
@@ -24,7 +26,7 @@ from gateway.fix.dictionary import (
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
 )
-from gateway.fix.fields import decimal_text, timestamp_text
+from gateway.fix.fields import timestamp_text
 from gateway.fix.refusal_table import OTHER, REQUEST_REFUSALS, UNKNOWN_ORDER, request_refusal_text
 
 # ExecRestatementReason(378): 8 is an act of the market; for a remainder there is none but "other" (FIX 4.4 vol. 2).
@@ -247,12 +249,17 @@ def _status(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[by
 def _status_unknown(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
     _, _, _, transact_time, _, _, _, _, request_id, cl_ord_id, symbol, side, refusal = fields
     return EXECUTION_REPORT, (
-        b"37=NONE\x0117=0\x01150=I\x0139=8\x01103=%d\x0111=%b\x01%b55=%b\x0154=%d\x01151=0\x0114=0\x016=0\x01"
+        b"37=NONE\x0117=0\x01150=I\x0139=8\x01103=%d\x0111=%b\x01%b55=%b\x0154=%b\x01151=0\x0114=0\x016=0\x01"
         b"60=%b\x0158=%b\x01"
     ) % (
-        UNKNOWN_ORDER, cl_ord_id.encode("latin-1"), _request_id_field(request_id), symbol.encode("latin-1"), side,
-        _time_texts[transact_time], _refusal_text(refusal, ""),
+        UNKNOWN_ORDER, cl_ord_id.encode("latin-1"), _request_id_field(request_id), symbol.encode("latin-1"),
+        _side_code(side), _time_texts[transact_time], _refusal_text(refusal, ""),
     )  # fmt: skip
+
+
+def _side_code(side: int) -> bytes:
+    # A quarantined record can hold any number, which is reported as undisclosed.
+    return SIDE_CODES.get(side, b"7")
 
 
 def _request_id_field(request_id: str | None) -> bytes:
@@ -266,7 +273,7 @@ def _refused(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[b
         return _refused_at_the_gate(NEW_ORDER_SINGLE, fields, refusal, detail)
     reason = REQUEST_REFUSALS[refusal].ord_rej_reason
     if units is None:
-        terms = b"%b55=%b\x0154=%d\x01" % (_account_field(account), symbol.encode("latin-1"), side)
+        terms = b"%b55=%b\x0154=%b\x01" % (_account_field(account), symbol.encode("latin-1"), _side_code(side))
     else:
         kind = _kind_texts[account, symbol, side, order_type, time_in_force]
         terms = b"%b38=%b\x01%b" % (kind, _texts[units].quantities[quantity], _texts[units].price_fields[price])

@@ -295,11 +295,3 @@ def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
     if between:
         raise OffUnitError(text)
     return units
-
-
-def decimal_text(value: int, decimals: int) -> bytes:
-    """value / 10**decimals as decimal text with all its decimals: (1005, 2) is 10.05 and (1000, 2) is 10.00."""
-    if not decimals:
-        return b"%d" % value
-    whole, fraction = divmod(abs(value), _POWERS_OF_TEN[decimals])
-    return b"%b%d.%0*d" % (b"-" if value < 0 else b"", whole, decimals, fraction)

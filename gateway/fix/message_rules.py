@@ -13,6 +13,7 @@ from gateway.fix.limits import Limits
 from gateway.fix.message_table import Part, fields, taken_messages
 from gateway.fix.passed_over_tags import data_types, tags_by_type, values
 from gateway.fix.refusal_table import SessionRefusal
+from gateway.fix.unusual_orders import CHECKED_TYPES, ORDER_TAGS, TAG_NAMES
 from gateway.fix.version import Version
 
 FIXT: Final = Version.FIX_5_0_SP2.begin_string.encode()
@@ -28,7 +29,7 @@ _LAST_TAGS: Final = {Version.FIX_4_2: 446, Version.FIX_4_4: 956, Version.FIX_5_0
 _USER_DEFINED: Final = range(5_000, 40_000)
 """Tags that no version has: members and venues agree on them (FIX 4.4 vol. 1, user defined fields)."""
 _LAST_CHECKED: Final = 956
-"""FIX 5.0 SP2 has thousands of tags above it, which the venue passes over unread."""
+"""FIX 5.0 SP2 has thousands of tags above it, whose values the session does not check."""
 
 _NUMBER = rb"-?(?:\d++(?:\.\d*+)?|\.\d++)"
 _DATE = rb"\d{4}(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])"
@@ -159,16 +160,21 @@ class MessageRules:
             return SessionRefusal.INCORRECT_DATA_FORMAT
         if rule.values is not None and not rule.values.fullmatch(value):
             return SessionRefusal.VALUE_INCORRECT
+        if tag == b"530" and value > b"7" and self._version is not Version.FIX_5_0_SP2:
+            return SessionRefusal.VALUE_INCORRECT  # the report must repeat the value, which FIX 4.4 does not define
         return None
 
     def _refusal_of(self, msg_type: bytes, tag: bytes) -> SessionRefusal | None:
         """Of a tag that the message does not have in any version that the venue knows whole."""
         number = int(tag)
+        is_extension = number in _USER_DEFINED or (number > _LAST_CHECKED and (tag in TAG_NAMES or tag in ORDER_TAGS))
+        if is_extension and msg_type in CHECKED_TYPES:
+            return None  # clients send these in any version; the allow-list decides, and its reject has the ClOrdID
         if number > _LAST_TAGS[self._version] or number in _USER_DEFINED:
             return SessionRefusal.INVALID_TAG_NUMBER
         if number <= _LAST_CHECKED:
             return SessionRefusal.TAG_NOT_DEFINED
-        # FIXT has no such tags; messages of FIX 5.0 SP2 have them, and the venue passes over them.
+        # FIXT has no such tags; messages of FIX 5.0 SP2 have them.
         return SessionRefusal.INVALID_TAG_NUMBER if msg_type in self._session_types else None
 
 

@@ -96,7 +96,9 @@ _FIELDS: Final = """
 49 SenderCompID STRING
 50 SenderSubID STRING
 52 SendingTime UTCTIMESTAMP
-54 Side CHAR 1=BUY 2=SELL 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7!=UNDISCLOSED
+54 Side CHAR 1=BUY 2=SELL 3!=BUY_MINUS 4!=SELL_PLUS 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7?!=UNDISCLOSED 8!=CROSS
+  9!=CROSS_SHORT A~45!=CROSS_SHORT_EXEMPT B~45!=AS_DEFINED C~45!=OPPOSITE D~45!=SUBSCRIBE E~45!=REDEEM F~45!=LEND
+  G~45!=BORROW
 55 Symbol STRING
 56 TargetCompID STRING
 57 TargetSubID STRING
@@ -143,7 +145,8 @@ _FIELDS: Final = """
 464 TestMessageIndicator BOOLEAN
 487 TradeReportTransType INT 0=NEW
 527 SecondaryExecID STRING
-530 MassCancelRequestType CHAR 1=SECURITY 7=ALL_ORDERS
+530 MassCancelRequestType CHAR 1=SECURITY 2!=UNDERLYING 3!=PRODUCT 4!=CFI_CODE 5!=SECURITY_TYPE 6!=TRADING_SESSION
+  7=ALL_ORDERS 8~5!=MARKET 9~5!=MARKET_SEGMENT A~5!=SECURITY_GROUP B~5!=ISSUER C~5!=UNDERLYING_ISSUER
 531 MassCancelResponse CHAR 0=REJECTED 1=SECURITY 7=ALL_ORDERS
 532 MassCancelRejectReason INT 0=NOT_SUPPORTED 1=UNKNOWN_SECURITY 99=OTHER
 533 TotalAffectedOrders INT
@@ -197,7 +200,8 @@ _FIELDS: Final = """
 """
 """Number, name and type of each tag, then its values, if only some are used. An indented line goes on.
 
-`?` marks the value that stands for those that a version does not have, `!` one that only the venue says.
+`?` marks the value that stands for those that a version does not have, `!` one that only the venue says, such as
+an unsupported value that a reject repeats.
 """
 
 HEADER: Final = "8* 9* 35* 1128~5 49* 56* 34* 52* 43 97 122 50 142 57 143 115 116 144 128 129 145 369 627~45(628* 630)"
@@ -268,7 +272,7 @@ extended45 8 1057 851 1=N 2=Y
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
 _PART = re.compile(r"(\d+)(?:~(\d+))?(\*?)(?:\(([^)]*)\))?")
-_VALUE = re.compile(r"([^~?!=]+)(?:~(\d+))?([?!]?)=(\w+)")
+_VALUE = re.compile(r"([^~?!=]+)(?:~(\d+))?([?!]*)=(\w+)")
 
 
 def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
@@ -289,8 +293,8 @@ def _values(texts: Iterable[str], version: Version) -> tuple[dict[str, str], str
         value, limits, mark, name = match.groups()
         if _is_in(limits, version):
             values[value] = name
-            other = value if mark == "?" else other
-            ours |= {value} if mark == "!" else set()
+            other = value if "?" in mark else other
+            ours |= {value} if "!" in mark else set()
     return values, other, frozenset(ours)
 
 

@@ -91,6 +91,7 @@ REQUEST_REFUSALS: Final[dict[int, RequestRefusal]] = {
         "MassCancelRequestType(530) or MassStatusReqType(585) is neither 1 nor 7",
         "Ask for one symbol (1) or for all orders (7).",
     ),
+    Refusal.UNSUPPORTED_SIDE: RequestRefusal(11, OTHER, "Side(54) is not supported", "Send 54=1, 2, 5 or 6."),
     Refusal.UNSUPPORTED_ORDER_TYPE: RequestRefusal(
         11,
         OTHER,
@@ -106,7 +107,7 @@ REQUEST_REFUSALS: Final[dict[int, RequestRefusal]] = {
     Refusal.UNSUPPORTED_TERM: RequestRefusal(
         11,
         OTHER,
-        "the order has a term that the venue does not offer",
+        "the request has a field that the venue does not support",
         "Leave out the tag that is named; without it the order is another, so the venue does not do that by itself.",
     ),
     Refusal.PRICE_MISSING: RequestRefusal(OTHER, None, "a limit order needs Price(44)", "Send 44."),

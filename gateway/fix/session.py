@@ -542,7 +542,7 @@ class Session:
             parsed = split_fields(body)
             if type(parsed) is dict and self._is_plain(parsed, now):
                 msg_type = parsed[b"35"]
-                events.append(application_message(self.next_in, msg_type, parsed, self.epoch))
+                events.append(application_message(self.next_in, msg_type, parsed, self.epoch, self._ignored_tags))
                 self.next_in += 1
                 if type(events[-1]) is not UnusualOrder:
                     self._layouts.seen(parsed, self._rules.timestamp_tag(msg_type))
@@ -775,7 +775,7 @@ class Session:
         # An order read in one step proves nothing by its 369: the next Heartbeat does.
         self._take_receipt(whole_number(fields.get(b"369", b""), _MSG_SEQ_NUM_DIGITS))
         if msg_type in self._application_types:
-            events.append(application_message(msg_seq_num, msg_type, fields, self.epoch))
+            events.append(application_message(msg_seq_num, msg_type, fields, self.epoch, self._ignored_tags))
         elif msg_type == HEARTBEAT:
             self._receipt.answered(fields.get(b"112", b""))
         elif msg_type == TEST_REQUEST:

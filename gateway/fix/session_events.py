@@ -24,7 +24,7 @@ class RoutedMessage(ApplicationMessage):
 
 
 class UnusualOrder(ApplicationMessage):
-    """One of the few that are more than they look: sent before, or with terms that not every venue offers.
+    """A request that needs further checks: a resent order, an order with an unsupported tag, or a mass request.
 
     See gateway.fix.unusual_orders. Whoever takes it for a usual message takes what is left without that.
     """

@@ -1,18 +1,46 @@
-"""Orders and replacements with tags that few have, and that change what is asked for. Pure.
+"""Decides which tags an order, a replace or a mass request may carry. Sans-I/O.
 
-Most orders of a member have the same tags. So it is judged once for a layout whether there is any of these among them
-(gateway.fix.layouts), and the usual order is not held up by it.
+A tag is accepted if the venue acts on it, if it is informational, or if its value asks for the default behavior. Any
+other tag causes a business-level reject (docs/decisions/0031-tags-are-accepted-from-an-allow-list.md). The check runs
+once per learned layout (gateway.fix.layouts), not once per order.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
-from gateway.fix.dictionary import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
+from gateway.fix.dictionary import (
+    GROUPS,
+    HEADER_TAGS,
+    NEW_ORDER_SINGLE,
+    ORDER_CANCEL_REPLACE_REQUEST,
+    ORDER_MASS_CANCEL_REQUEST,
+    ORDER_MASS_STATUS_REQUEST,
+)
 from gateway.fix.fields import SOH, Fields
 from gateway.fix.routing import ROUTING_TAGS
 from gateway.fix.session_events import ApplicationMessage, RoutedMessage, UnusualOrder
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
+CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
+"""Cancels and status requests are not checked: they identify one order, and no standard tag changes their effect."""
+
+_ANNOTATIONS = HEADER_TAGS.union(b"58 60 354 355 376 453 526 1028 2351 2352 2404".split())
+"""Text, TransactTime, Parties, SecondaryClOrdID and compliance data."""
+_INSTRUMENT = frozenset(b"22 48 55 106 107 167 207 348 349 350 351 454 460 461 470 471 472 762 1151 1300".split())
+"""Symbol(55), which alone identifies the instrument, and tags that describe the instrument."""
+_MASS_REQUEST_TAGS = _ANNOTATIONS.union(b"11 54 530 584 585".split())
+ORDER_TAGS: Final = _ANNOTATIONS.union(
+    _INSTRUMENT,
+    b"1 11 15 37 38 40 41 44 54 59".split(),  # read by gateway.order_entry
+    b"21 100 1133 2704".split(),  # routing to the venue
+    b"66 75 140 229 583 586 768 797 2422 2829".split(),  # the client's own references and timestamps
+    b"47 76 109 204 522 528 529 581 582 660 1815".split(),  # capacity and identity
+    b"377 481 1029 1030 1031 1032 1688 1724 1725 1726 2102 2525 2593 2882 2883 2884".split(),  # regulatory flags
+    b"12 13 479 497 635 1233 1238 2639 2897 2922".split(),  # commissions and currency code sources
+    b"70 77 78 81 203 427 439 440 494 513 589 590 591 1816".split(),  # the client's post-trade booking
+)
+"""Tags that an order or a replace may carry with any value."""
 
 TERMS_NOT_OFFERED: Final[Mapping[bytes, str]] = {
     b"18": "ExecInst",
@@ -75,42 +103,108 @@ TERMS_NOT_OFFERED: Final[Mapping[bytes, str]] = {
     b"1114": "TriggerTradingSessionSubID",
     b"1138": "DisplayQty",
     b"1608": "InitialDisplayQty",
+    b"1624": "NoMatchInst",
     b"1628": "TriggerScope",
     b"1629": "ExposureDuration",
+    b"1803": "AuctionType",
+    b"1805": "AuctionInstruction",
+    b"1822": "MinQtyMethod",
+    b"2362": "SelfMatchPreventionID",
+    b"2676": "MaximumPriceDeviation",
+    b"2964": "SelfMatchPreventionInstruction",
 }
-"""Tags that make another order of it than the venue takes, with their names in FIX 4.4 and 5.0 SP2."""
+"""Execution instructions that the venue does not offer. A session's `ignored_tags` cannot exempt them."""
 
-_VALUES_OFFERED: Mapping[bytes, frozenset[bytes]] = {
-    b"18": frozenset((b"1", b"5")),  # not held and held, which say how a broker is to work
-    b"423": frozenset((b"2",)),  # a price for each unit, as all prices are here
+TAG_NAMES: Final[Mapping[bytes, str]] = {
+    **TERMS_NOT_OFFERED,
+    b"1": "Account",
+    b"55": "Symbol",
+    b"63": "SettlType",
+    b"64": "SettlDate",
+    b"65": "SymbolSfx",
+    b"114": "LocateReqd",
+    b"120": "SettlCurrency",
+    b"121": "ForexReq",
+    b"200": "MaturityMonthYear",
+    b"201": "PutOrCall",
+    b"202": "StrikePrice",
+    b"336": "TradingSessionID",
+    b"386": "NoTradingSessions",
+    b"541": "MaturityDate",
+    b"544": "CashMargin",
+    b"775": "BookingType",
+    b"854": "QtyType",
+    b"1091": "PreTradeAnonymity",
 }
-"""Values, one or several with blanks between them, with which such a tag changes nothing."""
+"""Names for reject texts. Any other tag is identified by its number."""
 
-_SAID_BEFORE: Mapping[bytes, bytes] = {b"43": b"N", b"97": b"N"}
-"""PossDupFlag and PossResend, with the value that says nothing."""
+_DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
+    b"18": (b"1", b"5"),  # not held and held, which are instructions to a broker
+    b"55": (b"[N/A]",),  # no symbol, in a request for all orders
+    b"63": (b"0",),  # regular settlement
+    b"99": (b"0",),
+    b"110": (b"0",),
+    b"114": (b"N",),
+    b"121": (b"N",),
+    b"423": (b"2",),  # price per unit
+    b"544": (b"1",),  # cash
+    b"775": (b"0",),  # regular booking
+    b"854": (b"0", b"1"),  # units and contracts, which are equal without a contract multiplier
+    b"1091": (b"Y",),
+}
+"""Values that ask for what the venue does anyway."""
 
-JUDGED_BY_VALUE: Final = frozenset((*_VALUES_OFFERED, *_SAID_BEFORE))
+JUDGED_BY_VALUE: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, b"43", b"97"))
 """Tags that an order may have and be usual all the same, if the value is right."""
 
-_TAGS = frozenset((*TERMS_NOT_OFFERED, *_SAID_BEFORE))
+ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
+"""Many clients send zero in a numeric field that does not apply."""
+
+VALUE_BYTES: Final = 64
+"""A reject text repeats at most this many bytes of a value."""
 
 
-def application_message(msg_seq_num: int, msg_type: bytes, fields: Fields, session_epoch: int) -> ApplicationMessage:
-    """The event of a message that was read field by field."""
-    if msg_type in _ORDERS and not _TAGS.isdisjoint(fields) and _is_unusual(fields):
-        return UnusualOrder(msg_seq_num, msg_type, fields, session_epoch)
+def application_message(
+    msg_seq_num: int, msg_type: bytes, fields: Fields, session_epoch: int, ignored: frozenset[bytes] = frozenset()
+) -> ApplicationMessage:
+    """Return the event for a message that was read field by field. `ignored` is the session's `ignored_tags`.
+
+    A mass request is always an UnusualOrder, so its layout is never learned: the tags it may carry depend on its scope.
+    """
+    if msg_type in CHECKED_TYPES:
+        checked = fields
+        if ignored:
+            exempt = ignored.difference(_allowed_tags(msg_type, fields), TERMS_NOT_OFFERED)
+            checked = {tag: value for tag, value in fields.items() if tag not in exempt}
+        is_resent = fields.get(b"43", b"N") != b"N" or fields.get(b"97", b"N") != b"N"
+        if is_resent or msg_type not in _ORDERS or term_not_offered(msg_type, checked):
+            return UnusualOrder(msg_seq_num, msg_type, checked, session_epoch)
     event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
     return event(msg_seq_num, msg_type, fields, session_epoch)
 
 
-def _is_unusual(fields: Fields) -> bool:
-    said = any(fields.get(tag, nothing) != nothing for tag, nothing in _SAID_BEFORE.items())
-    return said or term_not_offered(fields) is not None
-
-
-def term_not_offered(fields: Fields) -> bytes | None:
-    """The first term that the venue does not offer, as `StopPx(99)=9.50`."""
-    for tag, value in fields.items():
-        if tag in TERMS_NOT_OFFERED and not _VALUES_OFFERED.get(tag, frozenset()).issuperset(value.split(b" ")):
-            return b"%b(%b)=%b" % (TERMS_NOT_OFFERED[tag].encode(), tag, value.partition(SOH)[0])
+def term_not_offered(msg_type: bytes, fields: Fields) -> bytes | None:
+    """Describe the first unsupported field and the remedy, as in `MaxFloor(111)=5; omit it`. None if there is none."""
+    allowed = _allowed_tags(msg_type, fields)
+    if allowed.issuperset(fields):
+        return None
+    for tag, text in fields.items():
+        if tag in allowed:
+            continue
+        value = text.partition(SOH)[0]
+        defaults = _DEFAULT_VALUES.get(tag, ())
+        if ZERO.fullmatch(value) and (tag in GROUPS or b"0" in defaults):
+            continue
+        if not all(item in defaults for item in value.split(b" ")):
+            name = b"%b(%b)" % (TAG_NAMES[tag].encode(), tag) if tag in TAG_NAMES else b"tag " + tag
+            alternative = b" or send " + b" or ".join(defaults) if defaults else b""
+            return b"%b=%b; omit it%b" % (name, value[:VALUE_BYTES], alternative)
     return None
+
+
+def _allowed_tags(msg_type: bytes, fields: Fields) -> frozenset[bytes]:
+    if msg_type in _ORDERS:
+        return ORDER_TAGS
+    # In a request for all orders, an instrument tag would be a filter that the venue does not apply.
+    scope = fields[b"530" if msg_type == ORDER_MASS_CANCEL_REQUEST else b"585"]
+    return _MASS_REQUEST_TAGS | _INSTRUMENT if scope == b"1" else _MASS_REQUEST_TAGS

@@ -333,6 +333,12 @@ def test_copies_are_the_reports_of_a_venues_sessions_whatever_happens_there(seed
     assert copied_by_session == told, "a session's copy has all that the session got"
 
 
+def test_a_rejected_mass_cancel_is_copied_only_if_fix_4_4_defines_its_scope() -> None:
+    rejected = mass_canceled(0)._replace(targets=("sym-1",), refusal=Refusal.UNSUPPORTED_SCOPE)
+    assert MassCancelCopies().take(STREAM, 6, rejected._replace(scope=6), WHOLE) is not None
+    assert MassCancelCopies().take(STREAM, 6, rejected._replace(scope=8), WHOLE) is None
+
+
 def test_what_is_kept_of_unanswered_mass_cancels_fits_into_a_record_however_many_sessions_ask() -> None:
     copies = MassCancelCopies()
     for number in range(5_000):

@@ -28,6 +28,7 @@ ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "
 CANCEL = {"11": "C1", "41": "A1", "55": "ALFA", "54": "2", "60": "20260105-09:00:00"}
 REPLACE = ORDER | {"11": "C1", "41": "A1"}
 STATUS = {"11": "A1", "55": "ALFA", "54": "1"}
+NUMBERS = "; allowed: above 0, at most 18 digits"
 FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
 
 
@@ -55,8 +56,8 @@ def without(tag: str) -> dict[str, str]:
         ({"59": "0"}, "sym-1", ("A1", None, "ALFA", 1, 2, 0, 10, 990)),
         ({"59": "3", "44": "9.9"}, "sym-1", ("A1", None, "ALFA", 1, 2, 3, 10, 990)),
         ({"59": "4"}, "sym-1", ("A1", None, "ALFA", 1, 2, 4, 10, 990)),
-        ({"40": "1"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
-        ({"40": "1", "44": "nonsense"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
+        ({"40": "1", "44": "0"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
+        ({"40": "1", "44": "0.00"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
         ({"55": "BETA", "44": "9.95", "38": "2.5"}, "sym-1", ("A1", None, "BETA", 1, 2, 0, 25, 199)),
         ({"55": "GAMA", "44": "7", "38": "30"}, "sym-2", ("A1", None, "GAMA", 1, 2, 0, 3, 7)),
         ({"11": "l\x92\xe9", "1": "\xe2\x82\xac"}, "sym-1", ("l\x92\xe9", "\xe2\x82\xac", "ALFA", 1, 2, 0, 10, 990)),
@@ -73,24 +74,24 @@ def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
     [
         (ORDER | {"55": "OMEGA", "40": "3"}, Refusal.UNKNOWN_SYMBOL, "OMEGA"),
         (ORDER | {"55": "alfa"}, Refusal.UNKNOWN_SYMBOL, "alfa; ALFA is one"),
-        (ORDER | {"40": "3", "59": "6"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3"),
-        (ORDER | {"40": "K"}, Refusal.UNSUPPORTED_ORDER_TYPE, "K"),
-        (without("44") | {"59": "2"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "2"),
-        (ORDER | {"40": "1", "59": "6", "38": "x"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6"),
+        (ORDER | {"40": "3", "59": "6"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
+        (ORDER | {"40": "K"}, Refusal.UNSUPPORTED_ORDER_TYPE, "K; allowed: 1, 2"),
+        (without("44") | {"59": "2"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "2; allowed: 0, 1, 3, 4"),
+        (ORDER | {"40": "1", "59": "6", "38": "x"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
         (without("44") | {"38": "x"}, Refusal.PRICE_MISSING, ""),
-        (ORDER | {"44": "1_000", "38": "x"}, Refusal.PRICE_MALFORMED, "1_000"),
-        (ORDER | {"44": "-9.90"}, Refusal.PRICE_MALFORMED, "-9.90"),
-        (ORDER | {"44": "0.00"}, Refusal.PRICE_MALFORMED, "0.00"),
-        (ORDER | {"44": "1" * 100}, Refusal.PRICE_MALFORMED, "1" * 64),
-        (ORDER | {"44": "9.901", "38": "x"}, Refusal.PRICE_OFF_TICK, "9.901"),
-        (ORDER | {"55": "BETA", "44": "9.91"}, Refusal.PRICE_OFF_TICK, "9.91"),
+        (ORDER | {"44": "1_000", "38": "x"}, Refusal.PRICE_MALFORMED, "1_000" + NUMBERS),
+        (ORDER | {"44": "-9.90"}, Refusal.PRICE_MALFORMED, "-9.90" + NUMBERS),
+        (ORDER | {"44": "0.00"}, Refusal.PRICE_MALFORMED, "0.00" + NUMBERS),
+        (ORDER | {"44": "1" * 100}, Refusal.PRICE_MALFORMED, "1" * 64 + NUMBERS),
+        (ORDER | {"44": "9.901", "38": "x"}, Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01"),
+        (ORDER | {"55": "BETA", "44": "9.91"}, Refusal.PRICE_OFF_TICK, "9.91; tick size 0.05"),
         (without("38"), Refusal.QUANTITY_MISSING, ""),
-        (ORDER | {"38": "1E3"}, Refusal.QUANTITY_MALFORMED, "1E3"),
-        (ORDER | {"38": "0"}, Refusal.QUANTITY_MALFORMED, "0"),
-        (ORDER | {"38": "-10"}, Refusal.QUANTITY_MALFORMED, "-10"),
-        (ORDER | {"38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5"),
-        (ORDER | {"55": "GAMA", "44": "7", "38": "15"}, Refusal.QUANTITY_OFF_LOT, "15"),
-        (ORDER | {"40": "1", "38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5"),
+        (ORDER | {"38": "1E3"}, Refusal.QUANTITY_MALFORMED, "1E3" + NUMBERS),
+        (ORDER | {"38": "0"}, Refusal.QUANTITY_MALFORMED, "0" + NUMBERS),
+        (ORDER | {"38": "-10"}, Refusal.QUANTITY_MALFORMED, "-10" + NUMBERS),
+        (ORDER | {"38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5; lot size 1"),
+        (ORDER | {"55": "GAMA", "44": "7", "38": "15"}, Refusal.QUANTITY_OFF_LOT, "15; lot size 10"),
+        (without("44") | {"40": "1", "38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5; lot size 1"),
     ],
 )
 def test_what_cannot_be_routed_or_converted_is_a_record_of_the_home_partition(
@@ -158,11 +159,11 @@ def test_a_replacement_goes_where_a_cancel_does_and_keeps_what_it_does_not_name(
     ("changes", "partition", "refusal", "detail"),
     [
         ({"55": "OMEGA", "40": "1"}, "sym-9", Refusal.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"40": "1", "38": "x"}, "sym-1", Refusal.UNSUPPORTED_ORDER_TYPE, "1"),
-        ({"59": "3", "44": "x"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "3"),
-        ({"59": "4"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "4"),
-        ({"44": "9.901", "38": "x"}, "sym-1", Refusal.PRICE_OFF_TICK, "9.901"),
-        ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", Refusal.QUANTITY_OFF_LOT, "15"),
+        ({"40": "1", "38": "x"}, "sym-1", Refusal.UNSUPPORTED_ORDER_TYPE, "1; allowed: 2"),
+        ({"59": "3", "44": "x"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1"),
+        ({"59": "4"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1"),
+        ({"44": "9.901", "38": "x"}, "sym-1", Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01"),
+        ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", Refusal.QUANTITY_OFF_LOT, "15; lot size 10"),
     ],
 )
 def test_a_replacement_that_cannot_be_converted_is_refused_where_its_order_lives(
@@ -200,7 +201,7 @@ def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None
     assert outcome[1][3:6] == ("C1", "", 41)
 
 
-@pytest.mark.parametrize("side", ["0", "3", "4", "B", "11", "01"])
+@pytest.mark.parametrize("side", ["0", "Z", "11", "01"])
 @pytest.mark.parametrize("msg_type", FIELDS)
 def test_a_side_that_is_none_is_answered_by_the_session(msg_type: str, side: str) -> None:
     fields = FIELDS[msg_type] | {"54": side, "55": "OMEGA"}
@@ -265,7 +266,7 @@ def convert_unusual(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[A
         ("D", {"97": "Y", "52": "20260105-09:00:00"}, "sym-1", (None, NINE_O_CLOCK, 30 * SECOND, True), ENTERED),
         ("D", AGAIN | {"97": "Y", "44": "9.901"}, "sym-9",
          (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
-         (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "ALFA", 1, Refusal.PRICE_OFF_TICK, "9.901")),
+         (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "ALFA", 1, Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01")),
         ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
          (Kind.REPLACE_ORDER, 7, 5, "C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
     ],
@@ -281,12 +282,12 @@ def test_what_is_sent_again_goes_where_it_would_go_and_says_when_it_was_sent(
 @pytest.mark.parametrize(
     ("changes", "refusal", "detail"),
     [
-        ({}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50"),
-        ({"44": "x", "38": "x"}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50"),
-        ({"40": "3"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3"),
-        ({"59": "6", "432": "20260106"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6"),
+        ({}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
+        ({"44": "x", "38": "x"}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
+        ({"40": "3"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
+        ({"59": "6", "432": "20260106"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
         ({"55": "OMEGA"}, Refusal.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"99": "9" * 100}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 53),
+        ({"99": "9" * 100}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 64 + "; omit it or send 0"),
     ],
 )
 def test_a_term_that_is_not_offered_has_the_order_refused_behind_its_type_and_time(
@@ -296,6 +297,15 @@ def test_a_term_that_is_not_offered_has_the_order_refused_behind_its_type_and_ti
     fields = ORDER | {"99": "9.50"} | changes
     record = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, fields["55"], 1, refusal, detail)
     assert convert_unusual("D", fields) == ("sym-9", record)
+
+
+def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
+    entry = OrderEntry({"sym-1": Reference(**{"EUR/USD": (1, 2, 1, 0)})})
+    order = ORDER | {"55": "EUR/USD"}
+    assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
+    reject = Refusal.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
+    record = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "EUR/USD", 1, *reject)
+    assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
 
 def test_other_types_are_an_error_of_the_caller() -> None:

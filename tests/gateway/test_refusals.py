@@ -45,14 +45,18 @@ def unknown_status(said: str, symbol: str = "ABC", cl_ord_id: str = "A9") -> str
 
 PRICE = "Price(44) is not a plain positive decimal number within the limits"
 QUANTITY = "OrderQty(38) is not a plain positive decimal number within the limits"
+NUMBERS = "allowed: above 0, at most 18 digits"
 ORDER_TYPE = "UNSUPPORTED_ORDER_TYPE: OrdType(40) is neither market nor limit, or a replacement's is not limit"
 TIME_IN_FORCE = "UNSUPPORTED_TIME_IN_FORCE: TimeInForce(59) is not offered, or not for a replacement"
-TERM = "UNSUPPORTED_TERM: the order has a term that the venue does not offer"
+TERM = "UNSUPPORTED_TERM: the request has a field that the venue does not support"
 STALE = (
     "STALE_ORDER: sent again too long after OrigSendingTime(122), or after the session's orders were canceled on "
     "disconnect"
 )
-MISMATCH = "ORDER_MISMATCH: Symbol(55), Side(54) or Account(1) differs from the order's"
+MISMATCH = (
+    "ORDER_MISMATCH: Symbol(55), Side(54) or Account(1) differs from the order's "
+    "(the order has symbol ABC, side 1, no account)"
+)
 
 REQUESTS = [
     ("D", f"11=A1|{A}38=10|44=9.90|",
@@ -78,29 +82,36 @@ REQUESTS = [
      "58=UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)|"),
     ("H", "11=A1|55=NONE|54=1|",
      unknown_status("UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue", "NONE", "A1")),
-    ("D", f"11=X1|55=ABC|54=1|{TIME}38=10|40=3|99=9.90|", order_refused(11, f"{ORDER_TYPE} (3)")),
+    ("D", f"11=X1|55=ABC|54=1|{TIME}38=10|40=3|99=9.90|", order_refused(11, f"{ORDER_TYPE} (3; allowed: 1, 2)")),
     ("G", f"11=X1|41=A1|55=ABC|54=1|{TIME}38=10|40=1|",
-     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={ORDER_TYPE} (1)|"),
-    ("D", f"11=X1|{A}38=10|44=9.90|59=6|", order_refused(11, f"{TIME_IN_FORCE} (6)")),
+     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={ORDER_TYPE} (1; allowed: 2)|"),
+    ("D", f"11=X1|{A}38=10|44=9.90|59=6|", order_refused(11, f"{TIME_IN_FORCE} (6; allowed: 0, 1, 3, 4)")),
     ("G", f"11=X1|41=A1|{A}38=10|44=9.90|59=3|",
-     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TIME_IN_FORCE} (3)|"),
-    ("D", f"11=X1|{A}38=10|44=9.90|99=9.80|110=5|", order_refused(11, f"{TERM} (StopPx(99)=9.80)")),
+     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TIME_IN_FORCE} (3; allowed: 0, 1)|"),
+    ("D", f"11=X1|{A}38=10|44=9.90|99=9.80|110=5|",
+     order_refused(11, f"{TERM} (StopPx(99)=9.80; omit it or send 0)")),
     ("G", f"11=X1|41=A1|{A}38=10|44=9.90|18=G|",
-     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TERM} (ExecInst(18)=G)|"),
+     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TERM} (ExecInst(18)=G; omit it or send 1 or 5)|"),
     ("D", f"11=X1|{A}38=10|", order_refused(99, "PRICE_MISSING: a limit order needs Price(44)")),
-    ("D", f"11=X1|{A}38=10|44=-1|", order_refused(99, f"PRICE_MALFORMED: {PRICE} (-1)")),
+    ("D", f"11=X1|{A}38=10|44=-1|", order_refused(99, f"PRICE_MALFORMED: {PRICE} (-1; {NUMBERS})")),
     ("D", f"11=X1|{A}38=10|44=9.901|",
-     order_refused(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)")),
+     order_refused(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)")),
+    ("D", f"11=X1|{A}38=10|44=10.500000000000002|",
+     order_refused(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (10.500000000000002; tick size 0.01)")),
+    ("F", f"11=X1|41=A1|55=ABC|54=8|{TIME}",
+     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}"
+     "58=UNSUPPORTED_SIDE: Side(54) is not supported (8; allowed: 1, 2, 5, 6)|"),
     ("D", f"11=X1|{A}44=9.90|", order_refused(13, "QUANTITY_MISSING: OrderQty(38) is missing")),
-    ("D", f"11=X1|{A}38=-1|44=9.90|", order_refused(13, f"QUANTITY_MALFORMED: {QUANTITY} (-1)")),
+    ("D", f"11=X1|{A}38=-1|44=9.90|", order_refused(13, f"QUANTITY_MALFORMED: {QUANTITY} (-1; {NUMBERS})")),
     ("D", f"11=X1|{A}38=1.5|44=9.90|",
-     order_refused(13, "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (1.5)")),
+     order_refused(13, "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (1.5; lot size 1)")),
     ("D", f"11=X1|{A}38=1001|44=9.90|",
      order_refused(
-         3, "QUANTITY_TOO_LARGE: OrderQty(38) is above the largest order", "40=2|59=0|38=1001|44=9.90|")),
+         3, "QUANTITY_TOO_LARGE: OrderQty(38) is above the largest order (1001; allowed: 1 to 1000)",
+         "40=2|59=0|38=1001|44=9.90|")),
     ("G", f"11=X1|41=A1|{A}38=1001|44=9.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}"
-     "58=QUANTITY_TOO_LARGE: OrderQty(38) is above the largest order|"),
+     "58=QUANTITY_TOO_LARGE: OrderQty(38) is above the largest order (1001; allowed: 1 to 1000)|"),
     ("F", f"11=X1|41=A9|55=ABC|54=1|{TIME}",
      f"35=9|37=NONE|11=X1|41=A9|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: no such order is remembered|"),
     ("F", f"11=X1|37=sym-1-999|55=ABC|54=1|{TIME}",
@@ -122,15 +133,16 @@ REQUESTS = [
      f"35=9|37=sym-1-12|11=X1|41=A2|39=4|434=1|102=0|{AT}58=ORDER_ENDED: the order has ended|"),
     ("G", f"11=X1|41=A3|{A}38=10|44=9.90|",
      f"35=9|37=sym-1-16|11=X1|41=A3|39=0|434=2|102=99|{AT}"
-     "58=SUPERSEDED_CL_ORD_ID: the order was replaced and has another ClOrdID now|"),
+     "58=SUPERSEDED_CL_ORD_ID: the order was replaced and has another ClOrdID now (use A4)|"),
     ("D", f"11=X1|55=OLD|54=1|{TIME}38=10|40=1|",
      order_refused(2, "INSTRUMENT_HALTED: the instrument is halted", "40=1|59=0|38=10|", "OLD")),
     ("D", f"11=X1|{A}38=10|44=10.90|",
      order_refused(
-         99, "PRICE_OUTSIDE_BAND: Price(44) is too far from the last trade's price", "40=2|59=0|38=10|44=10.90|")),
+         99, "PRICE_OUTSIDE_BAND: Price(44) is too far from the last trade's price (10.90; allowed: 8.91 to 10.89)",
+         "40=2|59=0|38=10|44=10.90|")),
     ("G", f"11=X1|41=A1|{A}38=10|44=8.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}"
-     "58=PRICE_OUTSIDE_BAND: Price(44) is too far from the last trade's price|"),
+     "58=PRICE_OUTSIDE_BAND: Price(44) is too far from the last trade's price (8.90; allowed: 8.91 to 10.89)|"),
 ]  # fmt: skip
 
 
@@ -368,7 +380,7 @@ def test_an_order_for_an_account_of_somebody_else_is_refused() -> None:
     venue.sequence("sym-1", reference_data.STREAM, encode(account_added("HOUSE", "BOLT")))
     assert venue.send("CL1", "D", f"11=X1|1=HOUSE|{A}38=10|44=9.90|") == [
         f"35=8|37=sym-1-21|17=sym-1-21-0|150=8|39=8|103=15|11=X1|1=HOUSE|55=ABC|54=1|40=2|59=0|38=10|44=9.90|"
-        f"151=0|14=0|6=0|{AT}58=UNKNOWN_ACCOUNT: Account(1) is none of the participant's|"
+        f"151=0|14=0|6=0|{AT}58=UNKNOWN_ACCOUNT: Account(1) is none of the participant's (HOUSE)|"
     ]
 
 

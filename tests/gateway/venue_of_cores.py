@@ -18,6 +18,7 @@ from exchange.symbol_partition.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.fix.execution_report import render
 from gateway.fix.remembering_session import RememberingSession
+from gateway.fix.rendering import Rendering
 from gateway.fix.session_events import ApplicationMessage, UnusualOrder
 from gateway.fix.unidentified_connection import UnidentifiedConnection
 from gateway.mass_requests import MassRequests
@@ -28,7 +29,7 @@ from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
 CENT: Units = (1, 2, 1, 0)
 PARTICIPANTS = {"CL1": "ACME", "CL2": "ACME", "CL3": "BOLT"}
 DAY_NS = 86_400_000_000_000
-_HEADER = re.compile(r"^8=FIX\.4\.4\|9=\d+\|(35=[^|]*\|)49=XCHG\|56=CL\d\|34=\d+\|52=[^|]*\|(.*)10=\d\d\d\|$")
+_HEADER = re.compile(r"^8=FIXT?\.\d\.\d\|9=\d+\|(35=[^|]*\|)49=XCHG\|56=CL\d\|34=\d+\|52=[^|]*\|(.*)10=\d\d\d\|$")
 
 
 class Instruments(NamedTuple):
@@ -45,8 +46,9 @@ class VenueOfCores:
     for all of their participant's in mass requests. The partition `is_down` answers nothing until `bring_up`.
     """
 
-    def __init__(self, quarantined: Collection[int] = ()) -> None:
+    def __init__(self, quarantined: Collection[int] = (), begin_string: str = "FIX.4.4") -> None:
         listed = {"sym-1": {"ABC": CENT, "OLD": CENT}, "sym-2": {"XYZ": CENT}}
+        self._begin_string = begin_string
         self.now = NINE_O_CLOCK
         self.unanswered = dict.fromkeys(PARTICIPANTS, 0)
         self.at_the_gate: Refusal | None = None
@@ -58,7 +60,7 @@ class VenueOfCores:
         self._matchers = {name: under_quarantine(Matcher(name), quarantined) for name in listed}
         self._partitioners = {name: UserPartitioner(name) for name in listed}
         self._entry = OrderEntry({name: Instruments(symbols) for name, symbols in listed.items()})
-        self._sessions = {name: _logged_on(name) for name in PARTICIPANTS}
+        self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}
         for name, symbols in listed.items():
             self.sequence(name, reference_data.STREAM, encode(day_end_set(0)))
             for participant in ("ACME", "BOLT"):
@@ -108,7 +110,7 @@ class VenueOfCores:
         """A message of a member, and everything it is told then."""
         session = self._sessions[name]
         header = f"35={msg_type}|49={name}|56=XCHG|34={session.next_in}|52={stamp(0)}|"
-        for event in session.receive(framed(header + body), at(0)):
+        for event in session.receive(framed(header + body, self._begin_string), at(0)):
             if isinstance(event, ApplicationMessage):
                 outcome = self._convert(name, event)
                 if isinstance(outcome, SessionReject):
@@ -151,11 +153,15 @@ def _fields_of(reject: SessionReject) -> tuple[object, bytes, str]:
     return reject.refusal, reject.tag, reject.detail
 
 
-def _logged_on(name: str) -> RememberingSession:
-    session = RememberingSession(b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES)
+def _logged_on(name: str, begin_string: str) -> RememberingSession:
+    session = RememberingSession(
+        b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, rendering=Rendering(begin_string)
+    )
     connection = UnidentifiedConnection(session._limits, at(0))
     body = f"35=A|49={name}|56=XCHG|34=1|52={stamp(0)}|98=0|108=30|141=Y|"
-    logon = connection.receive(framed(body), at(0))
+    if begin_string == "FIXT.1.1":
+        body += "1137=9|"
+    logon = connection.receive(framed(body, begin_string), at(0))
     assert logon is not None
     session.connect(connection, logon, at(0))
     session.accept_logon(at(0))

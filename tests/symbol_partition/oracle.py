@@ -6,6 +6,7 @@ classes and the enumerations, and assumes well-formed input.
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Any
 
 from exchange.records.codec import decode
@@ -366,7 +367,9 @@ class SlowMatcher:
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
         refusal = next(self.refusals_of_order(participant, request), None)
         if refusal is not None:
-            return [self.refuse_order(participant, session, request, refusal, "")]
+            return [
+                self.refuse_order(participant, session, request, refusal, self.detail(participant, request, refusal))
+            ]
         price = None if request.order_type == MARKET else request.price
         order = SlowOrder(participant, session, self.position, *request[3:10], price, place=self.position)
         instrument = self.instruments[order.symbol]
@@ -431,7 +434,9 @@ class SlowMatcher:
     def cancel(self, participant: str, session: str, request: CancelOrder) -> list[Any]:
         refusal = next(self.refusals_of_request(participant, request), None)
         if refusal is not None:
-            return [self.refuse_request(participant, session, request, refusal, "")]
+            return [
+                self.refuse_request(participant, session, request, refusal, self.detail(participant, request, refusal))
+            ]
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
         assert order is not None
         self.use(participant, request.cl_ord_id, order.position)
@@ -441,12 +446,15 @@ class SlowMatcher:
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        as_sent = request
         if order is not None and order.leaves and order.symbol == request.symbol:
             omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
             request = request._replace(**{name: getattr(order, name) for name in omitted})
         refusal = next(self.refusals_of_request(participant, request), None)
         if refusal is not None:
-            return [self.refuse_request(participant, session, request, refusal, "")]
+            return [
+                self.refuse_request(participant, session, request, refusal, self.detail(participant, as_sent, refusal))
+            ]
         assert order is not None
         loses_place = self.loses_place(order, request)
         former_id = order.cl_ord_id
@@ -777,6 +785,29 @@ class SlowMatcher:
         if self.is_duplicate(participant, request.cl_ord_id):
             return Refusal.DUPLICATE_CL_ORD_ID, ""
         return Refusal(request.refusal), request.detail
+
+    def detail(self, participant: str, request: Any, refusal: Refusal) -> str:
+        if refusal == Refusal.UNKNOWN_ACCOUNT:
+            return str(request.account)
+        if refusal in (Refusal.ORDER_MISMATCH, Refusal.SUPERSEDED_CL_ORD_ID):
+            order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+            assert order is not None
+            if refusal == Refusal.SUPERSEDED_CL_ORD_ID:
+                return f"use {order.cl_ord_id}"
+            account = "no account" if order.account is None else f"account {order.account}"
+            return f"the order has symbol {order.symbol}, side {order.side}, {account}"
+        if refusal not in (Refusal.QUANTITY_TOO_LARGE, Refusal.PRICE_OUTSIDE_BAND):
+            return ""
+        instrument = self.instruments[request.symbol]
+        value, low, high, unit = request.price, 1, 2**63 - 1, instrument.units[:2]
+        if refusal == Refusal.QUANTITY_TOO_LARGE:
+            value, high, unit = request.quantity, instrument.largest_order, instrument.units[2:]
+        else:
+            last = instrument.last_price
+            width = max(1, last * instrument.price_band // 10_000)
+            low, high = max(low, last - width), min(high, last + width)
+        texts = ["unchanged" if n is None else f"{Decimal(f'{n * unit[0]}e-{unit[1]}'):f}" for n in (value, low, high)]
+        return "{}; allowed: {} to {}".format(*texts)
 
     def use_for_refused(self, participant: str, cl_ord_id: str, refusal: Refusal | None) -> None:
         if refusal not in (Refusal.UNKNOWN_PARTICIPANT, Refusal.DUPLICATE_CL_ORD_ID, *AT_THE_GATE):

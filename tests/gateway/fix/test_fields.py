@@ -6,13 +6,13 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from exchange.records.decimal_text import decimal_text
 from gateway.fix import fields as fields_module
 from gateway.fix.fields import (
     FieldFault,
     Fields,
     NotANumberError,
     OffUnitError,
-    decimal_text,
     parse_timestamp,
     parse_units,
     split_fields,
