@@ -41,7 +41,7 @@ services:
   gateway-1:
     <<: *process
     network_mode: bridge
-    ports: ["127.0.0.1:9001:9001"]
+    ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002"]
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "config/demo.toml", "gateway-1", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]

@@ -11,6 +11,7 @@ import pytest
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from operations.process_plan import OPERATOR
+from operations.venue import PORT_KEYS
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, wait_until_healthy
 from tests.operations.venues import demo_venue
 
@@ -39,9 +40,10 @@ def test_each_service_runs_the_process_it_is_named_after() -> None:
 
 
 def test_published_ports_are_the_config_s() -> None:
-    published = re.findall(r'ports: \["127\.0\.0\.1:(\d+):(\d+)"\]', COMPOSE.read_text())
-    ports = [p.order_entry_port or p.http_port for p in demo_venue().processes.values()]
-    assert published == [(str(port), str(port)) for port in ports if port]
+    published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', COMPOSE.read_text())
+    (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
+    ports = [getattr(process, key) for process in demo_venue().processes.values() for key in PORT_KEYS]
+    assert published == exposed.split() == [str(port) for port in ports if port] == ["9001", "9002", "9080"]
 
 
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
