@@ -4,19 +4,19 @@ import asyncio
 import json
 import ssl
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
 from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.telemetry.reasons import system_reason_of
+from exchange.telemetry.reasons import reason_of, system_reason_of
 from gateway.fix.fields import timestamp_text, whole_number
 from gateway.fix.framing import Framing, OtherBeginString
 from gateway.fix.limits import DEFAULT_LIMITS
-from operations.failures import UnreachableError, WrongUseError, not_connected
+from operations.failures import CheckFailedError, UnreachableError, WrongUseError, not_connected
 from operations.transcript import (
     Action,
     Side,
@@ -25,6 +25,7 @@ from operations.transcript import (
     difference,
     frame_to_send,
     read_transcript,
+    values_by_tag,
     without_secrets,
 )
 
@@ -33,6 +34,8 @@ TRANSCRIPTS = "*.fix", "*.def"
 _READ_BYTES = 65_536
 _PAUSE_S = 0.5
 _MSG_SEQ_NUM_DIGITS = 18
+_IDENTITY_TAGS = ("50", "57", "95", "96", "553", "554", "1137")
+"""Fields that the open-order check copies from a transcript's Logon: sub-IDs, credentials and DefaultApplVerID."""
 
 
 class Played(NamedTuple):
@@ -48,6 +51,7 @@ class Certification:
     """Whom transcripts are played against, and what their placeholders stand for.
 
     With `listen` the address is ours, and the peer connects. `wait_s` is how long anything expected may take.
+    With `check_orders`, nothing is played if a session has open orders.
     """
 
     host: str
@@ -57,6 +61,7 @@ class Certification:
     any_text: bool = False
     wait_s: float = 10.0
     tls: ssl.SSLContext | None = None
+    check_orders: bool = True
 
 
 class _Failed(Exception):  # noqa: N818 (control flow inside this file: it leaves as an outcome)
@@ -127,9 +132,15 @@ def transcripts_in(script: Path) -> list[Path]:
 
 
 async def play_all(certification: Certification, script: Path) -> AsyncIterator[Played]:
-    """Play one transcript after the other. Raises WrongUseError, and UnreachableError when nobody listens."""
+    """Play one transcript after the other. Raises WrongUseError, and UnreachableError when nobody listens.
+
+    Raises CheckFailedError before the first transcript if a session has open orders or cannot be checked for them.
+    """
     files = transcripts_in(script)
     read = [(file, text, _read(file, text)) for file in files for text in [file.read_text("latin-1")]]
+    if certification.check_orders and not certification.listen:
+        for logon in _find_logons_to_check([steps for _, _, steps in read], certification.names):
+            await _require_no_open_orders(certification, logon)
     async with _accepted(certification) as accepted:
         for file, text, steps in read:
             name = file.relative_to(script).as_posix() if script.is_dir() else file.name
@@ -142,6 +153,94 @@ def _read(file: Path, text: str) -> list[Step]:
         return read_transcript(text)
     except TranscriptError as error:
         raise WrongUseError(f"{file}: {error}") from error
+
+
+def _find_logons_to_check(transcripts: list[list[Step]], names: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return the first Logon of each session whose orders the transcripts could cancel.
+
+    Any Logon to a trading venue could: the session may be configured to cancel on disconnect. A Logon without a
+    password goes to a test acceptor, and is checked only if a transcript asks for a mass cancel or 8013=Y.
+    """
+    sent = [message for steps in transcripts for message in _render_valid_messages(steps, names)]
+    cancels = any(message.get("35") == "q" or message.get("8013") == "Y" for message in sent)
+    logons: dict[tuple[str, str], dict[str, str]] = {}
+    for message in sent:
+        is_logon = message.get("35") == "A" and message.keys() >= {"8", "49", "56"}
+        if is_logon and (cancels or "554" in message or "96" in message):
+            logons.setdefault((message["49"], message["56"]), message)
+    return list(logons.values())
+
+
+def _render_valid_messages(steps: list[Step], names: Mapping[str, str]) -> Iterator[dict[str, str]]:
+    """Yield the messages that a transcript sends, except those to which it expects a Logout or a disconnect."""
+    for index, step in enumerate(steps):
+        if step.action is not Action.SEND:
+            continue
+        reply = next((later for later in steps[index + 1 :] if later.connection == step.connection), step)
+        expects_logout = reply.action is Action.EXPECT and values_by_tag(reply.message).get("35") == "5"
+        if reply.action is not Action.EXPECT_DISCONNECT and not expects_logout:
+            with suppress(TranscriptError):  # reported with its line number when the transcript is played
+                yield values_by_tag(_text(frame_to_send(step.message, Side(names, 1, 1), 0)))
+
+
+async def _require_no_open_orders(certification: Certification, logon: Mapping[str, str]) -> None:
+    """Raise CheckFailedError unless the acceptor confirms that the session of `logon` has no open orders."""
+    begin_string = "FIX.4.4" if logon["8"] == "FIX.4.2" else logon["8"]  # FIX 4.2 has no mass status request
+    names = {"VERSION": begin_string, "SENDER": logon["49"], "TARGET": logon["56"]}
+    try:
+        with closing(_Connection(names, time.time_ns() // 1_000)) as connection:
+            async with asyncio.timeout(certification.wait_s):
+                connection.attach(*await _connected(certification))
+                count = await _count_open_orders(connection, logon)
+    except (_Failed, OSError) as error:
+        reason = f"no reply within {certification.wait_s:g} s" if isinstance(error, TimeoutError) else reason_of(error)
+        raise CheckFailedError(
+            f"Cannot check session {logon['49']} for open orders: {reason}. Nothing was played. "
+            "If the session has no orders to protect, pass --no-check-orders."
+        ) from error
+    if count:
+        raise CheckFailedError(
+            f"Session {logon['49']} has {count} open order(s) in its mass cancel scope, which the transcripts could "
+            "cancel. Nothing was played. Cancel the orders first, or use another session."
+        )
+
+
+async def _count_open_orders(connection: _Connection, logon: Mapping[str, str]) -> int:
+    """Log on, send OrderMassStatusRequest(AF), which has the scope of a mass cancel, and log out."""
+    identity = "".join(f"{tag}={logon[tag]}|" for tag in _IDENTITY_TAGS if tag in logon)
+    # 8013=N: the end of this connection must not trigger cancel on disconnect.
+    reply = await _request(connection, f"35=A|{identity}98=0|108=30|141=Y|8013=N|", {"35": "A"})
+    if reply.get("35") != "A":
+        raise _Failed(f"the Logon was rejected: {reply.get('58', 'no reason given')}")
+    count = 0
+    if await _accepts_cancels(connection):
+        reply = await _request(connection, "35=AF|584=<ID>|585=7|", {"584": str(connection.first_id), "912": "Y"})
+        count = whole_number(reply.get("911", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
+        if count < 0 or (count == 0 and "58" in reply):  # rejected, or a partition did not reply
+            raise _Failed(f"the mass status request failed: {reply.get('58', 'TotNumReports(911) is missing')}")
+    # Reports of a session that is in use stay unacknowledged, so that its owner receives them again.
+    await _request(connection, "35=5|" if count else "35=5|369=<IN-1>|", {"35": "5"})
+    return count
+
+
+async def _accepts_cancels(connection: _Connection) -> bool:
+    """Try to cancel an order that does not exist. A drop-copy session lists open orders but cannot cancel them."""
+    cancel = "35=F|11=CERTIFY-<ID>|41=CERTIFY-<ID+1>|55=[N/A]|54=1|60=<TIME>|"
+    reply = await _request(connection, cancel, {"11": f"CERTIFY-{connection.first_id}"})
+    return reply.get("380") not in ("3", "6")  # BusinessRejectReason: unsupported message type, not authorized
+
+
+async def _request(connection: _Connection, message: str, expected: Mapping[str, str]) -> dict[str, str]:
+    """Send a message. Return the first reply that has the `expected` fields, rejects the message or is a Logout."""
+    seq_num = str(connection.next_out)
+    await _send(Step(0, Action.SEND, 1, message), connection)
+    while (text := await connection.next_message()) is not None:
+        connection.next_in = _following(text, connection.next_in or 1)
+        reply = values_by_tag(text)
+        is_reject = reply.get("45") == seq_num and reply.get("97") != "Y"
+        if expected.items() <= reply.items() or is_reject or reply.get("35") == "5":
+            return reply
+    raise _Failed(f"the acceptor closed the connection without a reply to {message.partition('|')[0]}")
 
 
 def record_of(certification: Certification, outcomes: Sequence[Played], began: int, ended: int) -> str:

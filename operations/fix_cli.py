@@ -66,6 +66,7 @@ def certify(
     any_text: Annotated[bool, typer.Option("--any-text", help="Let Text(58) say anything.")] = False,
     wait: Annotated[float, typer.Option(help="Seconds that anything expected may take.")] = 10.0,
     record: Annotated[Path | None, typer.Option(help="Write down what held, as JSON.")] = None,
+    check_orders: Annotated[bool, typer.Option(help="Play nothing if a session has open orders.")] = True,
     tls: Authorities = None,
     certificate: Certificate = None,
 ) -> None:
@@ -79,7 +80,7 @@ def certify(
     names = {
         "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
     }  # fmt: skip
-    tried = Certification(host, port, names, listen, any_text, wait, _tls(tls, certificate))
+    tried = Certification(host, port, names, listen, any_text, wait, _tls(tls, certificate), check_orders)
     began = time.time_ns()
     outcomes = uvloop.run(_print_outcomes(tried, script))
     if record is not None:

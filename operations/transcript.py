@@ -192,6 +192,11 @@ def without_secrets(message: str) -> str:
     return "".join(f"{tag}{equals}{_shown(tag, value)}|" for tag, equals, value in split)
 
 
+def values_by_tag(message: str) -> dict[str, str]:
+    """Return the first value of each tag of a message written with `|` for SOH."""
+    return {tag: values[0] for tag, values in _by_tag(_fields_of(message)).items()}
+
+
 def _shown(tag: str, value: str) -> str:
     return "***" if tag in _SECRETS and not _PLACEHOLDER.fullmatch(value) else value
 

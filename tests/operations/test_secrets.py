@@ -107,8 +107,9 @@ def test_the_commands_that_speak_fix_show_no_secret(venue: RunningVenue, tmp_pat
     (tmp_path / "b.fix").write_text(f"iCONNECT\nE35=A|{SECRETS}\n")
     record = tmp_path / "record.json"
     play = ("certify", address, "--script", str(tmp_path), "--session", "ACME-1", "--password", MARK, "--wait", "0.5")
-    played = ordinal(*play, "--record", str(record))
+    played = ordinal(*play, "--record", str(record), "--no-check-orders")
+    checked = ordinal(*play)
     typed = [ordinal("client", address, "--session", "ACME-1", "--password", f"{MARK}{end}") for end in ("", "-new")]
     assert (played.returncode, record.exists()) == (1, True)
     outputs = [played.stdout, played.stderr, record.read_text(), *(done.stdout + done.stderr for done in typed)]
-    assert [text for text in outputs if is_marked(text)] == []
+    assert [text for text in (*outputs, checked.stderr) if is_marked(text)] == []

@@ -88,7 +88,7 @@ def test_whoever_shows_no_certificate_of_the_authorities_is_not_let_in(
     venue: RunningVenue, files: Path, certificate: tuple[str, ...]
 ) -> None:
     shown = [str(files / word) if word.endswith(".pem") else word for word in certificate]
-    code, told, error = certify(venue, "--tls", str(files / "authority.pem"), *shown)
+    code, told, error = certify(venue, "--tls", str(files / "authority.pem"), *shown, "--no-check-orders")
     assert (code, error) == (1, "1 of 1 transcripts do not hold\n")
     assert told.startswith("logon.fix: line ")
 
