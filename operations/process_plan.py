@@ -29,7 +29,6 @@ from exchange.streams.access import Access
 from exchange.streams.address import SequencerAddress
 from exchange.symbol_partition.copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, kind_of_projection
-from operations.failures import ConfigError
 from operations.venue import AUDITOR, Process, Venue, family_of
 
 OPERATOR = "operator"
@@ -71,8 +70,6 @@ _ENTRY_MODULES = {
     "monitor": "operations.run_monitor",
     "auditor": "operations.run_auditor",
 }
-_LONGEST_SOCKET_PATH = 107
-"""Bytes of a Unix socket's path on Linux."""
 
 
 def default_data_dir(config: Path) -> Path:
@@ -112,19 +109,16 @@ def stop_rank(process: Process) -> int:
 
 
 def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
-    """The config of every process, in starting order. ConfigError when a socket's path would be too long."""
+    """The config of every process, in starting order."""
     data_dir = data_dir.resolve()
     access = access_table(venue)
     ordered = sorted(venue.processes.values(), key=start_rank)
-    plan = {process.name: _process_config(venue, process, data_dir, access) for process in ordered}
-    _check_socket_paths(venue, data_dir)
-    return plan
+    return {process.name: _process_config(venue, process, data_dir, access) for process in ordered}
 
 
 def peer_config(venue: Venue, data_dir: Path, peer: str) -> ProcessConfig:
     """The config of a peer that is no process of the venue: OPERATOR or OBSERVER."""
     data_dir = data_dir.resolve()
-    _check_socket_paths(venue, data_dir)
     process = Process(peer, peer, (), None, None, None, "unix")
     return _process_config(venue, process, data_dir, access_table(venue))
 
@@ -291,16 +285,3 @@ def decoder_roles(processes: Mapping[str, Process]) -> dict[str, tuple[str, ...]
 
 def _streams_socket(data_dir: Path, process: str) -> Path:
     return run_dir(data_dir) / f"{process}.streams.sock"
-
-
-def _check_socket_paths(venue: Venue, data_dir: Path) -> None:
-    sockets = [run_dir(data_dir) / f"{name}.sock" for name in venue.processes]
-    listeners = venue.of_family("sequencer") + venue.of_family("committer")
-    sockets += [_streams_socket(data_dir, process.name) for process in listeners]
-    longest = max(len(str(path).encode()) for path in sockets)
-    excess = longest - _LONGEST_SOCKET_PATH
-    if excess > 0:
-        line = (
-            f"--data {data_dir}: its sockets' paths are {excess} bytes too long; allowed: a directory nearer the root"
-        )
-        raise ConfigError([line])

@@ -1,6 +1,5 @@
 """An extra committer's process: `python -m exchange.hosting.run_committer CONFIG.json`."""
 
-import asyncio
 from errno import ENOSPC
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from exchange.streams.log_copy import Leader, LogCopy
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
+from exchange.unix_sockets import listen_unix
 
 log = logger()
 
@@ -25,10 +25,7 @@ async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) ->
         if isinstance(error, OSError) and error.errno == ENOSPC:
             await stop.or_room(disk, Path(place.directory), limits.log_free_bytes)
         return code_of_log_error(error)
-    path = Path(place.unix_path)
-    path.unlink(missing_ok=True)
-    server = await asyncio.get_running_loop().create_unix_server(lambda: Leader(copy), str(path))
-    path.chmod(0o600)
+    server = await listen_unix(lambda: Leader(copy), Path(place.unix_path))
 
     async def grow(_: ProcessConfig) -> None:
         """The log says itself which partitions it has."""

@@ -27,6 +27,7 @@ from exchange.streams.sequencer_peer import HELLO_S, Peer
 from exchange.streams.tls import streams_context, watch_handshakes
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
+from exchange.unix_sockets import listen_unix
 
 log = logger()
 
@@ -136,10 +137,7 @@ async def _listen(sequencer: Sequencer, address: SequencerAddress) -> list[async
     loop = asyncio.get_running_loop()
     servers = []
     if address.unix_path is not None:
-        path = Path(address.unix_path)
-        path.unlink(missing_ok=True)
-        servers.append(await loop.create_unix_server(lambda: Peer(sequencer), str(path)))
-        path.chmod(0o600)
+        servers.append(await listen_unix(lambda: Peer(sequencer), Path(address.unix_path)))
     if address.tcp_host is not None:
         tls = handshake_s = None
         if address.tls is not None:

@@ -37,6 +37,7 @@ from exchange.streams.wire import (
 )
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, reason_of
+from exchange.unix_sockets import unix_address
 
 _ANY_NUMBER = 2**32
 _FIRST_RETRY_S = 0.02
@@ -353,7 +354,8 @@ class StreamClient(asyncio.Protocol):
     async def _connect(self) -> None:
         address = self._address
         if address.unix_path is not None:
-            await self._loop.create_unix_connection(lambda: self, address.unix_path)
+            with unix_address(address.unix_path) as path:
+                await self._loop.create_unix_connection(lambda: self, path)
         else:
             assert address.tcp_host is not None
             assert address.tcp_port is not None

@@ -25,6 +25,7 @@ from exchange.streams.wire import (
 from exchange.telemetry.facts import Facts
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of, system_reason_of
+from exchange.unix_sockets import unix_address
 
 if TYPE_CHECKING:
     from exchange.streams.sequencer import Sequencer
@@ -81,7 +82,8 @@ class CommitterLink(asyncio.Protocol):
         while True:
             try:
                 self._lost = self._loop.create_future()
-                await self._loop.create_unix_connection(lambda: self, str(self._path))
+                with unix_address(self._path) as address:
+                    await self._loop.create_unix_connection(lambda: self, address)
                 await asyncio.shield(self._lost)
                 retry_s = _FIRST_RETRY_S if self._followed else _LAST_RETRY_S
             except OSError as error:

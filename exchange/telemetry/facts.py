@@ -13,6 +13,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, cast
 
+from exchange.unix_sockets import listen_unix, unix_address
+
 Facts = dict[str, Any]
 
 
@@ -35,10 +37,7 @@ async def serve_facts(path: Path, name: str, facts: Callable[[], Facts]) -> asyn
     def document() -> Facts:
         return common_facts(name, started) | facts()
 
-    path.unlink(missing_ok=True)
-    server = await asyncio.get_running_loop().create_unix_server(lambda: FactsProtocol(document), str(path))
-    path.chmod(0o600)
-    return server
+    return await listen_unix(lambda: FactsProtocol(document), path)
 
 
 def common_facts(name: str, started: int) -> Facts:
@@ -59,10 +58,11 @@ def _resident_bytes() -> int:
         return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-async def ask_facts(path: Path, timeout_s: float = 2.0) -> Facts:
+async def ask_facts(path: Path, timeout_s: float | None = 2.0) -> Facts:
     """The facts of one process. OSError or TimeoutError when it does not answer, ValueError when not with JSON."""
     async with asyncio.timeout(timeout_s):
-        reader, writer = await asyncio.open_unix_connection(str(path))
+        with unix_address(path) as address:
+            reader, writer = await asyncio.open_unix_connection(address)
         try:
             document = await reader.read(-1)
         finally:

@@ -2,13 +2,10 @@
 
 from pathlib import Path
 
-import pytest
-
 from exchange.hosting.process_config import ProcessConfig
 from exchange.streams.access import Access
 from exchange.streams.address import SequencerAddress
 from operations.config import load_venue
-from operations.failures import ConfigError
 from operations.process_plan import access_table, peer_config, plan_processes, start_rank, stop_rank
 from tests.operations.venues import demo_venue, write_demo
 
@@ -114,15 +111,6 @@ def test_a_process_of_several_roles_starts_with_its_first_and_stops_with_its_las
     processes = load_venue(file).processes
     assert start_rank(processes["matcher-a"]) == start_rank(processes["clock-b"])
     assert stop_rank(processes["matcher-a"]) == stop_rank(processes["clock-b"])
-
-
-def test_a_data_directory_too_deep_for_a_socket_is_refused() -> None:
-    deep = Path("/" + "d" * 90)
-    with pytest.raises(ConfigError) as caught:
-        plan_processes(demo_venue(), deep)
-    assert caught.value.lines == (
-        f"--data {deep}: its sockets' paths are 11 bytes too long; allowed: a directory nearer the root",
-    )
 
 
 def test_a_process_reaches_the_sequencer_by_socket_or_by_tcp_with_the_secret(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 @pytest.fixture
 def scratch() -> Iterator[Path]:
-    """A directory with a short name: the path of a Unix socket has room for 107 bytes."""
+    """A temporary directory that is removed after the test, because logs written under load are large."""
     path = Path(tempfile.mkdtemp(prefix="ordinal-"))
     yield path
     shutil.rmtree(path, ignore_errors=True)

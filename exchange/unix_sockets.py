@@ -1,0 +1,39 @@
+"""Unix sockets at paths of any length.
+
+A socket address holds 107 bytes (unix(7)). A longer path is addressed through a descriptor of its directory, as
+`/proc/self/fd/N/NAME`, so the socket file keeps its place and its permissions.
+"""
+
+import asyncio
+import os
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+_MAX_ADDRESS_BYTES = 107
+
+
+@contextmanager
+def unix_address(path: Path | str) -> Iterator[str]:
+    """Yield an address for the socket at `path`, valid inside the block. May raise OSError for a missing directory."""
+    if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES:
+        yield str(path)
+        return
+    directory = os.open(Path(path).parent, os.O_PATH | os.O_DIRECTORY)
+    try:
+        yield f"/proc/self/fd/{directory}/{Path(path).name}"
+    finally:
+        os.close(directory)
+
+
+async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Path) -> asyncio.Server:
+    """Listen at `path` with mode 0600, replacing any socket file left by an earlier process."""
+    path.unlink(missing_ok=True)
+    with ExitStack() as stack:
+        address = stack.enter_context(unix_address(path))
+        server = await asyncio.get_running_loop().create_unix_server(protocol_factory, address)
+        # Since Python 3.13 a closing server unlinks its address, which must therefore stay valid.
+        weakref.finalize(server, stack.pop_all().close)
+    path.chmod(0o600)
+    return server
