@@ -93,7 +93,7 @@ def run(
         bool, typer.Option("--echo", help="Send orders back instead of entering them, to anybody.")
     ] = False,
 ) -> None:
-    """Start every process of the venue on this node, and stop them in order on SIGTERM or Ctrl-C.
+    """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
     A second start continues from the data, book and all.
 
@@ -137,7 +137,17 @@ def _announce(venue: Venue, data_dir: Path) -> None:
         lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
         lines += [f"  console          {address}/"]
     lines += [f"  data             {data_dir.resolve()}"]
-    print("\n".join([f"{venue.name} is open", *lines, "Ctrl-C stops it"]), flush=True)
+    try:
+        print("\n".join([f"{venue.name} is open", *lines, "Ctrl-C stops it"]), flush=True)
+    except OSError as error:
+        if error.errno != errno.EIO:  # EIO: the terminal was closed during the start
+            raise
+        _discard_stdout()
+
+
+def _discard_stdout() -> None:
+    """Redirect stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
 
 
 @app.command()
@@ -182,6 +192,8 @@ def process(
 def status(config: Config, data: Data = None, port_base: PortBase = None, as_json: Json = False) -> None:
     """Show processes, partitions with their levels, decoders with their lag, sessions, refused logons and health.
 
+    Exits with 1 if health is failed, which includes a stopped venue.
+
     Example: ordinal status config/demo.toml --json
     """
     venue = load_venue(config, port_base)
@@ -190,6 +202,8 @@ def status(config: Config, data: Data = None, port_base: PortBase = None, as_jso
         print(json.dumps(found))
     else:
         print_status(found, console())
+    if found["health"]["status"] == "failed":
+        raise typer.Exit(1)
 
 
 @app.command()
@@ -376,7 +390,8 @@ def _progress_bars(goes_on: str = "") -> Iterator[Progress]:
 def run_command(arguments: list[str]) -> int:
     """Run `ordinal` with these arguments; the exit code. A user's mistake is told in lines, never in a traceback."""
     try:
-        app(arguments, standalone_mode=False)
+        # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
+        return 1 if app(arguments, standalone_mode=False) else 0
     except CommandError as error:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
@@ -395,6 +410,5 @@ def run_command(arguments: list[str]) -> int:
         if error.errno != errno.ENOSPC:
             raise
         print(f"ordinal: not everything could be written: {system_reason_of(error)}", file=sys.stderr)
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # what is left in the buffer is written at the end
+        _discard_stdout()
         return 1
-    return 0

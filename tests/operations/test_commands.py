@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -306,11 +307,28 @@ def test_audit_holds_on_a_running_venue(venue: RunningVenue) -> None:
     )
 
 
+def test_status_of_a_healthy_venue_exits_with_0(venue: RunningVenue) -> None:
+    wait_until_healthy(venue.port_base + 80)
+    assert run_command(["status", CONFIG, "--data", str(venue.data)]) == 0
+
+
+def test_an_interrupted_command_exits_with_1() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(DEADLINE_S)
+        address, script = f"127.0.0.1:{server.getsockname()[1]}", str(SCENARIOS / "session" / "logon.fix")
+        certify = subprocess.Popen([ORDINAL, "certify", address, "--script", script, "--session", "US"])
+        with server.accept()[0]:
+            certify.send_signal(signal.SIGINT)
+            assert certify.wait(DEADLINE_S) == 1
+
+
 def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
         venue.stop()
     data = str(venue.data)
-    status = json.loads(ordinal("status", CONFIG, "--data", data, "--json").stdout)
+    as_text, as_json = (ordinal("status", CONFIG, "--data", data, *form) for form in ((), ("--json",)))
+    assert (as_text.returncode, as_json.returncode) == (1, 1)
+    status = json.loads(as_json.stdout)
     assert {process["state"] for process in status["processes"]} == {"stopped"}
     assert status["health"] == {"status": "failed", "checks": [], "reason": "the venue does not run"}
     end = next(p["levels"]["committed:1"] for p in status["partitions"] if p["name"] == "sym-1")
