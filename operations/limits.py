@@ -23,7 +23,7 @@ _OF_MATCHERS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS, STALL_TIMEOUT_M
 _OF_FIX = {limit.name: limit.default for limit in fields(FixLimits)}
 _OF_GATEWAYS = {limit.name: limit.default for limit in fields(LogonLimits)}
 _OF_GATEWAYS |= {"in_flight_orders": 10_000, "cpus_awake_ms": 1_000}
-_OF_NODES = {"deaths_per_minute": 5, "gateway_hang_s": 30, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
+_OF_NODES = {"deaths_per_minute": 5, "hang_timeout_s": 15, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
 
 
 def _gathered(*sources: dict[str, Any]) -> dict[str, int]:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.telemetry.facts import serve_facts
 from exchange.telemetry.log import logger
@@ -32,7 +33,7 @@ _LOOK_S = 0.25
 
 
 async def run_venue(venue: Venue, data_dir: Path, announce: Callable[[Venue], None]) -> None:
-    """Run the venue until SIGTERM or SIGINT; `announce` is called once every process is ready.
+    """Run the venue until SIGTERM, SIGINT or SIGHUP; `announce` is called once every process is ready.
 
     Raises WrongUseError when another venue runs in `data_dir`, a port is taken or the reference data was changed,
     CheckFailedError when a process fails before the venue is open. Whatever happens, what was started has been stopped
@@ -130,14 +131,15 @@ class _Node:
     def _supervised(self, config: ProcessConfig) -> SupervisedProcess:
         command = command_line(entry_module(self._known[config.name]), config.path)
         policy = RestartPolicy(self._venue.limits["deaths_per_minute"])
-        # Others have a twin, or nobody can take their place; a gateway that hangs keeps its members' sessions.
-        hang_s = self._venue.limits["gateway_hang_s"] if self._known[config.name].family == "gateway" else None
-        return SupervisedProcess(config.name, command, config.facts_path, config.reason_path, policy, hang_s)
+        hang_timeout_s = self._venue.limits["hang_timeout_s"]
+        return SupervisedProcess(config.name, command, config.facts_path, config.reason_path, policy, hang_timeout_s)
 
     async def run(self, announce: Callable[[Venue], None]) -> None:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
+        # Never counts as a second signal: both the shell and the kernel send SIGHUP when a terminal closes.
+        handle_hangup(self._told_to_stop.set)
         path = run_dir(self._data_dir) / f"{NODE}.sock"
         server = await serve_facts(path, NODE, lambda: self._facts)
         opening = asyncio.ensure_future(self._open(announce))

@@ -12,11 +12,9 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from operations.child_process import ChildProcess, describe_exit
 from operations.restarts import RestartPolicy
+from operations.watchdog import wait_until_hung
 
 _READY_POLL_S = 0.02
-_LOOK_S = 3.0
-"""How often a process that may hang is asked whether its loop turns. Its facts cost it a millisecond or more."""
-_ANSWER_S = 2.0
 
 
 class State(StrEnum):
@@ -38,7 +36,7 @@ class State(StrEnum):
 class SupervisedProcess:
     """Keeps one process running. `became_ready` is set at its first readiness, `gave_up` when it has failed.
 
-    With `hang_s` it is killed when it lives, but its loop has not turned for about so long.
+    A process that is hung for `hang_timeout_s` seconds is killed and restarted.
     `reason` is the last error that it logged before it last died; "" when it had no time to.
     """
 
@@ -49,7 +47,7 @@ class SupervisedProcess:
         facts_path: Path,
         reason_path: Path,
         policy: RestartPolicy,
-        hang_s: int | None = None,
+        hang_timeout_s: float,
     ) -> None:
         self.name = name
         self.state = State.WAITING
@@ -62,7 +60,7 @@ class SupervisedProcess:
         self._facts_path = facts_path
         self._reason_path = reason_path
         self._policy = policy
-        self._hang_s = hang_s
+        self._hang_timeout_s = hang_timeout_s
         self._child: ChildProcess | None = None
         self._stop = asyncio.Event()
         self._log = logger(child=name)
@@ -133,23 +131,13 @@ class SupervisedProcess:
             self._child = None
 
     async def _watch(self, child: ChildProcess) -> None:
-        watches = [self._announce_ready(child)]
-        if self._hang_s is not None:  # before it is ready, too: what it hangs on may be there again after its start
-            watches.append(self._kill_when_hung(child, self._hang_s))
-        await asyncio.gather(*watches)
+        await asyncio.gather(self._announce_ready(child), self._kill_when_hung(child))
 
-    async def _kill_when_hung(self, child: ChildProcess, hang_s: int) -> None:
-        """Only questions that we have waited for in vain count, in a row.
-
-        So a process is not killed that was suspended together with us, as with the whole machine: it answers the next.
-        """
-        silent_s = 0.0
-        while silent_s < hang_s:
-            await asyncio.sleep(_LOOK_S)
-            silent_s = silent_s + _LOOK_S + _ANSWER_S if await is_silent(self._facts_path) else 0.0
+    async def _kill_when_hung(self, child: ChildProcess) -> None:
+        await wait_until_hung(child.pid, self._facts_path, self._hang_timeout_s, lambda: self.state is State.STARTING)
         if not self._stop.is_set():
             child.kill()
-            self._log.error("process killed", reason=f"it lived and answered nothing for {hang_s} s")
+            self._log.error("process killed", reason=f"unresponsive for {self._hang_timeout_s} s (hang_timeout_s)")
 
     async def _announce_ready(self, child: ChildProcess) -> None:
         while not await is_ready(self._facts_path, child.pid):  # noqa: ASYNC110 # another process cannot set an Event
@@ -172,17 +160,6 @@ async def is_ready(facts_path: Path, pid: int) -> bool:
     except (OSError, ValueError):
         return False
     return bool(facts.get("ready")) and facts["pid"] == pid
-
-
-async def is_silent(facts_path: Path) -> bool:
-    """Whether a process has a facts socket and does not answer on it. One that nobody can reach may be well."""
-    try:
-        await ask_facts(facts_path, _ANSWER_S)
-    except (FileNotFoundError, ConnectionRefusedError, ValueError):
-        return False
-    except OSError:  # a time-out, or too many that wait already
-        return True
-    return False
 
 
 async def pid_of(facts_path: Path) -> int | None:

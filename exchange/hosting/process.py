@@ -12,6 +12,7 @@ from typing import Any
 
 import uvloop
 
+from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.streams.client import StreamClient
 from exchange.streams.disk import Disk
@@ -43,6 +44,7 @@ class Stop:
         self.requested: asyncio.Future[None] = self._loop.create_future()
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._request)
+        handle_hangup(self._request)
 
     def _request(self) -> None:
         if not self.requested.done():

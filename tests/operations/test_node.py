@@ -5,6 +5,7 @@ import os
 import select
 import signal
 import stat
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from bench.venue_config import PORT_OFFSETS
 from exchange.records.partitions import VENUE_PARTITIONS
 from operations.child_process import pidfd_open
 from operations.venue_log import read_log
-from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
+from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
 from tests.operations.venues import DEMO, write_demo
 
 
@@ -90,6 +91,32 @@ def test_a_process_that_is_killed_is_started_again(tmp_path: Path) -> None:
         assert [name for name, pid in venue.pids().items() if pid != before[name]] == [
             "sequencer", "matcher-a", "gateway-1",
         ]  # fmt: skip
+
+
+def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_path: Path) -> None:
+    hung = ["sequencer", "clock-a", "matcher-a", "partitioner-a", "monitor"]
+    with running_demo(tmp_path / "data", write_demo(tmp_path, append="\n[limits]\nhang_timeout_s = 3\n")) as venue:
+        before = venue.pids()
+        for name in hung:
+            os.kill(before[name], signal.SIGSTOP)
+        deadline = time.monotonic() + DEADLINE_S
+        while any(venue.pids()[name] == before[name] for name in hung) and time.monotonic() < deadline:
+            time.sleep(0.1)
+        wait_until_healthy(venue.port_base + 80)
+        killed = {event["child"]: event["reason"] for event in venue.events() if event["event"] == "process killed"}
+    assert killed == dict.fromkeys(hung, "unresponsive for 3 s (hang_timeout_s)")
+
+
+def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
+    committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "second-disk"\n'
+    config = write_demo(tmp_path, append=committer)
+    with running_demo(tmp_path / ("d" * 200), config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        for command, *rest in (["status"], ["admin", "instrument", "halt", "ALFA", "--why", "test"]):
+            done = ordinal(command, str(config), *rest, "--data", str(venue.data))
+            assert (done.returncode, done.stderr) == (0, "")
+        assert {stat.S_IMODE(path.stat().st_mode) for path in venue.data.glob("run/*.sock")} == {0o600}
+        assert venue.stop() == 0
 
 
 def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> None:

@@ -5,10 +5,14 @@ import os
 import signal
 import sys
 import textwrap
+import time
 from pathlib import Path
 
+import pytest
+
 from operations.restarts import RestartPolicy
-from operations.supervision import State, SupervisedProcess, is_silent
+from operations.supervision import State, SupervisedProcess
+from tests.gateway.venue_of_gateway import until
 
 ANSWERS = """
     import asyncio, signal, sys
@@ -26,7 +30,7 @@ ANSWERS = """
 IGNORES_SIGTERM = ANSWERS.replace("stop.set", "lambda: None")
 
 
-def supervised(socket: Path, program: str, deaths_per_minute: int = 5, hang_s: int | None = None) -> SupervisedProcess:
+def supervised(socket: Path, program: str, deaths_per_minute: int = 5, hang_s: float = 60) -> SupervisedProcess:
     command = [sys.executable, "-c", textwrap.dedent(program), str(socket)]
     policy = RestartPolicy(deaths_per_minute)
     return SupervisedProcess("child", command, socket, socket.with_suffix(".reason"), policy, hang_s)
@@ -91,32 +95,61 @@ async def test_a_process_waiting_for_its_restart_stops_at_once(tmp_path: Path) -
     assert process.state is State.STOPPED
 
 
-async def test_a_process_that_hangs_without_dying_is_killed_and_started_again(tmp_path: Path) -> None:
-    process = supervised(tmp_path / "s.sock", ANSWERS, hang_s=1)
+BEFORE_LISTENING, BEFORE_READY = "server = await", "stop = asyncio.Event()"
+
+
+def program_with(statement: str, before: str) -> str:
+    return "    import os, time" + ANSWERS.replace(before, f"{statement}\n        {before}")
+
+
+@pytest.mark.parametrize(
+    ("statement", "before"),
+    [("os.kill(os.getpid(), signal.SIGSTOP)", BEFORE_LISTENING), ("time.sleep(3_600)", BEFORE_READY)],
+)
+async def test_a_process_that_hangs_during_its_start_is_killed(tmp_path: Path, statement: str, before: str) -> None:
+    process = supervised(tmp_path / "s.sock", program_with(statement, before), deaths_per_minute=1, hang_s=0.5)
+    await asyncio.wait_for(process.keep_running(), 30)
+    assert (process.last_death, process.became_ready.is_set()) == ("signal SIGKILL", False)
+
+
+async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None:
+    program = program_with("signal.signal(signal.SIGUSR1, lambda *_: any(iter(int, 1)))", BEFORE_LISTENING)
+    process = supervised(tmp_path / "s.sock", program, hang_s=1)
     life = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    assert not await is_silent(tmp_path / "s.sock")
-    os.kill(process.facts["pid"], signal.SIGSTOP)
-    assert await is_silent(tmp_path / "s.sock")
-    async with asyncio.timeout(60):
-        while process.deaths == 0 or process.state is not State.RUNNING:  # noqa: ASYNC110 - nobody announces either
-            await asyncio.sleep(0.01)
+    os.kill(process.facts["pid"], signal.SIGUSR1)
+    await until(lambda: process.deaths and process.state is State.RUNNING)
     assert process.last_death == "signal SIGKILL"
     await process.stop(30, asyncio.Event())
     await life
 
 
-async def test_a_process_that_hangs_before_it_is_ready_is_killed_too(tmp_path: Path) -> None:
-    hangs = ANSWERS.replace("stop = asyncio.Event()", "__import__('time').sleep(3_600)")
-    process = supervised(tmp_path / "s.sock", hangs, hang_s=1)
+@pytest.mark.parametrize(
+    ("statement", "before"),
+    [
+        pytest.param("await asyncio.sleep(2)", BEFORE_LISTENING, id="waiting for a peer"),
+        pytest.param("t = time.time()\n        while time.time() < t + 2: pass", BEFORE_READY, id="restoring"),
+    ],
+)
+async def test_a_long_start_is_not_a_hang(tmp_path: Path, statement: str, before: str) -> None:
+    process = supervised(tmp_path / "s.sock", program_with(statement, before), hang_s=1)
     life = asyncio.ensure_future(process.keep_running())
-    async with asyncio.timeout(60):
-        while process.deaths == 0:  # noqa: ASYNC110 - nobody announces it
-            await asyncio.sleep(0.01)
-    assert (process.last_death, process.became_ready.is_set()) == ("signal SIGKILL", False)
-    await process.stop(0.1, asyncio.Event())
+    await until(lambda: process.deaths or process.state is State.RUNNING)
+    await process.stop(30, asyncio.Event())
     await life
+    assert process.deaths == 0
 
 
-async def test_a_process_whose_socket_somebody_has_removed_does_not_pass_for_one_that_hangs(tmp_path: Path) -> None:
-    assert not await is_silent(tmp_path / "s.sock")
+async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", ANSWERS, hang_s=1)
+    life = asyncio.ensure_future(process.keep_running())
+    await asyncio.wait_for(process.became_ready.wait(), 30)
+    pid = process.facts["pid"]
+    os.kill(pid, signal.SIGSTOP)
+    time.sleep(1.5)  # noqa: ASYNC251 - pauses the supervisor
+    await asyncio.sleep(0.25)  # the supervisor resumes first
+    os.kill(pid, signal.SIGCONT)
+    await asyncio.sleep(0.25)
+    await process.stop(30, asyncio.Event())
+    await life
+    assert process.deaths == 0

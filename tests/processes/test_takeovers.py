@@ -117,7 +117,7 @@ async def test_a_second_logon_is_refused_though_it_meets_a_restarted_sequencer_b
 
 
 async def test_the_members_of_a_gateway_that_hangs_get_their_sessions_back_without_an_operator(scratch: Path) -> None:
-    limit = "\n[limits]\ngateway_hang_s = 1\n"
+    limit = "\n[limits]\nhang_timeout_s = 3\n"
     with running_demo(scratch / "data", write_demo(scratch, append=APART + limit)) as venue:
         first = await log_on(venue, "ACME-1")
         await first.frames(1)

@@ -167,6 +167,7 @@ def _replaced(world: World) -> list[tuple[ModuleType, str, Any]]:
         (gateway.cancel_on_disconnect, "_RENEWAL_S", 0.25),
         (run_committer, "Path", _SocketPath),
         (process, "StreamClient", client),
+        (process, "handle_hangup", lambda _: None),
         (run_decoders, "DecoderDriver", Driver),
         (gateway.run_gateway, "Gateway", SimulatedGateway),
         (gateway.credentials, "_verify", verify),
