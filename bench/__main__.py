@@ -41,6 +41,7 @@ PARTS = {
     "checkpoints": Part("bench.checkpoints", lambda orders, scratch: (scratch,)),
     "copies": Part("bench.copies", lambda orders, scratch: (scratch,)),
     "sessions": Part("bench.sessions", lambda orders, scratch: (scratch,), by_default=False),
+    "catch_up": Part("bench.catch_up", lambda orders, scratch: (scratch,), by_default=False),
     "compiled": Part("bench.compiled", lambda orders, scratch: (orders, scratch), by_default=False),
     "memory": Part("bench.memory", lambda orders, scratch: (scratch,), by_default=False),
 }

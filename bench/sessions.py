@@ -1,9 +1,7 @@
-"""Part `sessions`: what many members cost, and what one that is far behind, or all at once, cost the others."""
+"""Part `sessions`: what many members cost, and what simultaneous Logons cost the others."""
 
 import asyncio
-import time
 from pathlib import Path
-from statistics import median
 from typing import Any
 
 import uvloop
@@ -11,11 +9,9 @@ from rich.table import Table
 
 from bench.counting_session import connect
 from bench.load_client import LoadClient, LoadSession
-from bench.measured_run import MeasuredRun, delays, percentiles_us, run_rate, run_window
+from bench.measured_run import MeasuredRun, delays, run_rate
 from bench.network_config import Network
-from bench.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL, MIDDLE_TICKS, SELL, SYMBOLS, OrderProgram, seeded_program
-from bench.process_usage import resident_bytes
-from bench.reader_process import reader_process
+from bench.order_program import seeded_program
 from bench.side_by_side import contestants
 from bench.tables import as_range, cpu_table, spread, table
 from bench.venue_config import WINDOW
@@ -26,9 +22,7 @@ MANY = Network(gateways=1, sessions_each=1, participants=100)
 ROUNDS, FEW_OPEN = 3, 4_000
 WINDOW_ORDERS, FEW_OPEN_ORDERS = 200_000, 50_000
 """Several times as many as all sessions have open."""
-BEHIND_REPORTS, FILLS_A_RUN = 500_000, 25_000
-BEHIND = Network(gateways=1, copies=1)
-BUFFERS_FILL_S, BUFFERS_DRAIN_S, MOST_TRIES = 0.5, 0.5, 20
+MOST_TRIES = 20
 STORM = Network(gateways=1, participants=125, hash_memory=19 * 1024)
 """With passwords as `ordinal hash-password` makes them."""
 LIVE_SESSIONS = 4
@@ -39,7 +33,7 @@ _Round = dict[str, MeasuredRun]
 
 
 def measure(scratch: Path) -> dict[str, Any]:
-    """Orders/s with 4 and with 100 participants, a catch-up beside live sessions, a storm of logons beside them."""
+    """Orders/s with 4 and with 100 participants, and a storm of logons beside live sessions."""
     scratch.mkdir(parents=True, exist_ok=True)
     return uvloop.run(_measure(scratch))
 
@@ -47,7 +41,6 @@ def measure(scratch: Path) -> dict[str, Any]:
 async def _measure(scratch: Path) -> dict[str, Any]:
     return {
         "participants": await _participants(scratch),
-        "catch_up": await _catch_up(scratch),
         "logons": await _logons(scratch),
     }
 
@@ -88,78 +81,8 @@ def _lost_percent(few: MeasuredRun, many: MeasuredRun) -> float:
     return 100 * (1 - many.reports.orders_per_second / few.reports.orders_per_second)
 
 
-# --- one that is far behind
-
-
-async def _catch_up(scratch: Path) -> dict[str, Any]:
-    """Of an order-entry session beside live ones at the same gateway, and of the drop copy of the same reports."""
-    behind, *others = BEHIND.order_entry
-    async with network_venue(scratch, BEHIND) as venue:
-        await _fall_behind(venue, behind, others[:-LIVE_SESSIONS])
-        live = await LoadClient.connect(venue.host, venue.order_entry_port, others[-LIVE_SESSIONS:])
-        figures = {
-            "order_entry": await _catch_up_one(venue, live, behind, "gateway-1", venue.order_entry_port),
-            "drop_copy": await _catch_up_one(venue, live, BEHIND.drop_copies[0], "copies-", venue.drop_copy_port),
-        }
-        await live.close()
-    return figures
-
-
-async def _catch_up_one(
-    venue: VenueProcess, live: LoadClient, comp_id: str, gateways: str, port: int
-) -> dict[str, Any]:
-    """It reads in every second run of the live sessions, until it is no more behind."""
-    pids = [pid for name, pid in (await venue.processes()).items() if name.startswith(gateways)]
-    before = list(map(resident_bytes, pids))
-    speeds: list[float] = []
-    growth = 0
-    alone: list[int] = []
-    beside: list[int] = []
-    async with reader_process(comp_id, venue.host, port) as reader:
-        while True:
-            await reader.read(False)
-            await asyncio.sleep(BUFFERS_FILL_S)
-            without = await _live_run(live, f"a{port}-{len(speeds)}-")
-            await reader.read(True)
-            await asyncio.sleep(BUFFERS_DRAIN_S)
-            received, start = await reader.read(True), time.monotonic()
-            together = await _live_run(live, f"b{port}-{len(speeds)}-")
-            reports, end = await reader.read(True), time.monotonic()
-            speeds.append((reports - received) / (end - start))
-            growth = max(growth, *(resident_bytes(pid) - size for pid, size in zip(pids, before, strict=True)))
-            if reports >= BEHIND_REPORTS:
-                break  # it had nothing to do for a part of this run
-            alone += without.reports.answer_delays
-            beside += together.reports.answer_delays
-    return {
-        "reports": reports,
-        "reports_per_second": round(median(speeds[:-1])),
-        "gateway_growth_mib": round(growth / 2**20, 1),
-        "live_alone_us": percentiles_us(alone),
-        "live_beside_us": percentiles_us(beside),
-    }
-
-
-async def _fall_behind(venue: VenueProcess, behind: str, others: list[str]) -> None:
-    """One member's resting orders are hit one lot at a time while it is away."""
-    away = await LoadClient.connect(venue.host, venue.order_entry_port, [behind])
-    resting = OrderProgram("rest", 1)
-    for symbol in SYMBOLS:
-        resting.add_order(0, symbol, BUY, BEHIND_REPORTS // len(SYMBOLS), MIDDLE_TICKS + 1_000, DAY)
-    await run_window(away, resting, len(SYMBOLS), {}, trades=False)
-    await away.close()
-    hitting = await LoadClient.connect(venue.host, venue.order_entry_port, others)
-    for number in range(BEHIND_REPORTS // FILLS_A_RUN):
-        program = OrderProgram(f"h{number}-", len(others))
-        for fill in range(FILLS_A_RUN):
-            program.add_order(
-                fill % len(others), SYMBOLS[fill % len(SYMBOLS)], SELL, 1, MIDDLE_TICKS + 1_000, IMMEDIATE_OR_CANCEL
-            )
-        await run_window(hitting, program, FEW_OPEN // len(others), {}, trades=False)
-    await hitting.close()
-
-
-async def _live_run(live: LoadClient, prefix: str) -> MeasuredRun:
+async def live_run(live: LoadClient, prefix: str) -> MeasuredRun:
+    """Send orders at a fixed rate and measure their latency."""
     program = seeded_program(int(RATE * RATE_SECONDS), len(live.sessions), prefix=prefix)
     return await run_rate(live, program, RATE, {})
 
@@ -170,9 +93,9 @@ async def _live_run(live: LoadClient, prefix: str) -> MeasuredRun:
 async def _logons(scratch: Path) -> dict[str, Any]:
     async with network_venue(scratch, STORM) as venue:
         live = await LoadClient.connect(venue.host, venue.order_entry_port, STORM.order_entry[:LIVE_SESSIONS])
-        alone = await _live_run(live, "a")
+        alone = await live_run(live, "a")
         storm = asyncio.create_task(_log_all_on(venue, STORM.order_entry[LIVE_SESSIONS:]))
-        beside = await _live_run(live, "b")
+        beside = await live_run(live, "b")
         figures = await storm
         await live.close()
     return figures | {"live_alone_us": delays(alone.reports), "live_beside_us": delays(beside.reports)}
@@ -195,7 +118,7 @@ async def _log_on(venue: VenueProcess, comp_id: str) -> int:
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Figures of all three, and CPU by process for the first."""
+    """Figures of both, and CPU by process for the first."""
     made = [table("Sessions", ["what", "figure"], _rows(result))]
     for who, title in (
         ("few", f"{FEW.participants} participants"),
@@ -214,19 +137,14 @@ def _rows(result: dict[str, Any]) -> list[list[str | int | float]]:
             [f"orders/s, {MANY.participants} participants, {title}", runs["many"]["orders_per_second"]],
             ["lost by the many, %, and of each round", as_range(runs["lost_by_many_percent"])],
         ]
-    for who, behind in result["catch_up"].items():
-        rows += [
-            [f"{behind['reports']:,} reports behind, {who.replace('_', ' ')}: reports/s", behind["reports_per_second"]],
-            ["growth of its gateway, MiB", behind["gateway_growth_mib"]],
-            ["live sessions meanwhile, and before, ms p99", _pair(behind)],
-        ]
     logons = result["logons"]
     return [
         *rows,
         [f"{logons['sessions']} logons at once, s", logons["seconds"]],
-        ["live sessions meanwhile, and before, ms p99", _pair(logons)],
+        ["live sessions meanwhile, and before, ms p99", p99_pair(logons)],
     ]
 
 
-def _pair(figures: dict[str, Any]) -> str:
+def p99_pair(figures: dict[str, Any]) -> str:
+    """Format the p99 of live sessions with and without the disturbance, in milliseconds."""
     return f"{figures['live_beside_us']['p99'] / 1000:.1f}, {figures['live_alone_us']['p99'] / 1000:.1f}"

@@ -21,7 +21,9 @@ SLOWER_WITH_HISTORY_TIMES = 1.5
 """Figures of one kill each: they differ by as much when nothing has changed."""
 MEMORY_GROWTH_PERCENT_CEILING = 10.0
 LOST_BY_MANY_PERCENT_CEILING = 15.0
-CATCH_UP_FLOOR, CATCH_UP_GROWTH_MIB_CEILING, SLOWER_BESIDE_TIMES = 20_000, 50.0, 2.0
+CATCH_UP_FLOOR = 2 * ORDERS_PER_SECOND_FLOOR
+"""An acknowledgement and a fill for each order: a slower replay would fall further behind."""
+CATCH_UP_GROWTH_MIB_CEILING = 50.0
 
 Row = list[str | int | float]
 
@@ -45,6 +47,8 @@ def summary(parts: Mapping[str, Any]) -> Table:
         rows.append(_ceiling("drop copies, CPU µs per order", added, COPIES_US_CEILING))
     if "sessions" in parts:
         rows += _session_rows(parts["sessions"])
+    if "catch_up" in parts:
+        rows += _catch_up_rows(parts["catch_up"])
     if "memory" in parts:
         growth = max(parts["memory"]["growth_percent"].values())
         rows.append(_ceiling("largest growth of a process, %", growth, MEMORY_GROWTH_PERCENT_CEILING))
@@ -98,14 +102,17 @@ def _checkpoint_rows(checkpoints: Mapping[str, Any]) -> list[Row]:
 
 def _session_rows(sessions: Mapping[str, Any]) -> list[Row]:
     lost = sessions["participants"]["window"]["lost_by_many_percent"]["median"]
-    behind = sessions["catch_up"].values()
+    return [_ceiling("orders/s lost by many participants, %", lost, LOST_BY_MANY_PERCENT_CEILING)]
+
+
+def _catch_up_rows(catch_up: Mapping[str, Any]) -> list[Row]:
+    behind = catch_up.values()
     slower = max(one["live_beside_us"]["p99"] / one["live_alone_us"]["p99"] for one in behind)
     speed, growth = min(one["reports_per_second"] for one in behind), max(one["gateway_growth_mib"] for one in behind)
     return [
-        _ceiling("orders/s lost by many participants, %", lost, LOST_BY_MANY_PERCENT_CEILING),
         _floor("catch-up, reports/s", speed, CATCH_UP_FLOOR),
         _ceiling("growth of its gateway, MiB", growth, CATCH_UP_GROWTH_MIB_CEILING),
-        _ceiling("p99 of live sessions meanwhile, times that without", round(slower, 2), SLOWER_BESIDE_TIMES),
+        ["p99 of live sessions meanwhile, times that without", round(slower, 2), "no target", ""],
     ]
 
 

@@ -26,6 +26,7 @@ from gateway.levels import Levels
 from gateway.order_entry import OrderEntry
 from gateway.passwords import Passwords
 from gateway.presence import ConnectionEnd
+from gateway.replay_pacer import ReplayPacer
 from gateway.served_session import Connection, Ownership, ServedSession, Serving
 from gateway.session_journal import Resets
 from gateway.taking_over import Taker
@@ -53,6 +54,7 @@ class Acceptor:
         logon_limits: LogonLimits,
         in_flight_orders: int,
         resets_of: Callable[[SessionEntry], Resets],
+        pacer: ReplayPacer,
     ) -> None:
         self.comp_id = comp_id
         self.sessions = sessions
@@ -67,6 +69,7 @@ class Acceptor:
         self.limits = limits
         self.in_flight_orders = in_flight_orders
         self._resets_of = resets_of
+        self.pacer = pacer
         self.credentials = CredentialCheck(limits.credential_checks, limits.credential_queue, logon_limits)
         self.passwords = Passwords(self.journal_client)
         self.refused_logons: deque[dict[str, object]] = deque(maxlen=_REFUSED_LOGONS_REMEMBERED)
@@ -199,7 +202,7 @@ class Acceptor:
         """What serves a session that is behind."""
         delivery = self.deliveries[session.user_partition]
         return CatchingUp(
-            session, connection, delivery, self.journal_client, self.levels, self.limits.unsettled_numbers
+            session, connection, delivery, self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer
         )
 
     def is_owed(self, session: ServedSession, owned: Ownership) -> bool:

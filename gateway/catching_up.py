@@ -22,7 +22,6 @@ from gateway.delivery import Delivery, Feed, Records, deliver, instant, reports_
 from gateway.fix.application_messages import ANSWERS_TO_ASK_FOR_AGAIN
 from gateway.fix.dictionary import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
 from gateway.fix.execution_report import render
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.refusal_table import SessionRefusal
 from gateway.fix.rendering import Rendering
 from gateway.fix.session_events import ResendRange
@@ -31,6 +30,7 @@ from gateway.levels import Levels
 from gateway.mass_requests import Message
 from gateway.read_back import ReadBack
 from gateway.removed_messages import RemovedMessages
+from gateway.replay_pacer import ReplayPacer
 from gateway.reports import cause_of
 from gateway.served_session import Connection, Ownership, ServedSession
 
@@ -42,13 +42,8 @@ _SCOPE = MassAnswer._fields.index("scope")
 _EVERYTHING = 2**63
 _LEVELS_MOVE_S = 0.02
 """Levels are told so often."""
-_LONGEST_PAUSE_NS = 20_000_000
-"""Nor is more time than this made up for by shorter pauses."""
-_TURN_NS = 4_200_000
-"""A turn of 100 reports takes that long, its pause included: 24,000 a second, however fast the machine is."""
-_PAUSE_TIMES_SEARCH = 3
 _RECORDS_PER_TURN = 100
-"""Records read back for one session before anybody else has a turn of the loop."""
+"""Records read back for one session between two checks of its socket and of the pacer."""
 
 
 class CatchingUp:
@@ -66,6 +61,7 @@ class CatchingUp:
         journal_client: StreamClient,
         levels: Levels,
         unsettled_numbers: int,
+        pacer: ReplayPacer,
     ) -> None:
         assert session.owned is not None
         self._session = session
@@ -77,7 +73,7 @@ class CatchingUp:
         self._kept_from: dict[str, int] = {}
         """By user stream: what retention was found to have left."""
         self._levels = levels
-        self._turn_began = self._turn_due = instant().monotonic
+        self._pacer = pacer
         self._most = max(1, min(_RECORDS_PER_TURN, unsettled_numbers // 4))
         self._held: dict[str, int] = {}
         """User stream to the cause that its next report waits for."""
@@ -85,7 +81,7 @@ class CatchingUp:
     async def run(self) -> None:
         """Send again what was asked for, then what is owed, as the socket takes it; from then on serve live."""
         try:
-            await self._catch_up()
+            await self._pacer.meter(self._catch_up())
         except LogError as error:
             log.warning("reports cannot be read", session=self._session.name, reason=str(error))
             self._owned.fix.logout(SessionRefusal.REPORTS_UNREADABLE.text(), instant())
@@ -95,7 +91,6 @@ class CatchingUp:
         fix, standing = self._owned.fix, self._owned.journal.standing
         while True:
             await self._connection.drained()
-            self._turn_began, sent = instant().monotonic, _RECORDS_PER_TURN
             asked = fix.next_resend()
             if asked is not None:
                 await self._resend(asked)
@@ -118,28 +113,17 @@ class CatchingUp:
                 if feed is None:
                     await asyncio.wait((self._delivery.next_move(),), timeout=_LEVELS_MOVE_S)
                     continue
-                first = fix.next_out
                 try:
                     await self._send_some_owed(feed)
                 except HistoryRemovedError:
                     await self._pass_over_removed(feed)
-                sent = max(0, fix.next_out - first)
-            await self._turn_over(sent)
+            await self._turn_over()
 
-    async def _turn_over(self, sent: int = _RECORDS_PER_TURN) -> None:
-        """Others have theirs, as long as ours took or longer: what is old must not make what is new wait.
-
-        So many messages were `sent` in it. One that had to look for them has kept the sequencer busy, too.
-        """
+    async def _turn_over(self) -> None:
+        """Send the batch, then pause if replays have used up their share of the loop."""
         self._connection.write_out()
         self._connection.check_in_flight()
-        now = instant().monotonic
-        self._turn_due = max(self._turn_due + _TURN_NS * sent // _RECORDS_PER_TURN, now - _LONGEST_PAUSE_NS)
-        took = now - self._turn_began
-        rest = took if 2 * sent >= _RECORDS_PER_TURN else took * _PAUSE_TIMES_SEARCH
-        pause = min(max(rest, self._turn_due - now), _LONGEST_PAUSE_NS)
-        await asyncio.sleep(pause / NANOSECONDS_PER_SECOND)
-        self._turn_began = instant().monotonic
+        await self._pacer.pause()
 
     def _may_begin(self) -> bool:
         """Whether a session that is owed nothing may be served live."""

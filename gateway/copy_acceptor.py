@@ -127,7 +127,7 @@ class CopyAcceptor(Acceptor):
         """See Acceptor."""
         return CatchingUpCopies(
             self.serving(session), session, connection, self.deliveries[session.user_partition], self.journal_client,
-            self.levels, self.limits.unsettled_numbers,
+            self.levels, self.limits.unsettled_numbers, self.pacer,
         )  # fmt: skip
 
     def scopes_changed(self) -> None:

@@ -37,6 +37,7 @@ from gateway.fix_connection import STALL_CHECK_MS
 from gateway.operator_reader import OperatorReader, reference_data_known
 from gateway.order_entry import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
 from gateway.passwords import first_password
+from gateway.replay_pacer import ReplayPacer
 from gateway.scope_history import ScopeHistory
 from gateway.served_session import ServedSession
 from gateway.session_journal import Resets
@@ -73,6 +74,7 @@ class Gateway:
         taken = ECHOED_TYPES if entry.echoes else _TAKEN
         taking = entry.comp_id, self._clients, entry.symbol_partitions, self._limits, taken
         taker = EchoTaker(*taking, reset_on_logon=entry.reset_on_logon) if entry.echoes else Taker(*taking)
+        pacer = ReplayPacer(self._limits.replay_loop_percent, lambda: instant().monotonic)
         self.acceptor = (EchoAcceptor if entry.echoes else Acceptor)(
             entry.comp_id,
             self.sessions,
@@ -86,6 +88,7 @@ class Gateway:
             _limits(config, LogonLimits),
             config.limits["in_flight_orders"],
             self._resets_of,
+            pacer,
         )
         self.copies = CopyAcceptor(
             entry.comp_id,
@@ -100,6 +103,7 @@ class Gateway:
             _limits(config, LogonLimits),
             config.limits["in_flight_orders"],
             self._resets_of,
+            pacer,
             scopes_of=self._scopes_of,
             delivery_of=self._delivery_of,
         )

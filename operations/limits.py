@@ -46,8 +46,9 @@ ORDERED = (
 )
 """Pairs of keys of which the first must not exceed the second: what one carries must fit into the other."""
 
-LARGEST = {"identifier_bytes": LONGEST_PAYLOAD // 64}
+LARGEST = {"identifier_bytes": LONGEST_PAYLOAD // 64, "replay_loop_percent": 99}
 """Key to its largest value: three identifiers, two bytes for each of theirs at most, fit into what a matcher reads.
 
 Also behind the names that a drop copy has, which take up to three quarters of it.
+Replays must leave some loop time to live sessions.
 """

@@ -89,6 +89,9 @@ class Limits:
     outbound_bytes: int = 4_194_304
     """Bytes written and not taken by the peer. More: nothing further is sent to it until it reads."""
 
+    replay_loop_percent: int = 50
+    """Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
+
     mass_answer_s: int = 5
     """How long a mass cancel or mass status request waits for all partitions. Longer: it is answered in part first."""
 
