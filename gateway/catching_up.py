@@ -19,6 +19,7 @@ from exchange.streams.client import StreamClient
 from exchange.streams.log_error import HistoryRemovedError, LogError
 from exchange.telemetry.log import logger
 from gateway.delivery import Delivery, Feed, Records, deliver, instant, reports_of
+from gateway.drop_copy_news import Lost, journal_lost_news, never_sent_news
 from gateway.fix.application_messages import ANSWERS_TO_ASK_FOR_AGAIN
 from gateway.fix.dictionary import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
 from gateway.fix.execution_report import render
@@ -70,8 +71,8 @@ class CatchingUp:
         self._delivery = delivery
         self._journal_client = journal_client
         self._backs: dict[Delivery, ReadBack] = {}
-        self._kept_from: dict[str, int] = {}
-        """By user stream: what retention was found to have left."""
+        self._missing: dict[str, range] = {}
+        """By user stream: the last range of positions that a resend found removed or lost."""
         self._levels = levels
         self._pacer = pacer
         self._most = max(1, min(_RECORDS_PER_TURN, unsettled_numbers // 4))
@@ -97,11 +98,7 @@ class CatchingUp:
             elif not fix.established:
                 return
             elif standing.made is not None and not self._repeats_reports():
-                try:
-                    await self._send_made(standing.made)
-                except HistoryRemovedError as error:
-                    log.warning("answers removed", session=self._session.name, reason=str(error))
-                    standing.made = None
+                await self._send_made(standing.made)
             else:
                 feed = self._first_behind()
                 if feed is None and await self._say_more():
@@ -210,7 +207,7 @@ class CatchingUp:
     async def _kept_report(self, run: tuple[Any, ...], position: int, dialect: str) -> Message | None:
         """A report rendered once more, as it was; None where its record was removed."""
         _, stream, _, repeated = run
-        if position < self._kept_from.get(stream, 0):
+        if position in self._missing.get(stream, ()):
             return None
         payload = self._back(stream).held(stream, StreamPosition(position))
         if payload is None:
@@ -219,7 +216,7 @@ class CatchingUp:
             try:
                 payload = (await self._back(stream).records(stream, StreamPosition(position), 1))[0]
             except HistoryRemovedError:
-                self._kept_from[stream] = await self._first_kept(stream, position)
+                self._missing[stream] = range(position, await self._first_kept(stream, position))
                 return None
         msg_type, body = self._report(run, position, decode(payload), dialect)
         return msg_type, POSS_RESEND + body if repeated else body
@@ -237,9 +234,12 @@ class CatchingUp:
         async for run, following in used_between(self._journal_client, self._session.name, *made):
             if standing.made != made or not fix.established:
                 return  # after another reset more is owed
-            if run[0] != Use.MADE or run[1] in _OF_THE_PAST:
+            if run[0] == UNKNOWN:
+                fix.send_made(*journal_lost_news(), instant())
+            elif run[0] == Use.MADE and run[1] not in _OF_THE_PAST:
+                fix.send_made(run[1], POSS_RESEND + run[2].removeprefix(POSS_RESEND), instant())
+            else:
                 continue
-            fix.send_made(run[1], POSS_RESEND + run[2].removeprefix(POSS_RESEND), instant())
             sent += 1
             if sent % self._most == 0:
                 # Journalled first: no state may say that what has no number yet was sent.
@@ -314,13 +314,22 @@ class CatchingUp:
             deliver(feed, batch, instant())
 
     async def _pass_over_removed(self, feed: Feed) -> None:
-        """Owe from the first record on that is left: a session must not be shut out by what cannot be sent any more."""
-        read = self._owned.journal.standing.read
-        first = read.get(feed.name, 0)
-        read[feed.name] = await self._first_kept(feed.name, first)
-        log.warning(
-            "reports removed", session=self._session.name, stream=feed.name, first=first, kept_from=read[feed.name]
-        )
+        """Skip pending reports that are removed or lost, so that they do not lock the session out."""
+        await self._skip_missing(feed.name, self._owned.journal.standing.read.get(feed.name, 0))
+
+    async def _skip_missing(self, stream: str, first: int) -> int:
+        """Skip the missing range at `first`, announce its unsent part in a News, and return where to resume."""
+        fix, standing = self._owned.fix, self._owned.journal.standing
+        unsent = standing.read.get(stream, 0)
+        kept = await self._first_kept(stream, first)
+        if fix.resending or not fix.established or standing.read.get(stream, 0) != unsent:
+            return first  # a resend or a reset came in between; the range is read again
+        if kept > unsent:
+            log.warning("reports skipped", session=self._session.name, stream=stream, first=unsent, end=kept)
+            fix.send_made(*never_sent_news(Lost(stream, unsent, kept - 1)), instant())
+            self._connection.write_out()  # journals the News before any state that has skipped the range
+            standing.read[stream] = kept
+        return kept
 
     async def _first_kept(self, stream: str, removed: int) -> int:
         """The place behind what was removed of a user stream at `removed` and on; its end if nothing is left."""

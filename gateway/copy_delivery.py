@@ -13,13 +13,11 @@ from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.session_journal import Use
 from exchange.records.user_feed import tick_stream
 from exchange.streams.log_error import HistoryRemovedError
-from exchange.telemetry.log import logger
 from gateway.application_replay import ApplicationReplay, ReplayedCopies
 from gateway.awaited_answers import AwaitedAnswers
 from gateway.catching_up import CatchingUp, back_of
 from gateway.copies_sent import Copies, CopiesSent
 from gateway.delivery import Batch, Delivery, Feed, Records, instant, send_reports
-from gateway.drop_copy_news import Lost, never_sent_news
 from gateway.drop_copy_replay import TradeReplay
 from gateway.fix.dictionary import POSS_RESEND
 from gateway.fix.instant import Instant
@@ -31,7 +29,6 @@ from gateway.served_session import Ownership, ServedSession
 
 _TIME = 3
 AnyReplay = TradeReplay | ApplicationReplay
-log = logger()
 
 
 class CopyDelivery:
@@ -255,13 +252,7 @@ class CatchingUpCopies(CatchingUp):
     async def _pass_over_removed(self, feed: Feed) -> None:
         sent, read = self._copies.sent, self._owned.journal.standing.read
         first = min(sent.end(feed.name) or 0, read[feed.name])
-        kept = await self._first_kept(feed.name, first)
-        log.warning("copies removed", session=self._session.name, stream=feed.name, first=first, kept_from=kept)
-        sent.pass_over(feed.name, kept)
-        if kept > read[feed.name]:
-            news = never_sent_news(Lost(feed.name, read[feed.name], kept - 1))
-            self._owned.fix.send_made(*news, instant())
-        read[feed.name] = max(read[feed.name], kept)
+        sent.pass_over(feed.name, await self._skip_missing(feed.name, first))
 
     async def _first_in_scope(self, feed: Feed) -> int:
         """Where the first record stands that may be in scope, by its time; what was removed may have been."""

@@ -138,6 +138,11 @@ def never_sent_news(lost: Lost) -> Message:
     return news("HISTORY_REMOVED", (lost_part(lost),))
 
 
+def journal_lost_news() -> Message:
+    """Return the News that replaces unacknowledged messages which were stored only in missing journal records."""
+    return _news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
+
+
 def lost_part(lost: Lost) -> str:
     """An ApplID and its lost ApplSeqNums, in words."""
     return f"{lost.stream} {lost.first + 1} to {lost.last + 1}"

@@ -11,15 +11,17 @@ from exchange.records.partitions import SESSION
 from exchange.records.positions import StreamPosition
 from exchange.records.session_journal import STATE_EVERY, NumbersUsed, SessionState, numbers_of
 from exchange.streams.client import StreamClient, persistently
-from exchange.streams.log_error import HistoryRemovedError
-from gateway.fix.rendering import Rendering
+from exchange.streams.log_error import HistoryRemovedError, RecordsLostError
+from gateway.delivery import instant
+from gateway.fix.rendering import OURS, Rendering
 
 _AGAIN_S = 0.02
 """What is not there yet comes back with its owner's next publish, or with the next sequencer."""
 
 
 UNKNOWN = -1
-"""Instead of a Use: the run (UNKNOWN, count) stands for numbers of which retention has removed the journal."""
+"""Instead of a Use: the run (UNKNOWN, count) stands for numbers whose journal records are removed or lost."""
+_ALL_REMAINING = 2**63
 
 
 class Run(NamedTuple):
@@ -46,13 +48,28 @@ async def read_records(client: StreamClient, partition: str, stream: str, first:
             await asyncio.sleep(_AGAIN_S)
 
 
-async def tail(client: StreamClient, session: str, end: int) -> list[bytes]:
-    """The last records of a journal that ends at `end`, from a SessionState on; empty for an empty one."""
-    last = [payload async for payload in read_records(client, SESSION, session, max(0, end - 1), end)]
-    if not last or decode(last[0])[0] == Kind.SESSION_STATE:
-        return last  # as whoever yields a session leaves it
-    start = (end - 1) // STATE_EVERY * STATE_EVERY
-    return [payload async for payload in read_records(client, SESSION, session, start, end)]
+async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes], int]:
+    """Return the last readable SessionState of a journal with the records that follow it without a gap.
+
+    Also return the number of records from there to `end`. It is 0 unless the operator has accepted damage to them.
+    """
+    # A session that was released ends with a state, so the last record is usually enough.
+    start, stop = end - 1, end
+    while stop > 0:
+        payloads: list[bytes] = []
+        reached = 0
+        async for position, payload in _kept_records(client, session, start, stop):
+            if payload is not None and decode(payload)[0] == Kind.SESSION_STATE:
+                payloads, reached = [payload], position + 1
+            elif payload is not None and payloads and position == reached:
+                payloads.append(payload)
+                reached += 1
+        if payloads:
+            return payloads, end - reached
+        if start % STATE_EVERY == 0:
+            stop = start
+        start = (start - 1) // STATE_EVERY * STATE_EVERY
+    return [], end
 
 
 async def used_from(
@@ -62,9 +79,9 @@ async def used_from(
     place = await _place_before(client, session, end, session_epoch, number)
     state: SessionState | None = None
     is_removed = False
-    async for payload in _kept_records(client, session, place, end):
+    async for _, payload in _kept_records(client, session, place, end):
         if payload is None:
-            state, is_removed = None, True  # there may have been a reset
+            is_removed = True  # `state` still applies if it is of the current numbering, which no reset has ended
             continue
         fields = decode(payload)
         if fields[0] == Kind.SESSION_STATE:
@@ -78,6 +95,8 @@ async def used_from(
                 if following > number:
                     yield run
                     number = following
+    if is_removed:
+        yield Run(number, instant().wall, (UNKNOWN, _ALL_REMAINING), OURS)
 
 
 async def used_between(
@@ -85,27 +104,30 @@ async def used_between(
 ) -> AsyncIterator[tuple[tuple[Any, ...], int]]:
     """The runs that the records [first, end) of a session's journal tell of, in whatever numbering.
 
-    Each with the place from where on the journal tells of the runs behind it.
+    Each with the place from where on the journal tells of the runs behind it. Missing records are one UNKNOWN run.
     """
-    place = first
-    async for payload in read_records(client, SESSION, session, first, end):
+    async for place, payload in _kept_records(client, session, first, end):
+        if payload is None:
+            yield (UNKNOWN, 0), place + 1
+            continue
         fields = decode(payload)
         runs = NumbersUsed(*fields).runs if fields[0] == Kind.NUMBERS_USED else ()
         for number, run in enumerate(runs, 1):
             yield run, place + (number == len(runs))
-        place += 1
 
 
-async def _kept_records(client: StreamClient, session: str, first: int, end: int) -> AsyncIterator[bytes | None]:
-    """The records [first, end) of a journal; None for each stretch that retention has removed."""
+async def _kept_records(
+    client: StreamClient, session: str, first: int, end: int
+) -> AsyncIterator[tuple[int, bytes | None]]:
+    """Yield (position, payload) of a journal's records [first, end); (last position, None) for each missing range."""
     while first < end:
         try:
             async for payload in read_records(client, SESSION, session, first, end):
-                yield payload
+                yield first, payload
                 first += 1
         except HistoryRemovedError:
-            yield None
             first = await first_kept(partial(_read_one, client, session), first, end)
+            yield first - 1, None
 
 
 async def _read_one(client: StreamClient, session: str, place: int) -> None:
@@ -114,18 +136,22 @@ async def _read_one(client: StreamClient, session: str, place: int) -> None:
 
 
 async def first_kept(read: Callable[[int], Awaitable[object]], removed: int, end: int) -> int:
-    """The place behind what retention has removed of a stream, from `removed` on; `end` if nothing is left before it.
+    """Return the position after the removed or lost range that holds `removed`, at most `end`.
 
     `read` reads the record at a place, and raises HistoryRemovedError where there is none any more.
     """
-    low, high = removed + 1, end
+    low, high, middle = removed, end, removed
     while low < high:
-        middle = (low + high) // 2
         try:
             await read(middle)
             high = middle
+        except RecordsLostError as error:
+            if middle == removed:
+                return min(error.end, end)
+            high = middle  # a separate gap, which may have intact records before it
         except HistoryRemovedError:
             low = middle + 1
+        middle = (low + high) // 2
     return low
 
 
@@ -142,6 +168,8 @@ async def _place_before(client: StreamClient, session: str, end: int, session_ep
                 state = SessionState(*decode(payload))
                 if (state.session_epoch, state.next_out) <= (session_epoch, number):
                     return place
+        except RecordsLostError:
+            pass  # unlike retention, damage leaves the older states
         except HistoryRemovedError:
             return place
         block, step = block - step, step * 2

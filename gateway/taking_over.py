@@ -144,7 +144,9 @@ class Taker:
     async def _standing(
         self, entry: SessionEntry, writer: OwnedWriter, present: Mapping[str, int]
     ) -> tuple[Standing, Occasion]:
-        payloads = await tail(self._clients[SESSION], entry.comp_id, writer.next)
+        payloads, lost = await tail(self._clients[SESSION], entry.comp_id, writer.next)
+        if lost:
+            return await self._reset_after_loss(entry, payloads, lost, writer.next), Occasion.RESET
         if not payloads:
             return Standing(1, read=dict(present), proven_read=dict(present)), Occasion.OPENED
         standing, state, is_last = recover(payloads)
@@ -156,11 +158,27 @@ class Taker:
         if self._knows_all(state, is_last):
             return standing, Occasion.OPENED
         standing.next_out += self._limits.unsettled_numbers + 1
+        await self._mark_poss_resend(standing)
+        log.warning("numbers passed over", session=entry.comp_id, next_out=standing.next_out)
+        return standing, Occasion.JUMPED
+
+    async def _reset_after_loss(self, entry: SessionEntry, payloads: list[bytes], lost: int, end: int) -> Standing:
+        """Reset a session whose last `lost` journal records are unusable, because its sequence numbers are unknown."""
+        standing = recover(payloads)[0] if payloads else Standing()
+        if self._was_of_another(entry, standing):
+            standing = Standing(standing.session_epoch, proven_place=end)
+        # Each lost record may have been an application message, or a reset that used up a session epoch.
+        standing.last_application = standing.next_out
+        SessionJournal(standing, end, self._epoch).reset(standing.session_epoch + lost + 1)
+        await self._mark_poss_resend(standing)
+        log.warning("session reset after journal loss", session=entry.comp_id, records=lost)
+        return standing
+
+    async def _mark_poss_resend(self, standing: Standing) -> None:
+        """Send reports of all events so far with PossResend(97)=Y: the journal may not list all that were sent."""
         for partition in self.symbol_partitions:
             ask = partial(self._clients[partition].state, partition, ())
             _, standing.doubtful[partition], _, _ = await persistently(ask)
-        log.warning("numbers passed over", session=entry.comp_id, next_out=standing.next_out)
-        return standing, Occasion.JUMPED
 
     def _was_of_another(self, entry: SessionEntry, standing: Standing) -> bool:
         """Whether it last told of another participant, whose reports are nobody's business here: not even once more."""

@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from exchange.records import operator_commands, reference_data
+from exchange.records import damage, operator_commands, reference_data
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
 from exchange.records.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed, session_reset
-from exchange.records.partitions import SESSION
+from exchange.records.partitions import COMMAND, SESSION
 from exchange.records.passwords import password_set
 from exchange.records.positions import Nanoseconds, Position
 from exchange.records.reference_data import (
@@ -30,6 +30,7 @@ from exchange.records.reference_data import (
 )
 from exchange.records.refusals import Refusal
 from exchange.streams.accepted_loss import AcceptedLoss, leave_decision
+from exchange.streams.disk import DISK
 from exchange.streams.log_error import LogError
 from exchange.streams.log_reader import log_directory
 from exchange.streams.repair import own_copy
@@ -47,6 +48,7 @@ from operations.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
 from operations.process_plan import run_dir, sequencer_dir
 from operations.quarantine import Place, quarantine
 from operations.reference_data import News, read_entries
+from operations.segment_damage import find_unaccepted_damage
 from operations.venue import Venue
 from operations.venue_log import OTHER_DATA, parse_order_id, partitions_changed, sequencer_facts
 
@@ -292,6 +294,23 @@ class Desk:
     async def activate(self, kind: str, partition: str, build: str) -> str:
         """The installed build of a decoder takes over from the one that runs."""
         return await activate(self._venue, self._data_dir, self._peer, Pair(kind, partition), build, *self._signed)
+
+    # --- commands on the log
+
+    async def accept_damage(self, file: Path) -> str:
+        """Accept the loss of a sealed segment's damaged ranges. The decision is settled before it takes effect."""
+        ranges = find_unaccepted_damage(self._data_dir, file)
+        name = str(ranges[0].segment.path.relative_to(self._data_dir))
+        payloads = [
+            _encoded(damage.DamageAccepted(Kind.DAMAGE_ACCEPTED, name, lost.offset, lost.end, *self._signed))
+            for lost in ranges
+        ]
+        await self._peer.open(COMMAND, damage.STREAM)
+        publication = await self._peer.publish(COMMAND, damage.STREAM, payloads)
+        for lost in ranges:
+            lost.accept(DISK)
+        size = sum(lost.end - lost.offset for lost in ranges)
+        return f"loss of {size} bytes in {name} accepted: {_place(COMMAND, publication.positions[0])}"
 
     # --- commands that gateways obey
 

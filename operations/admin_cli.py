@@ -282,6 +282,24 @@ def accept_loss_of_log(
     print(accept_loss(load_venue(config), data or default_data_dir(config), signature))
 
 
+@admin_app.command("accept-damage")
+def accept_damage(
+    context: typer.Context,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The damaged segment, as health names it.")],
+    why: Why,
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+) -> None:
+    """Accept the loss of the damaged records in a log segment that cannot be restored.
+
+    Sessions skip the lost reports and receive a News message that lists them.
+
+    Example: ordinal admin config/demo.toml accept-damage data/demo/log/segment-00000002.log --why "no backup"
+    """
+    _steer(context, data, port_base, by, why, lambda desk: desk.accept_damage(file))
+
+
 def _steer(
     context: typer.Context,
     data: Path | None,

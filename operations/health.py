@@ -126,11 +126,14 @@ class HealthJudge:
         copies = [(role, self._copy(process, role, polled, node, now)) for process, role in self._copies]
         gateways = [self._gateway(name, polled, node, now) for name in self.gateways]
         committers = [self._committer(name, polled, node, now) for name in self._committers]
+        damaged = {name: _log_damage(name, polled) for name in (*self._homes.values(), *self._committers)}
         checks = (*partitions.values(), *(check for _, check in copies), *gateways, *committers)
+        checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_tells_of_difference(answer.facts) for answer in polled.values())
         trading = self._trades(partitions, copies, now) and any(check.alive for check in gateways)
-        if differing or not trading:
+        # Damage in a committer's copy only costs redundancy. In a sequencer's log it can lock members out.
+        if differing or not trading or any(damaged[name] for name in self._homes.values()):
             return Health(FAILED, checks, states)
         return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
 
@@ -256,6 +259,15 @@ class HealthJudge:
 
 def _lost(name: str, track: _Track, reason: str, now: float) -> Check:
     return Check(name, False, False, False, track.age_s(now), reason)
+
+
+def _log_damage(process: str, polled: Mapping[str, Polled]) -> Check | None:
+    """Return a failing check that names the damaged files in a process's log, if there are any."""
+    damage = (polled[process].facts or {}).get("damage")
+    if not damage:
+        return None
+    remedy = "restore the file or accept the loss (docs/operations.md, Damaged segments)"
+    return Check(f"{process} log", True, True, False, 0.0, _joined([*damage, remedy]))
 
 
 def _joined(reasons: Iterable[str]) -> str:

@@ -14,6 +14,7 @@ from exchange.hosting.process_config import (
 )
 from exchange.records import (
     clock,
+    damage,
     decoder_commands,
     heartbeat,
     operator_commands,
@@ -136,7 +137,10 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
         for role in process.roles:
             for partition, reads, writes in _needs(venue, role):
                 allow(process.name, partition, reads, writes)
-    said: dict[str, tuple[str, ...]] = {COMMAND: (decoder_commands.STREAM,), SESSION: (f"{passwords.STREAMS}*",)}
+    said: dict[str, tuple[str, ...]] = {
+        COMMAND: (damage.STREAM, decoder_commands.STREAM),
+        SESSION: (f"{passwords.STREAMS}*",),
+    }
     said |= dict.fromkeys(venue.symbol_partitions, (operator_commands.STREAM, reference_data.STREAM))
     for partition in venue.partitions:
         allow(OPERATOR, partition, ("*",), said.get(partition, ()))

@@ -8,6 +8,7 @@ from typing import Any
 from exchange.records import (
     bindings,
     checkpoints,
+    damage,
     decoder_commands,
     epochs,
     heartbeat,
@@ -31,8 +32,8 @@ from exchange.records.refusals import Refusal
 from exchange.records.routes import split_route
 
 _MODULES = (
-    bindings, checkpoints, decoder_commands, epochs, heartbeat, operator_commands, order_entry, passwords, presence,
-    projection, reference_data, session_journal, trade_tape, user_feed,
+    bindings, checkpoints, damage, decoder_commands, epochs, heartbeat, operator_commands, order_entry, passwords,
+    presence, projection, reference_data, session_journal, trade_tape, user_feed,
 )  # fmt: skip
 
 

@@ -8,6 +8,7 @@ from exchange.hosting.process_config import ProcessConfig
 from exchange.streams.disk import DISK, Disk
 from exchange.streams.log_copy import Leader, LogCopy
 from exchange.streams.log_error import LogError
+from exchange.streams.scrubber import Scrubber
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.unix_sockets import listen_unix
@@ -31,6 +32,7 @@ async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) ->
         """The log says itself which partitions it has."""
 
     facts_server = await serve(config, copy.facts, stop, grow)
+    scrubbing = asyncio.ensure_future(Scrubber(lambda: copy.log.reader, limits.scrub_bytes_per_s).run())
     freeze_memory()
     try:
         await stop.wait([copy.failed])
@@ -40,6 +42,7 @@ async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) ->
         await stop.or_room(disk, copy.log.directory, limits.log_free_bytes)
         return 1
     finally:
+        scrubbing.cancel()
         server.close()
         facts_server.close()
     copy.close()

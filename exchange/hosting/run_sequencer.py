@@ -22,6 +22,7 @@ from exchange.streams.log_reader import log_directory
 from exchange.streams.repair import LogLostError, mark_as_run, repair
 from exchange.streams.retainer import Retainer
 from exchange.streams.retention import Retention
+from exchange.streams.scrubber import Scrubber
 from exchange.streams.sequencer import Sequencer
 from exchange.streams.sequencer_peer import HELLO_S, Peer
 from exchange.streams.tls import streams_context, watch_handshakes
@@ -55,6 +56,7 @@ async def run_sequencer(
     servers = await _listen(sequencer, config.sequencers[config.name])
     retainer = Retainer(sequencer.log, _retention(config), lambda: sequencer.committed, wall_clock)
     retaining = asyncio.ensure_future(retainer.run())
+    scrubbing = asyncio.ensure_future(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
 
     async def grow(told: ProcessConfig) -> None:
         await sequencer.begin(_homed_here(told), AccessTable(told.access))
@@ -67,6 +69,7 @@ async def run_sequencer(
     for server in servers:
         server.close()
     retaining.cancel()
+    scrubbing.cancel()
     sequencer.close()
     for committer in committers:
         await committer.close()

@@ -106,15 +106,20 @@ class Archive:
         return self._rows[offset // CHUNK_BYTES][1] > 0
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes from `offset` on, fewer before a chunk that was left out.
+        """At most `size` bytes from `offset` on, fewer before a chunk that was left out or is damaged.
 
-        Raises LogError, and HistoryRemovedError when `offset` itself lies in such a chunk.
+        Raises LogError or HistoryRemovedError when `offset` itself lies in such a chunk.
         """
         end = min(offset + size, self.size)
         pieces: list[bytes] = []
-        while offset < end and (self.has(offset) or not pieces):
+        while offset < end:
             number = offset // CHUNK_BYTES
-            chunk = self._read_chunk(number)
+            try:
+                chunk = self._read_chunk(number)
+            except LogError:
+                if pieces:
+                    break
+                raise
             pieces.append(chunk[offset - number * CHUNK_BYTES : end - number * CHUNK_BYTES])
             offset = (number + 1) * CHUNK_BYTES
         return b"".join(pieces)
@@ -124,7 +129,11 @@ class Archive:
             place, size, crc = self._rows[number]
             if not size:
                 raise HistoryRemovedError(f"{self._path}: removed from byte {number * CHUNK_BYTES} on")
-            raw = zstandard.decompress(self._disk.read(self._path, place, size))
+            try:
+                # Streamed, because `decompress` allocates whatever size a damaged frame header states.
+                raw = zstandard.ZstdDecompressor().decompressobj().decompress(self._disk.read(self._path, place, size))
+            except zstandard.ZstdError:
+                raw = b""
             if zlib.crc32(raw) != crc:
                 raise LogError(f"{self._path}: damaged at byte {place}")
             self._chunk = (number, raw)

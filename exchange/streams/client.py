@@ -16,12 +16,13 @@ from exchange.streams.address import SequencerAddress
 from exchange.streams.block import HEADER_SIZE, Run, parse_header, parse_runs
 from exchange.streams.block_reader import BlockReader, ReadRun
 from exchange.streams.limits import StreamLimits
-from exchange.streams.log_error import HistoryRemovedError, LogError
+from exchange.streams.log_error import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.stream_writer import OwnedWriter, StreamWriter
 from exchange.streams.tls import streams_context
 from exchange.streams.wire import (
     BLOCK_BODY,
     HISTORY_DAMAGED,
+    HISTORY_LOST,
     HISTORY_REMOVED,
     ISSUE,
     PROTOCOL_VERSION,
@@ -279,7 +280,7 @@ class StreamClient(asyncio.Protocol):
         """Some records of one stream from `first` on, and whether they reach its present end; `most` will do.
 
         ConnectionError when the sequencer is away; HistoryRemovedError when `first` was removed by retention, LogError
-        when the disk has spoiled it;
+        when the disk has spoiled it, RecordsLostError once the operator has accepted that;
         StreamClientError when the sequencer refuses.
         """
         kind, body = await self._ask(FrameType.READ, partition, stream, first, most)
@@ -287,6 +288,8 @@ class StreamClient(asyncio.Protocol):
             raise HistoryRemovedError(body[2])
         if kind == FrameType.FAILED and body[1] == HISTORY_DAMAGED:
             raise LogError(body[2])
+        if kind == FrameType.FAILED and body[1] == HISTORY_LOST:
+            raise RecordsLostError(body[2], body[3])
         if kind == FrameType.FAILED:
             raise StreamClientError(body[2])
         last, blocks = body

@@ -39,3 +39,5 @@ class StreamLimits:
     """Free disk below which health turns degraded, before a full disk stops the appender."""
     history_s: int = 604_800
     """Sealed history younger than this stays as it is, whatever `history` of `[durability]` says."""
+    scrub_bytes_per_s: int = 256 * 1024
+    """Rate at which a sequencer or committer verifies sealed segments. Damage that it finds is reported by health."""

@@ -135,6 +135,7 @@ class LogCopy:
         """What the facts socket answers."""
         return {
             "ready": True,
+            "damage": [str(damage) for damage in self.log.reader.damage.values()],
             "copy": {
                 "led": self._leader is not None,
                 "position": self.log.synced,

@@ -14,3 +14,11 @@ class LogError(Exception):
 
 class HistoryRemovedError(LogError):
     """What stood here was removed by retention."""
+
+
+class RecordsLostError(HistoryRemovedError):
+    """Records of a stream are damaged and the operator has accepted their loss. Resume at stream position `end`."""
+
+    def __init__(self, reason: str, end: int) -> None:
+        super().__init__(reason)
+        self.end = end

@@ -15,8 +15,9 @@ from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
 from exchange.streams.committer import write_file
+from exchange.streams.damage import Damage, LoggedBlock, salvage_blocks
 from exchange.streams.disk import DISK, Disk
-from exchange.streams.log_error import HistoryRemovedError, LogError
+from exchange.streams.log_error import LogError, RecordsLostError
 from exchange.streams.log_table import INDEX_GRAIN, LogTable, PartitionTable, SegmentIndex
 from exchange.streams.segment import (
     Segment,
@@ -25,7 +26,6 @@ from exchange.streams.segment import (
     list_segments,
     load_index,
     read_blocks,
-    whole_blocks_behind,
 )
 from exchange.telemetry.reasons import reason_of
 
@@ -154,6 +154,13 @@ class LogReader:
         self.active_index = loaded.active_index
         self.end = loaded.end
         self._indexes: OrderedDict[int, tuple[SegmentIndex, LogTable | None]] = OrderedDict()
+        self.damage: dict[Segment, Damage] = {}
+        """The first unaccepted damage found in each segment. The scrubber clears it."""
+
+    def report_damage(self, damage: Damage) -> None:
+        """Keep damage for the health check, unless the operator has accepted it."""
+        if damage.segment not in self.damage and not damage.is_accepted(self.disk):
+            self.damage[damage.segment] = damage
 
     @property
     def partitions(self) -> dict[str, PartitionTable]:
@@ -166,7 +173,7 @@ class LogReader:
         Partitions share a log, and what the disk has spoiled of another one is passed over: positions are dense, so the
         next block tells that nothing of this one was in it. LogError when something was, and when no block follows.
         """
-        spoiled: list[LogError] = []
+        spoiled: list[Damage] = []
         place: int = first
         for header, block in self._forward(self.position_offset(partition, first), spoiled):
             if header.partition == partition and header.record_count and header.end > first:
@@ -176,26 +183,43 @@ class LogReader:
                 place = header.end
                 yield header, block
         if spoiled:
-            raise spoiled[0]
+            raise LogError(str(spoiled[0]))
 
     def stream_blocks(self, partition: int, stream: int, first: StreamPosition) -> Iterator[tuple[BlockHeader, bytes]]:
         """The blocks that hold records of a stream, from the one with the stream position `first` on.
 
         The indexes lead from each to the next: what lies between two of them costs a look-up, however much it is.
+        Damage to other streams is skipped. Damage to this one raises LogError, or RecordsLostError once it is accepted.
         """
         place, next_ = 0, int(first)
         while self.segments:
             last = self._last_written
             place = self._place(lambda table: table.stream_end(partition, stream), next_, place)
+            skipped: list[Damage] = []
             for offset, end in self._index(place).stream_offsets(partition, stream, next_):
-                for header, block in self._between(place, offset, end):
-                    ends = [run.end for run in parse_runs(block, HEADER_SIZE) if run.stream == stream]
-                    if header.partition == partition and ends and ends[-1] > next_:
-                        next_ = ends[-1]
+                for header, block in self._between(place, offset, end, skipped):
+                    runs = [run for run in parse_runs(block, HEADER_SIZE) if run.stream == stream]
+                    if header.partition != partition or not runs:
+                        continue
+                    if skipped and runs[0].first > next_:
+                        raise self._describe_loss(skipped, runs[0].first)
+                    skipped.clear()
+                    if runs[-1].end > next_:
+                        next_ = runs[-1].end
                         yield header, block
+            if skipped:
+                table = self._table(place) if place < last else self.table
+                if table.stream_end(partition, stream) > next_:
+                    raise self._describe_loss(skipped, table.stream_end(partition, stream))
             if place >= last:
                 return
             place += 1
+
+    def _describe_loss(self, skipped: list[Damage], end: int) -> LogError:
+        for damage in skipped:
+            if not damage.is_accepted(self.disk):
+                return LogError(str(damage))
+        return RecordsLostError(str(skipped[0]), end)
 
     def blocks_of_streams(
         self, partition: int, streams: frozenset[int], first: Position
@@ -215,13 +239,30 @@ class LogReader:
                 grain = offset // INDEX_GRAIN
                 first_offset, last_end = grains.get(grain, (offset, end))
                 grains[grain] = first_offset, max(last_end, end)
+            skipped: list[Damage] = []
+            is_verified = False
             for offset, end in grains.values():
-                for header, block in self._between(place, offset, end):
+                blocks = list(self._between(place, offset, end, skipped))
+                if skipped and not is_verified:
+                    self._verify_streams(place, partition, streams)
+                    is_verified = True
+                for header, block in blocks:
                     if header.partition == partition and header.end > first and holds(block, streams):
                         yield header, block
             if place >= last:
                 return
             place += 1
+
+    def _verify_streams(self, place: int, partition: int, streams: frozenset[int]) -> None:
+        """Raise LogError if damage in a segment has hit any of these streams."""
+        before = self._table(place - 1) if place else LogTable()
+        after = self._table(place) if place < self._last_written else self.table
+        for stream in sorted(streams):
+            for header, _ in self.stream_blocks(
+                partition, stream, StreamPosition(before.stream_end(partition, stream))
+            ):
+                if header.end >= after.partition_end(partition):
+                    break
 
     def stream_records(
         self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
@@ -236,9 +277,9 @@ class LogReader:
                 if record.stream_position >= first:
                     yield record
 
-    def _between(self, place: int, offset: int, end: int) -> Iterator[tuple[BlockHeader, bytes]]:
+    def _between(self, place: int, offset: int, end: int, skipped: list[Damage]) -> Iterator[tuple[BlockHeader, bytes]]:
         """The blocks with records that one entry of an index stands for, as far as they are written."""
-        for _, header, block in sound_blocks(self.disk, self.segments[place], offset, min(end, self.end)):
+        for _, header, block in self._read(self.segments[place], offset, min(end, self.end), skipped):
             if header.record_count:
                 yield header, block
 
@@ -344,7 +385,7 @@ class LogReader:
         index = SegmentIndex()
         for segment, following in pairwise(self.segments[start : place + 2]):
             index = SegmentIndex()
-            for offset, header, block in sound_blocks(self.disk, segment, segment.base, following.base):
+            for offset, header, block in self._read(segment, segment.base, following.base):
                 runs = list(parse_runs(block, HEADER_SIZE)) if header.record_count else []
                 table.apply(header, block[HEADER_SIZE:], runs)
                 index.note(offset, header, runs)
@@ -357,7 +398,7 @@ class LogReader:
                 break  # not written yet: it could not be had again
             del self._indexes[place]
 
-    def _forward(self, offset: int, spoiled: list[LogError] | None = None) -> Iterator[tuple[BlockHeader, bytes]]:
+    def _forward(self, offset: int, spoiled: list[Damage] | None = None) -> Iterator[tuple[BlockHeader, bytes]]:
         """Blocks from a log offset on. With `spoiled`, what is damaged is noted there and passed over."""
         # As the log is now: what is synced or sealed meanwhile would let a segment end elsewhere than where reading it
         # stopped, and the next one begin behind a gap.
@@ -365,29 +406,21 @@ class LogReader:
         segments, end = self.segments[first:], self.end
         for place, segment in enumerate(segments):
             stop = min(segments[place + 1].base, end) if place + 1 < len(segments) else end
-            start = max(offset, segment.base)
-            while start < stop:
-                try:
-                    for at, header, block in sound_blocks(self.disk, segment, start, stop):
-                        yield header, block
-                        start = at + header.size
-                    break
-                except LogError as error:
-                    if spoiled is None or isinstance(error, HistoryRemovedError):
-                        raise
-                    spoiled.append(error)
-                    start = next((at for at, _ in whole_blocks_behind(self.disk, segment, start)), stop)
+            for _, header, block in self._read(segment, max(offset, segment.base), stop, spoiled):
+                yield header, block
 
-
-def sound_blocks(disk: Disk, segment: Segment, offset: int, stop: int) -> Iterator[tuple[int, BlockHeader, bytes]]:
-    """The blocks of history that must be whole. Raises LogError naming the place of the first that is not."""
-    sound_to = offset
-    try:
-        for place, header, block in read_blocks(disk, segment, offset, stop):
-            yield place, header, block
-            sound_to = place + header.size
-    except DamagedBlockError as error:
-        raise LogError(f"{segment.path}: damaged at log offset {sound_to}: {error}") from error
+    def _read(
+        self, segment: Segment, offset: int, stop: int, skipped: list[Damage] | None = None
+    ) -> Iterator[LoggedBlock]:
+        """Yield intact blocks. Damage is reported, then added to `skipped` or, without that, raised as LogError."""
+        for found in salvage_blocks(self.disk, segment, offset, stop):
+            if not isinstance(found, Damage):
+                yield found
+                continue
+            self.report_damage(found)
+            if skipped is None:
+                raise LogError(str(found))
+            skipped.append(found)
 
 
 def holds(block: bytes, streams: frozenset[int]) -> bool:

@@ -465,6 +465,7 @@ class Sequencer:
                 "sync_us_p50": statistics.median(syncs) // 1000 if syncs else 0,
                 "failed": self.failed or gone,
             },
+            "damage": [str(damage) for damage in self.log.reader.damage.values()],
             "committers": {committer.name: committer.facts(self.log.end) for committer in self._committers},
             "refused_peers": self.refused_peers,
             "refused_requests": self.refused_requests,

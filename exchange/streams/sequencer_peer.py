@@ -15,11 +15,12 @@ from exchange.records.positions import Position, StreamPosition
 from exchange.streams.appender import Appender, Stream
 from exchange.streams.block import HEADER_SIZE, MalformedRunError, narrow_block, parse_runs
 from exchange.streams.levels import SETTLED
-from exchange.streams.log_error import HistoryRemovedError, LogError
+from exchange.streams.log_error import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.ownership import claim
 from exchange.streams.subscription import Subscription
 from exchange.streams.wire import (
     HISTORY_DAMAGED,
+    HISTORY_LOST,
     HISTORY_REMOVED,
     ISSUE,
     PROTOCOL_VERSION,
@@ -412,6 +413,9 @@ class Peer(asyncio.Protocol):
             return
         try:
             blocks, end = self._stream_blocks(appender, stream, StreamPosition(first), most)
+        except RecordsLostError as error:
+            self._send(control_frame(FrameType.FAILED, request, HISTORY_LOST, str(error), error.end))
+            return
         except LogError as error:
             self._fail(
                 request, HISTORY_REMOVED if isinstance(error, HistoryRemovedError) else HISTORY_DAMAGED, str(error)

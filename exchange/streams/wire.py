@@ -27,6 +27,8 @@ LOG_SHARE_BYTES = 512 * 1024
 
 HISTORY_REMOVED = "history_removed"
 """The code of a FAILED that answers a READ of what retention has removed."""
+HISTORY_LOST = "history_lost"
+"""The code of a FAILED that answers a READ of accepted damage. A fourth field is the position to resume at."""
 HISTORY_DAMAGED = "history_damaged"
 """The code of a FAILED that answers a READ of what the disk has spoiled."""
 

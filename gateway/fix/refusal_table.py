@@ -292,7 +292,7 @@ class SessionRefusal(Enum):
     )  # fmt: skip
     REPORTS_UNREADABLE = (
         LOGOUT, NO_REASON, "reports cannot be read from the venue's history any more",
-        "Log on with 141=Y; ask for the state of orders with OrderStatusRequest(H), and the operator for the reports.",
+        "Contact the operator, who must restore a damaged file or accept its loss. Then log on again.",
     )  # fmt: skip
     VENUE_STOPS = (LOGOUT, NO_REASON, "log on again later", "Log on again later.")
     SESSION_RESET = (

@@ -8,15 +8,13 @@ from exchange.records.partitions import SESSION
 from exchange.records.session_journal import STATE_EVERY
 from exchange.streams.archive import write_archive
 from exchange.streams.disk import DISK
-from exchange.streams.log_reader import sound_blocks
-from exchange.streams.segment import Segment, SegmentBytes
+from exchange.streams.segment import Segment, SegmentBytes, read_blocks
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.venue_of_gateway import Venue, on_uvloop, until, venue
 
 TIMES = re.compile(rb"\x0135=8\x01.*?\x0134=(\d+)\x0152=([^\x01]+)\x01(?:43=Y\x01122=([^\x01]+)\x01)?")
 
 REMOVED = re.compile(r"\|148=HISTORY_REMOVED\|33=1\|58=MsgSeqNum (\d+) to (\d+); ([^ ]+) (\d+) to (\d+)\|")
-CL_ORD_ID = re.compile(r"\|11=([^|]+)")
 
 
 def again(frames: list[str]) -> list[str]:
@@ -141,7 +139,7 @@ def closed_segments(running: Venue) -> dict[Segment, set[str]]:
     return {
         segment: {
             names[header.partition]
-            for _, header, _ in sound_blocks(DISK, segment, segment.base, following.base)
+            for _, header, _ in read_blocks(DISK, segment, segment.base, following.base)
             if header.record_count
         }
         for segment, following in pairwise(reader.segments[1:])
@@ -218,8 +216,9 @@ async def test_numbers_whose_journal_retention_has_removed_are_named_and_do_not_
             await client.heartbeat(f"H{number}")
         remove(running.sequencer.log.reader.segments[3:5])
         await client.send(client.frame("2", "7=1|16=0|"))
-        begin, news, rest = await client.frames(3)
-        assert (begin, rest) == (gap_fill(1, 2), gap_fill(3, 8 + STATE_EVERY))
+        begin, news, skipped, *kept, rest = await client.frames(6)
+        assert (begin, skipped, rest) == (gap_fill(1, 2), gap_fill(3, 6), gap_fill(8, 8 + STATE_EVERY))
+        assert values(kept, 11) == ["ALFA2", "GAMA2"]
         assert news.startswith(
             "35=B|49=ORDINAL|56=ACME-1|34=2|52=T|43=Y|122=T|148=HISTORY_REMOVED|33=1|58=MsgSeqNum 2 to "
         )
@@ -229,8 +228,9 @@ async def test_numbers_whose_journal_retention_has_removed_are_named_and_do_not_
         await running.released("ACME-1")
         later = await running.logged_on()
         await later.order("later", "buy 10 ALFA 9.90")
-        ids = [CL_ORD_ID.findall(frame)[0] for frame in await later.frames(4)]
-        assert sorted(ids) == ["ALFA2", "GAMA2", "later", "next"]  # of what is owed, what is left
+        frames = await later.frames(7)
+        assert values(frames, 148) == ["HISTORY_REMOVED"] * 3  # both symbol partitions, and the journal
+        assert sorted(values(frames, 11)) == ["ALFA2", "GAMA2", "later", "next"]  # of what is owed, what is left
 
 
 def cancel_all(client: FixClient, number: int) -> bytes:
