@@ -175,7 +175,7 @@ def test_a_nearly_full_disk_is_degraded() -> None:
     assert health.checks[0] == Check("sym-1", True, True, True, 0.0, "the disk is nearly full: 1024 bytes free")
 
 
-def with_committer(settle_level: int, held_from: float) -> Health:
+def with_committer(settle_level: int, held_from: float, damaged: str = "") -> Health:
     """The verdict on a venue whose second committer syncs nothing more from that second on."""
     entry = CommitterEntry("/other-disk", "/run/committer-2.streams.sock", "sequencer")
     judge = HealthJudge(replace(monitor_config(), settle_level=settle_level, committers={"committer-2": entry}))
@@ -190,6 +190,8 @@ def with_committer(settle_level: int, held_from: float) -> Health:
         for partition in sequencer["partitions"]:
             partition["levels"] = partition["levels"] | {"committed:2": held}
         answers["committer-2"] = Polled({"ready": True}, "", now)
+        if damaged:
+            answers[damaged].facts["damage"] = ["segment-00000002.log: damaged"]
         health = judge.judge(answers, now)
     return health
 
@@ -201,6 +203,14 @@ def test_a_committer_that_falls_behind_is_degraded_while_others_settle() -> None
     assert unwell(health) == [
         Check("committer-2", True, False, False, 5.5, "position 40 has not moved for 5.5 s; position 40 of 95")
     ]
+
+
+def test_damage_is_failed_in_the_sequencers_log_and_degraded_in_a_copy() -> None:
+    for process, status in (("sequencer", "failed"), ("committer-2", "degraded")):
+        health = with_committer(1, 99.0, damaged=process)
+        (check,) = unwell(health)
+        assert (health.status, check.name) == (status, f"{process} log")
+        assert check.reason.startswith("segment-00000002.log: damaged; restore the file")
 
 
 def test_a_committer_that_settling_waits_for_is_failed() -> None:

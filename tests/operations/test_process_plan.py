@@ -67,7 +67,7 @@ def test_the_operator_writes_reference_data_and_commands_and_the_observer_nothin
         Access(process, partition, ("*",), writes if process == "operator" else ())
         for partition, writes in (
             ("sym-1", ("operator", "refdata")), ("sym-2", ("operator", "refdata")), ("user-1", ()), ("user-2", ()),
-            ("command", ("operator",)), ("state", ()), ("session", ("passwords/*",)),
+            ("command", ("damage", "operator")), ("state", ()), ("session", ("passwords/*",)),
         )
         for process in ("operator", "observer")
     ]  # fmt: skip
