@@ -140,7 +140,7 @@ def never_sent_news(lost: Lost) -> Message:
 
 def journal_lost_news() -> Message:
     """Return the News that replaces unacknowledged messages which were stored only in missing journal records."""
-    return _news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
+    return news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
 
 
 def lost_part(lost: Lost) -> str:

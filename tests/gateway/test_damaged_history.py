@@ -113,8 +113,9 @@ async def test_accepted_loss_of_the_journal_tail_resets_the_session(positions: t
         assert len(running.sequencer.facts()["damage"]) == 1
         accept(running)
         client = await running.logged_on()
+        frames = await client.until("|148=HISTORY_REMOVED|")
         await client.order("new", "buy 10 ALFA 9.90")
-        frames = await client.until("|11=new|")
+        frames += await client.until("|11=new|")
         assert values([frame for frame in frames if "|97=Y|" in frame], 11) == ORDERS
         assert set(values(frames, 58)) == {"messages from before the sequence reset may be missing"}
 
