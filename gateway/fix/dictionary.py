@@ -32,6 +32,9 @@ APPLICATION_MESSAGE_REQUEST_ACK: Final = b"BX"
 APPLICATION_MESSAGE_REPORT: Final = b"BY"
 
 NEW_PASSWORD: Final = b"925"
+CANCEL_ON_DISCONNECT: Final = b"8013"
+CREDENTIAL_TAGS: Final = frozenset(b"89 91 96 553 554 925 1402 1404".split())
+"""Tags that may carry credentials. Their values are never logged."""
 POSS_RESEND: Final = b"97=Y\x01"
 """Begins the header of what the peer may have had under another number (FIX 4.4 vol. 2, PossResend)."""
 

@@ -8,7 +8,7 @@ from calendar import timegm
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from gateway.fix.dictionary import DATA_TAGS, DATES, GROUPS
+from gateway.fix.dictionary import CREDENTIAL_TAGS, DATA_TAGS, DATES, GROUPS
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.refusal_table import SessionRefusal
 
@@ -33,6 +33,7 @@ _DELIMITERS = b"=\x01"
 _FRAMING_TAGS = (b"8", b"9", b"35")
 _FAULTS_READ = 64
 """Behind so many faults nothing more of a message is read: each costs more than a sound field."""
+_PRINTED_BYTES = 64
 _TAG_DIGITS = 9
 """Longest tag read: engines hold tags, and RefTagID(371), in 32 bits."""
 
@@ -172,6 +173,19 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
     if entries != expected:
         raise _Faulty(SessionRefusal.GROUP_COUNT_MISMATCH, count_tag)
     return at
+
+
+def printable_value(fields: Fields, tag: bytes) -> str | None:
+    """Return a tag's value, escaped and truncated for a log line or Text(58); None if the tag is absent.
+
+    Credentials are redacted. A value is cut at `=`: after a wrong delimiter it includes the fields that follow.
+    """
+    if tag not in fields:
+        return None
+    if tag in CREDENTIAL_TAGS:
+        return "<redacted>"
+    start = fields[tag][:_PRINTED_BYTES].partition(b"=")[0]
+    return ascii(start.decode("latin-1"))[1:-1] + ("" if start == fields[tag] else "...")
 
 
 def whole_number(text: bytes, digits: int) -> int:

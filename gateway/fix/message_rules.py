@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from gateway.fix.dialect import Dialect
 from gateway.fix.dictionary import APPLICATION_MSG_TYPES, GROUPS, HEADER_TAGS, LOGOUT, SEQUENCE_RESET
-from gateway.fix.fields import FieldFault, Fields, parse_timestamp, whole_number
+from gateway.fix.fields import FieldFault, Fields, parse_timestamp, printable_value, whole_number
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
 from gateway.fix.message_table import Part, fields, taken_messages
@@ -240,15 +240,28 @@ def logon_fault(limits: Limits, begin_string: bytes, fields: Fields, now: Instan
     """What is wrong with a Logon's own fields, as the text of its refusal; empty: nothing."""
     if abs(parse_timestamp(fields[_SENDING_TIME]) - now.wall) > limits.sending_time_skew_s * NANOSECONDS_PER_SECOND:
         return SessionRefusal.CLOCK_TOO_FAR_OFF.text(limits.sending_time_skew_s)
-    if begin_string == FIXT and fields.get(DEFAULT_APPL_VER_ID) != SP2:
-        return SessionRefusal.WRONG_APPL_VERSION.text()
     if fields.get(b"464") == b"Y":
         return SessionRefusal.TEST_MESSAGE.text()
+    lowest, highest = limits.heart_bt_int_min_s, limits.heart_bt_int_max_s
     heart_bt_int = whole_number(fields.get(b"108", b""), 9)
-    if fields.get(b"98") != b"0":
-        return SessionRefusal.ENCRYPTION_NOT_SUPPORTED.text()
-    if not limits.heart_bt_int_min_s <= heart_bt_int <= limits.heart_bt_int_max_s:
-        return SessionRefusal.HEART_BT_INT_OUT_OF_BOUNDS.text(limits.heart_bt_int_min_s, limits.heart_bt_int_max_s)
-    if fields.get(b"141", b"N") not in (b"Y", b"N"):
-        return SessionRefusal.RESET_FLAG_INCORRECT.text()
+    options = (
+        ("DefaultApplVerID", b"1137", begin_string != FIXT or fields.get(b"1137") == SP2, "9"),
+        ("EncryptMethod", b"98", fields.get(b"98") == b"0", "0"),
+        ("HeartBtInt", b"108", lowest <= heart_bt_int <= highest, f"{lowest} to {highest} seconds"),
+        ("ResetSeqNumFlag", b"141", fields.get(b"141", b"N") in (b"Y", b"N"), "Y or N"),
+        ("MaxMessageSize", b"383", fields.get(b"383", b"0").isdigit(), "a number of bytes"),
+        ("TestMessageIndicator", b"464", fields.get(b"464", b"N") == b"N", "N"),
+        ("NextExpectedMsgSeqNum", b"789", whole_number(fields.get(b"789", b"1"), 18) > 0, "a sequence number from 1"),
+        ("CancelOnDisconnect", b"8013", fields.get(b"8013", b"N") in (b"Y", b"N"), "Y or N"),
+    )
+    for name, tag, is_valid, allowed in options:
+        if not is_valid:
+            return describe_invalid_option(name, tag, fields, allowed)
     return ""
+
+
+def describe_invalid_option(name: str, tag: bytes, fields: Fields, allowed: str) -> str:
+    """Return the Text(58) that rejects a Logon option: its tag, the value received and the values allowed."""
+    value = printable_value(fields, tag)
+    received = " is missing" if value is None else f"={value}"
+    return SessionRefusal.INVALID_LOGON_OPTION.text(detail=f"{name}({tag.decode()}){received}; allowed: {allowed}")

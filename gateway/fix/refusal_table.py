@@ -225,10 +225,6 @@ class SessionRefusal(Enum):
     PASSWORD_TOO_SHORT = (
         LOGOUT, NO_REASON, "NewPassword(925) needs at least {} bytes", "Choose a longer one: the old one still holds.",
     )  # fmt: skip
-    ENCRYPTION_NOT_SUPPORTED = (LOGOUT, NO_REASON, "EncryptMethod(98) must be 0", "Send 98=0.")
-    HEART_BT_INT_OUT_OF_BOUNDS = (
-        LOGOUT, NO_REASON, "HeartBtInt(108) must be {} to {} seconds", "Choose a HeartBtInt within the bounds.",
-    )  # fmt: skip
     VERSION_NOT_ALLOWED = (
         LOGOUT, NO_REASON, "the session may not speak {}", "Use a version that is agreed, or ask the operator.",
     )  # fmt: skip
@@ -236,16 +232,16 @@ class SessionRefusal(Enum):
         LOGOUT, NO_REASON, "the session goes on in {}; another version needs ResetSeqNumFlag(141)=Y",
         "Log on as before, or with 34=1 and 141=Y.",
     )  # fmt: skip
-    WRONG_APPL_VERSION = (
-        LOGOUT, NO_REASON, "DefaultApplVerID(1137) must be 9", "FIXT.1.1 carries FIX 5.0 SP2 here: send 1137=9.",
-    )  # fmt: skip
     CLOCK_TOO_FAR_OFF = (
         LOGOUT, NO_REASON, "SendingTime(52) is more than {} s from the venue's clock", "Set the clock.",
     )  # fmt: skip
     TEST_MESSAGE = (
         LOGOUT, NO_REASON, "TestMessageIndicator(464)=Y is not for this venue", "Connect to a venue for tests.",
     )  # fmt: skip
-    RESET_FLAG_INCORRECT = (LOGOUT, NO_REASON, "ResetSeqNumFlag(141) must be Y or N", "Send Y, N or no 141.")
+    INVALID_LOGON_OPTION = (
+        LOGOUT, NO_REASON, "unsupported value",
+        "The text names the tag, the value received and the values allowed. Send one of those.",
+    )  # fmt: skip
     RESET_NEEDS_34_1 = (
         LOGOUT, NO_REASON, "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1",
         "Reset the numbers before the Logon is sent.",

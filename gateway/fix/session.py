@@ -28,6 +28,7 @@ from typing import NamedTuple
 from gateway.fix.dialect import Dialect
 from gateway.fix.dictionary import (
     BUSINESS_MESSAGE_REJECT,
+    CANCEL_ON_DISCONNECT,
     HEARTBEAT,
     LOGON,
     LOGOUT,
@@ -43,7 +44,7 @@ from gateway.fix.inbound_gap import InboundGap, ParkedMessage
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.layouts import Layouts
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.message_rules import RULES, duplicate_fault, logon_fault
+from gateway.fix.message_rules import RULES, describe_invalid_option, duplicate_fault, logon_fault
 from gateway.fix.outbound_frames import FrameParts
 from gateway.fix.receipt import Receipt
 from gateway.fix.refusal_table import FAULTS_OF_NUMBERS, SessionRefusal, code_of
@@ -156,6 +157,7 @@ class Session:
         self._framing: Framing | None = None
         self._garbled_before = 0
         self._logon: LogonReceived | None = None
+        self._cancel_on_disconnect: bytes | None = None
         self._reset_asked = False
         self._generation = 0
         self._heart_bt_int = 0
@@ -234,6 +236,7 @@ class Session:
         """
         self._attach(connection.framing, now)
         self._logon = logon
+        self._cancel_on_disconnect = logon.fields.get(CANCEL_ON_DISCONNECT)
         self._state_deadline = connection.next_deadline
         self._go(Occurrence.LOGON_RECEIVED)
 
@@ -930,6 +933,9 @@ class Session:
             refusal = SessionRefusal.LOGON_AFTER_LOGOUT.text()
         elif NEW_PASSWORD in parsed:  # nobody looks at the old one here
             refusal = refusal or SessionRefusal.PASSWORD_CHANGE_NOT_ALLOWED.text(detail="connect again to change it")
+        elif parsed.get(CANCEL_ON_DISCONNECT) not in (None, self._cancel_on_disconnect):
+            allowed = "the value in the first Logon of the connection"
+            refusal = refusal or describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, parsed, allowed)
         if refusal:
             self._end(refusal, now)
             return
