@@ -197,7 +197,7 @@ class CopyConnection(FixConnection):
         id_tag, longest = _REQUEST_IDS[asked.msg_type], self._acceptor.limits.identifier_bytes
         if len(asked.fields[id_tag]) > longest:
             detail = f"longer than {longest} bytes"
-            owned.fix.reject(asked.msg_seq_num, asked.fields, SessionRefusal.VALUE_INCORRECT, id_tag, detail, now)
+            self._reject(session, owned, asked, SessionReject(SessionRefusal.VALUE_INCORRECT, id_tag, detail), now)
             return
         copies = self._acceptor.serving(session)
         answer = self._replay(copies, asked)
@@ -235,7 +235,7 @@ class CopyConnection(FixConnection):
             else order_entry.convert(home, asked)
         )
         if isinstance(routed, SessionReject):
-            owned.fix.reject(asked.msg_seq_num, asked.fields, routed.refusal, routed.tag, routed.detail, now)
+            self._reject(session, owned, asked, routed, now)
             return
         partitions, payload = routed
         targets = (partitions,) if isinstance(partitions, str) else partitions

@@ -23,6 +23,7 @@ from exchange.telemetry.reasons import kind_and_reason, place_of, reason_of
 from gateway.credentials import NotCheckedError, may_come_from
 from gateway.delivery import instant
 from gateway.fix.dictionary import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
+from gateway.fix.fields import printable_value
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.refusal_table import FAULTS_OF_NUMBERS, SessionRefusal, code_of
 from gateway.fix.session_events import (
@@ -365,7 +366,7 @@ class FixConnection(asyncio.Protocol):
             else:
                 outcome = self._let_through(session, owned, event, now)
             if isinstance(outcome, SessionReject):
-                owned.fix.reject(event.msg_seq_num, event.fields, outcome.refusal, outcome.tag, outcome.detail, now)
+                self._reject(session, owned, event, outcome, now)
                 continue
             targets, payload = outcome
             for partition in (targets,) if isinstance(targets, str) else targets:
@@ -379,6 +380,13 @@ class FixConnection(asyncio.Protocol):
             self._publish(session, owned, partition, first, payloads, now)
         if staged:
             self.check_in_flight()
+
+    def _reject(
+        self, session: ServedSession, owned: Ownership, message: ApplicationMessage, reject: SessionReject, now: Instant
+    ) -> None:
+        """Send a session-level Reject(3) and log it."""
+        rejected = owned.fix.reject(message.msg_seq_num, message.fields, reject.refusal, reject.tag, reject.detail, now)
+        _log_reject(session.name, rejected)
 
     def _let_through(
         self, session: ServedSession, owned: Ownership, event: ApplicationMessage, now: Instant
@@ -441,7 +449,7 @@ class FixConnection(asyncio.Protocol):
             case ExpectedNumberMoved():
                 log.warning("expected number moved", session=name, previous=event.previous, expected=event.expected)
             case MessageRejected():
-                log.warning("message rejected", session=name, msg_seq_num=event.msg_seq_num, reason=event.text)
+                _log_reject(name, event)
             case RejectReceived():
                 text = event.fields.get(b"58", b"").decode("ascii", "replace")
                 log.warning("reject received", session=name, msg_seq_num=event.msg_seq_num, text=text)
@@ -720,6 +728,27 @@ class FixConnection(asyncio.Protocol):
             self._refuse(None, self._unidentified.close_reason)
         else:
             self._set_timer(self._unidentified.next_deadline)
+
+
+def _log_reject(session: str, rejected: MessageRejected) -> None:
+    """Log a Reject(3) with the tag at fault and its value, also where the Reject has no RefTagID(371)."""
+    fields = rejected.fields
+    implied_tags = {
+        SessionRefusal.COMP_ID_PROBLEM.reason: b"56" if fields.get(b"49") == session.encode() else b"49",
+        SessionRefusal.SENDING_TIME_ACCURACY.reason: b"52",
+        SessionRefusal.INVALID_MSG_TYPE.reason: b"35",
+        SessionRefusal.VALUE_INCORRECT.reason: b"36",  # only a SequenceReset gets this reason without a tag
+    }
+    tag = rejected.tag or implied_tags.get(rejected.reason, b"")
+    log.warning(
+        "message rejected",
+        session=session,
+        msg_seq_num=rejected.msg_seq_num,
+        msg_type=printable_value(fields, b"35"),
+        tag=int(tag) if tag else None,
+        value=printable_value(fields, tag),
+        reason=rejected.text,
+    )
 
 
 def _shown(comp_id: bytes) -> str:

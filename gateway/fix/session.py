@@ -413,7 +413,7 @@ class Session:
 
     def reject(
         self, msg_seq_num: int, fields: Fields, refusal: SessionRefusal, tag: bytes, detail: str, now: Instant
-    ) -> None:
+    ) -> MessageRejected:
         """Reject(3) of the peer's message of these fields. `tag` is RefTagID(371), or empty; so may `detail` be."""
         msg_type = fields.get(b"35", b"")
         body = routed_back(fields) + b"45=%d\x01" % msg_seq_num
@@ -421,7 +421,9 @@ class Session:
             body += b"371=%b\x01" % tag
         if 0 < len(msg_type) <= _REF_MSG_TYPE_BYTES:
             body += b"372=%b\x01" % msg_type
-        self._tell(REJECT, body + b"373=%d\x01" % refusal.reason, refusal.text(detail=detail), now)
+        text = refusal.text(detail=detail)
+        self._tell(REJECT, body + b"373=%d\x01" % refusal.reason, text, now)
+        return MessageRejected(msg_seq_num, msg_type, refusal.reason, tag or None, text, fields)
 
     def probe(self, now: Instant) -> None:
         """Somebody else wants the session: if the peer has been silent for a while, find out whether it is gone."""
@@ -1073,13 +1075,12 @@ class Session:
     def _reject_fault(self, msg_seq_num: int, fault: FieldFault, now: Instant, events: list[Event]) -> None:
         """Reject(3) of a faulty message, and Logout where the fault is one of the peer and not of the message."""
         assert fault.refusal is not None, "garbled messages are not answered"
-        msg_type, text = fault.fields.get(b"35", b""), _text_of(fault)
-        self.reject(msg_seq_num, fault.fields, fault.refusal, fault.tag, fault.detail, now)
-        events.append(MessageRejected(msg_seq_num, msg_type, fault.refusal.reason, fault.tag or None, text))
+        rejected = self.reject(msg_seq_num, fault.fields, fault.refusal, fault.tag, fault.detail, now)
+        events.append(rejected)
         if fault.refusal in (SessionRefusal.COMP_ID_PROBLEM, SessionRefusal.SENDING_TIME_ACCURACY):
             if self._state is State.ESTABLISHED and not self._lacks_messages:
                 self._send(LOGOUT, b"", now)  # the Reject has said why
-            self._fail(text)
+            self._fail(rejected.text)
 
     def _end(self, text: str, now: Instant) -> None:
         """Tell the peer why, once, and close without waiting for its answer. Before a logon there is nobody to tell.

@@ -1,5 +1,6 @@
 """What a session tells its driver, in the order in which it happened."""
 
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gateway.fix.fields import Fields
@@ -100,14 +101,19 @@ class ExpectedNumberMoved(NamedTuple):
     expected: int
 
 
-class MessageRejected(NamedTuple):
-    """We answered a message with Reject(3). `tag` is RefTagID(371) or None, `reason` SessionRejectReason(373)."""
+@dataclass(frozen=True, slots=True)
+class MessageRejected:
+    """We answered a message with Reject(3). `tag` is RefTagID(371) or None, `reason` SessionRejectReason(373).
+
+    `fields` is the rejected message. It may contain a password: log it only through `printable_value`.
+    """
 
     msg_seq_num: int
     msg_type: bytes
     reason: int
     tag: bytes | None
     text: str
+    fields: Fields = field(default_factory=dict, repr=False, compare=False)
 
 
 class RejectReceived(NamedTuple):
