@@ -113,21 +113,27 @@ class CredentialCheck:
         self._key = secrets.token_bytes(32)
         self._held: dict[str, bytes] = {}
 
-    async def hold(
+    async def find_fault(
         self,
         entry: SessionEntry,
         username: bytes | None,
         password: bytes | None,
         address: str,
         queued: Callable[[], None],
-    ) -> bool:
-        """Whether Username(553), absent or the SenderCompID, and Password(554), sent from `address`, are the session's.
+    ) -> str:
+        """Check Username(553), which is absent or the SenderCompID, and Password(554), sent from `address`.
 
+        Return what is wrong, for the operator only, or an empty string if the credentials are valid.
         What is wrong does not show in the time it takes: an absent password is checked like any other. `queued` is
         called once it waits for nothing but our own threads. Raises NotCheckedError when too many do, or when too many
         were wrong from there.
         """
         name = entry.comp_id
+        fault = ""
+        if password is None:
+            fault = "Password(554) is missing"
+        elif username not in (None, name.encode("latin-1")):
+            fault = "Username(553) is not the SenderCompID"
         digest = hmac.digest(self._key, entry.password_hash.encode() + b"\0" + (password or b""), "sha256")
         if not self._held_before(name, digest):
             async with self._of_session.setdefault(name, asyncio.Lock()):
@@ -139,9 +145,9 @@ class CredentialCheck:
                     queued()
                     if not await self._in_turn(_verify, entry.password_hash, password or b""):
                         self._failed.count(address, name)
-                        return False
+                        return fault or "Password(554) is wrong"
                     self._held[name] = digest
-        return password is not None and (username is None or username == name.encode("latin-1"))
+        return fault
 
     async def hashed(self, password: bytes) -> str:
         """The hash of a new password."""

@@ -85,16 +85,16 @@ class _ExpectedReset(_EchoSession):
 class _Anybody(CredentialCheck):
     """Lets everybody in: there is nothing to protect."""
 
-    async def hold(
+    async def find_fault(
         self,
         entry: SessionEntry,
         username: bytes | None,
         password: bytes | None,
         address: str,
         queued: Callable[[], None],
-    ) -> bool:
+    ) -> str:
         """See CredentialCheck."""
-        return True
+        return ""
 
 
 class EchoAcceptor(Acceptor):

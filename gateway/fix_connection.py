@@ -47,7 +47,6 @@ from gateway.stall_detector import StallDetector
 from gateway.versions_taken import version_fault
 
 if TYPE_CHECKING:
-    from exchange.hosting.process_config import SessionEntry
     from gateway.acceptor import Acceptor
 
 LAST_WORDS_S = 2.0
@@ -178,19 +177,27 @@ class FixConnection(asyncio.Protocol):
 
     async def _check_logon(self, session: ServedSession, logon: LogonReceived) -> None:
         """Nothing of the session changes, nor is it taken over, before the credentials hold."""
-        entry, self._named = session.entry, session.name
+        self._named = session.name
         try:
-            holds = await self._prove(entry, logon)
+            fault = await self._authenticate(session, logon)
         except NotCheckedError as error:
             self._refuse(session.name, error.refusal.text())
             return
-        if self._acceptor.sessions.get(session.name) is not session or session.entry is not entry:
+        if self._acceptor.sessions.get(session.name) is not session:
             # Removed meanwhile, or added again with another password.
             self._refuse(None, SessionRefusal.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id)))
         elif session.connection is not None:
             self._refuse_second(session)
-        elif refusal := self._refusal_of(session, logon) if holds else SessionRefusal.LOGON_REFUSED.text():
+        elif fault:
+            self._acceptor.logon_refused(session.name, SessionRefusal.LOGON_REFUSED.text(detail=fault))
+            # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
+            if not session.authentication_failed:
+                session.authentication_failed = True
+                await self._refuse_by_logout(session, logon, SessionRefusal.LOGON_REFUSED.text())
+            self._close(SessionRefusal.LOGON_REFUSED.text())
+        elif refusal := self._refusal_of(session, logon):
             await self._refuse_by_logout(session, logon, refusal)
+            self._refuse(session.name, refusal)
         else:
             await self._take_over(session, logon)
 
@@ -205,13 +212,16 @@ class FixConnection(asyncio.Protocol):
         fewest = self._acceptor.credentials.limits.new_password_bytes
         return SessionRefusal.PASSWORD_TOO_SHORT.text(fewest) if len(logon.fields[NEW_PASSWORD]) < fewest else ""
 
-    async def _prove(self, entry: SessionEntry, logon: LogonReceived) -> bool:
-        """Whether the credentials hold. The time that our own threads need is not the member's."""
+    async def _authenticate(self, session: ServedSession, logon: LogonReceived) -> str:
+        """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
         self._begin_answer()
-        check, present = self._acceptor.credentials, await self._acceptor.passwords.present(entry)
-        holds = await check.hold(present, logon.username, logon.password, self._address, self._stop_timer)
-        self._begin_answer()
-        return holds
+        while True:
+            entry = session.entry
+            check, present = self._acceptor.credentials, await self._acceptor.passwords.present(entry)
+            fault = await check.find_fault(present, logon.username, logon.password, self._address, self._stop_timer)
+            self._begin_answer()
+            if session.entry == entry:  # otherwise a reload may have changed the password during the check
+                return fault
 
     def _begin_answer(self) -> None:
         self._stop_timer()
@@ -228,7 +238,6 @@ class FixConnection(asyncio.Protocol):
                         await self._say_refusal(session, owned, refusal)
                     finally:
                         self._acceptor.give_up(session, ConnectionEnd.LOST)
-        self._refuse(session.name, refusal)
 
     async def _take_over(self, session: ServedSession, logon: LogonReceived) -> None:
         session.connection = self  # from here on a second logon finds somebody
@@ -253,6 +262,7 @@ class FixConnection(asyncio.Protocol):
             await self._say_refusal(session, owned, refusal)
             self._refuse(session.name, refusal)
             return
+        session.authentication_failed = False
         events = owned.fix.accept_logon(now)
         owned.journal.standing.rendering = owned.fix.rendering
         self._journal(owned)

@@ -218,6 +218,7 @@ class ServedSession:
     connections and numberings: neither logging on again nor a reset makes room for more.
     `refusals` counts the requests that matchers refused, by code; what the FIX session refuses it counts itself.
     `announced_reset` is the last that the client was told of beforehand, in seconds UTC.
+    `authentication_failed` is set by a Logon with invalid credentials and cleared by a successful Logon.
     Logons take a `turn` each: one that is refused has the session while its Logout takes a number.
     `throttle` counts over all connections, too. `level`: so many committers must hold what a report tells of, where
     that is more than the venue settles at.
@@ -236,6 +237,7 @@ class ServedSession:
     in_flight: int = 0
     refusals: Counter[str] = field(default_factory=Counter)
     announced_reset: int = 0
+    authentication_failed: bool = False
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property

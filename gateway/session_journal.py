@@ -101,8 +101,8 @@ class Standing:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether no number has been used, in either direction."""
-        return self.next_out == 1 and not self.mark
+        """Whether nothing was received and nothing could be resent. The Logout for a failed Logon does not count."""
+        return not self.last_application and not self.mark
 
     @property
     def numbers(self) -> Numbers:

@@ -213,7 +213,8 @@ class SessionRefusal(Enum):
     )  # fmt: skip
     LOGON_REFUSED = (
         LOGOUT, NO_REASON, "credentials do not match",
-        "Check Username(553), which may be absent, and Password(554). Once the session has numbers, nothing is said.",
+        "Check Username(553), which may be absent, and Password(554). Only the first failure gets a Logout; "
+        "later ones are closed without a reply until a Logon succeeds.",
     )  # fmt: skip
     BANNED_FOR_BREACHES = (
         LOGOUT, NO_REASON, "logged out for sending too many orders; log on again in {} s", "Wait, and send less.",
