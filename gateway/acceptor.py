@@ -2,6 +2,9 @@
 
 import asyncio
 import contextlib
+import errno
+import os
+import resource
 import ssl
 import time
 from collections import Counter, deque
@@ -11,7 +14,6 @@ from typing import Any
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.partitions import SESSION
 from exchange.streams.client import ClaimRefusedError, StreamClient
-from exchange.streams.tls import watch_handshakes
 from exchange.telemetry.log import logger
 from gateway.cancel_on_disconnect import CancelOnDisconnect
 from gateway.catching_up import CatchingUp
@@ -21,19 +23,23 @@ from gateway.drop_copy_news import reset_news
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
 from gateway.fix.refusal_table import SessionRefusal, code_of
-from gateway.fix_connection import LAST_WORDS_S, FixConnection
+from gateway.fix_connection import FixConnection
 from gateway.levels import Levels
 from gateway.order_entry import OrderEntry
 from gateway.passwords import Passwords
+from gateway.pending_connections import PendingConnections
 from gateway.presence import ConnectionEnd
 from gateway.replay_pacer import ReplayPacer
 from gateway.served_session import Connection, Ownership, ServedSession, Serving
 from gateway.session_journal import Resets
 from gateway.taking_over import Taker
+from gateway.tls_handshake import TlsHandshake
 
 _REFUSED_LOGONS_REMEMBERED = 100
 _BACKLOG = 1_024
 """Connections that the kernel keeps until the loop takes them: when a venue opens, all its members come at once."""
+_SPARE_DESCRIPTORS = 8
+"""Kept free for the next connections, the status socket and reconnects to sequencers."""
 log = logger()
 
 
@@ -84,6 +90,7 @@ class Acceptor:
         self._removed: dict[str, ServedSession] = {}
         """The last of each name, which may not have left yet."""
         self.connections: dict[FixConnection, None] = {}
+        self.pending: PendingConnections[FixConnection] = PendingConnections()
         self._none_left = asyncio.Event()
         self._none_left.set()
         self._port: asyncio.Server | None = None
@@ -92,16 +99,8 @@ class Acceptor:
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
         """Open the port; the port that it is. Gateways of one node may share theirs."""
         loop = asyncio.get_running_loop()
-        handshake_s = shutdown_s = None
-        if tls is not None:
-            # A connection is nobody's before its handshake: that may take as long as a Logon.
-            handshake_s, shutdown_s = self.limits.logon_timeout_s, LAST_WORDS_S
-            failed = lambda why: self.logon_refused(None, SessionRefusal.TLS_FAILED.text(detail=why))  # noqa: E731
-            watch_handshakes(tls, failed, self._has_room)
-        self._port = await loop.create_server(
-            self.connection, host, port, reuse_port=True, backlog=_BACKLOG,
-            ssl=tls, ssl_handshake_timeout=handshake_s, ssl_shutdown_timeout=shutdown_s,
-        )  # fmt: skip
+        factory = self.connection if tls is None else lambda: TlsHandshake(self, tls)
+        self._port = await loop.create_server(factory, host, port, reuse_port=True, backlog=_BACKLOG)
         return self.port
 
     def connection(self) -> FixConnection:
@@ -126,34 +125,45 @@ class Acceptor:
             self._port.close()
             self._port = None
 
-    def connected(self, connection: FixConnection) -> None:
-        """Somebody has come."""
+    def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
+        """Register an accepted connection. Return False if it was aborted instead.
+
+        At a limit, one unauthenticated connection is evicted: the new one only if there is no other.
+        """
+        peer = transport.get_extra_info("peername")
+        connection.address = peer[0] if peer else ""  # none: it is gone already
+        if self._is_too_fast(connection.address):
+            self._evict(connection, SessionRefusal.CONNECTING_TOO_FAST)
+            return False
         self.connections[connection] = None
         self._none_left.clear()
+        if self.pending.add(connection, connection.address) > self.limits.pending_connections:
+            self._evict(self.pending.next_to_evict(), SessionRefusal.TOO_MANY_PENDING_CONNECTIONS)
+        elif len(self.connections) > self.limits.connections:
+            self._evict(self.pending.next_to_evict(), SessionRefusal.TOO_MANY_CONNECTIONS)
+        elif _lacks_descriptors():
+            limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+            self._evict(self.pending.next_to_evict(), SessionRefusal.FILE_DESCRIPTORS_EXHAUSTED, limit)
+        return connection in self.connections
 
-    def _has_room(self, handshakes: int) -> bool:
-        """Whether so many may be at their TLS handshake: each takes more memory than a session."""
-        if len(self.connections) + handshakes <= self.limits.connections:
-            return True
-        self.logon_refused(None, SessionRefusal.TOO_MANY_CONNECTIONS.text())
-        return False
+    def _evict(self, connection: FixConnection, reason: SessionRefusal, *values: object) -> None:
+        self.logon_refused(None, reason.text(*values, detail=connection.address))
+        connection.abort()
+        self.disconnected(connection)  # at once: more may be accepted before the transport reports the close
 
-    def refusal_of_connection(self, address: str) -> SessionRefusal | None:
-        """Why the connection that has just come from there cannot stay, if so."""
-        if len(self.connections) > self.limits.connections:
-            return SessionRefusal.TOO_MANY_CONNECTIONS
+    def _is_too_fast(self, address: str) -> bool:
+        """Count a new connection, and return whether its address exceeds `connections_per_s`."""
         second = time.monotonic_ns() // NANOSECONDS_PER_SECOND
         if second > self._second:
             self._second = second
             self._newcomers.clear()
         self._newcomers[address] += 1
-        if self._newcomers[address] > self.limits.connections_per_s:
-            return SessionRefusal.CONNECTING_TOO_FAST
-        return None
+        return self._newcomers[address] > self.limits.connections_per_s
 
     def disconnected(self, connection: FixConnection) -> None:
         """A connection is gone."""
-        del self.connections[connection]
+        self.connections.pop(connection, None)
+        self.pending.discard(connection)
         if not self.connections:
             self._none_left.set()
 
@@ -335,3 +345,17 @@ class Acceptor:
             connection.abort()
         self.credentials.close()
         self.presences.close()
+
+
+def _lacks_descriptors() -> bool:
+    """Return whether the process is about to run out of file descriptors.
+
+    This has to be probed in advance: when accept(2) fails with EMFILE, libuv drops the connection and reports nothing.
+    """
+    with contextlib.ExitStack() as opened:
+        try:
+            for _ in range(_SPARE_DESCRIPTORS):
+                opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        except OSError as error:
+            return error.errno in (errno.EMFILE, errno.ENFILE)
+    return False

@@ -78,14 +78,14 @@ class FailedLogons:
         if window > self._window:
             self._window = window
             self._failed.clear()
-        return self._failed[_site(address), session] >= self._limits.failed_logons
+        return self._failed[site_of(address), session] >= self._limits.failed_logons
 
     def count(self, address: str, session: str) -> None:
         """One more was wrong."""
-        self._failed[_site(address), session] += 1
+        self._failed[site_of(address), session] += 1
 
 
-def _site(address: str) -> str | int:
+def site_of(address: str) -> str | int:
     """Whoever has one address of IPv6 has the 2**64 beside it."""
     try:
         peer = IPv6Address(address)

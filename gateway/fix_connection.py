@@ -11,6 +11,7 @@ still does after that reaches no session: its work is cancelled with it.
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from collections import deque
 from contextlib import suppress
@@ -67,8 +68,10 @@ class FixConnection(asyncio.Protocol):
         self._acceptor = acceptor
         self._loop = asyncio.get_running_loop()
         self.transport: asyncio.Transport | None = None
+        self.tls_socket: socket.socket | None = None
+        """Set on a TLS port, where a connection is admitted before it has a transport."""
         self._unidentified = UnidentifiedConnection(acceptor.limits, instant())
-        self._address = ""
+        self.address = ""
         self._named: str | None = None
         """The session whose Logon is being checked."""
         self._session: ServedSession | None = None
@@ -95,15 +98,8 @@ class FixConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=self._acceptor.limits.outbound_bytes)
-        self._acceptor.connected(self)
-        peer = self.transport.get_extra_info("peername")
-        self._address = peer[0] if peer else ""  # none: it is gone already
-        refusal = self._acceptor.refusal_of_connection(self._address)
-        if refusal is not None:
-            self._acceptor.logon_refused(None, refusal.text())
-            self.abort()
-            return
-        self._set_timer(self._unidentified.next_deadline)
+        if self.tls_socket is not None or self._acceptor.admit(self, transport):
+            self._set_timer(self._unidentified.next_deadline)
 
     def connection_lost(self, error: Exception | None) -> None:
         self.transport = None
@@ -135,6 +131,9 @@ class FixConnection(asyncio.Protocol):
         self._let_go("aborted")
         if self.transport is not None:
             self.transport.abort()
+        elif self.tls_socket is not None:
+            with suppress(OSError):  # already closed
+                self.tls_socket.shutdown(socket.SHUT_RDWR)
 
     # --- until somebody has logged on
 
@@ -149,8 +148,8 @@ class FixConnection(asyncio.Protocol):
             self._refuse(None, SessionRefusal.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id)))
         elif logon.target_comp_id.decode("ascii", "replace") != self._acceptor.comp_id:
             self._refuse(session.name, SessionRefusal.WRONG_TARGET_COMP_ID.text(detail=_shown(logon.target_comp_id)))
-        elif not may_come_from(self._address, session.entry.options.addresses):
-            self._refuse(session.name, SessionRefusal.WRONG_ADDRESS.text(detail=self._address))
+        elif not may_come_from(self.address, session.entry.options.addresses):
+            self._refuse(session.name, SessionRefusal.WRONG_ADDRESS.text(detail=self.address))
         elif session.connection is not None:
             self._refuse_second(session)
         else:
@@ -218,7 +217,7 @@ class FixConnection(asyncio.Protocol):
         while True:
             entry = session.entry
             check, present = self._acceptor.credentials, await self._acceptor.passwords.present(entry)
-            fault = await check.find_fault(present, logon.username, logon.password, self._address, self._stop_timer)
+            fault = await check.find_fault(present, logon.username, logon.password, self.address, self._stop_timer)
             self._begin_answer()
             if session.entry == entry:  # otherwise a reload may have changed the password during the check
                 return fault
@@ -242,6 +241,7 @@ class FixConnection(asyncio.Protocol):
     async def _take_over(self, session: ServedSession, logon: LogonReceived) -> None:
         session.connection = self  # from here on a second logon finds somebody
         self._session = session
+        self._acceptor.pending.discard(self)
         try:
             async with session.turn:
                 owned = await self._acceptor.take_over(session, logon.begin_string.decode())

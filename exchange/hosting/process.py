@@ -3,6 +3,7 @@
 import asyncio
 import ctypes
 import gc
+import resource
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterable
@@ -85,6 +86,7 @@ def run_process(body: Body) -> None:
         sys.exit(f"{sys.argv[1]}: not a process config: {reason_of(error)}")
     set_up_logging(config.name)
     _keep_freed_memory()
+    _raise_descriptor_limit()
     # A committer's thread must not wait for the loop's thread longer than a group of records takes.
     sys.setswitchinterval(0.0005)
     code = uvloop.run(_to_its_end(body, config))
@@ -123,6 +125,13 @@ def _keep_freed_memory() -> None:
     if hasattr(libc, "mallopt"):  # glibc's
         libc.mallopt(_M_MMAP_THRESHOLD, _APART_BYTES)
         libc.mallopt(_M_TRIM_THRESHOLD, _FREE_BYTES)
+
+
+def _raise_descriptor_limit() -> None:
+    """Raise RLIMIT_NOFILE to its hard limit: the usual soft limit of 1,024 is too low for two full FIX ports."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(ValueError, OSError):  # some sandboxes forbid it
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def freeze_memory() -> None:

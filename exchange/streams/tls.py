@@ -4,7 +4,6 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from weakref import WeakSet
 
 from exchange.telemetry.reasons import reason_of
 
@@ -35,31 +34,18 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
     return context
 
 
-def watch_handshakes(
-    context: ssl.SSLContext, failed: Callable[[str], object], has_room: Callable[[int], bool] = lambda _: True
-) -> None:
-    """Have `failed` told why a handshake fails, and `has_room` asked about each new one, with how many there are then.
-
-    The event loop tells nobody of either: a connection is made only when its handshake is over.
-    """
-    under_way: WeakSet[ssl.SSLObject] = WeakSet()
-    """Those that the peer or the time ends are gone from here with their connection."""
+def watch_handshakes(context: ssl.SSLContext, failed: Callable[[str], object]) -> None:
+    """Call `failed` with the reason for each failed handshake, which the event loop does not report."""
 
     class WatchedHandshake(ssl.SSLObject):
         def do_handshake(self) -> None:
-            if self not in under_way:
-                under_way.add(self)
-                if not has_room(len(under_way)):
-                    raise ssl.SSLError("no room")
             try:
                 super().do_handshake()
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
                 raise
             except ssl.SSLError as error:
-                under_way.discard(self)
                 failed(error.reason or reason_of(error))
                 raise
-            under_way.discard(self)
 
     context.sslobject_class = WatchedHandshake
 

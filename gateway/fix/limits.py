@@ -75,7 +75,10 @@ class Limits:
     """
 
     connections: int = 1_000
-    """Open connections of a gateway's port, TLS handshakes among them. One more: closed at once, and logged."""
+    """Open connections of a gateway's port, TLS handshakes among them. One more: an unauthenticated one is evicted."""
+
+    pending_connections: int = 500
+    """Unauthenticated connections from one address to a port. One more: the oldest is closed, and logged."""
 
     connections_per_s: int = 1_000
     """New connections from one address within a second. One more: closed at once, and logged."""

@@ -176,6 +176,14 @@ class SessionRefusal(Enum):
     TOO_MANY_CONNECTIONS = (
         SILENCE, NO_REASON, "more connections than the limit `connections`", "Close connections that are not needed.",
     )  # fmt: skip
+    TOO_MANY_PENDING_CONNECTIONS = (
+        SILENCE, NO_REASON, "more unauthenticated connections from one address than the limit `pending_connections`",
+        "Send the Logon right after connecting. The oldest connection is closed first.",
+    )  # fmt: skip
+    FILE_DESCRIPTORS_EXHAUSTED = (
+        SILENCE, NO_REASON, "the gateway is out of file descriptors; raise RLIMIT_NOFILE (`ulimit -n`), now {}",
+        "Connect again, and notify the operator.",
+    )  # fmt: skip
     TLS_FAILED = (
         SILENCE, NO_REASON, "the TLS handshake has failed",
         "Speak TLS 1.2 or later, trust the venue's certificate, and show one of your own if the venue asks for it.",
