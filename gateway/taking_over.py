@@ -89,7 +89,7 @@ class Taker:
         behind = {name: await self._behind(name, orders[name], standing) for name in orders}
         journal = SessionJournal(standing, writer.next, self._epoch)
         self._clients[SESSION].stage(writer, [journal.say(occasion)])
-        writer.on_resumed = partial(self._resume, journal, writer)
+        writer.on_resumed = partial(self._resume, journal)
         sequenced = {fields[2] for records in behind.values() for fields in records}
         requests = MassRequests(entry.comp_id, self._limits.mass_answer_s)
         requests.restore(tuple(standing.mass_requests), instant().monotonic)

@@ -135,7 +135,8 @@ class ProcessConfig:
     @property
     def digest(self) -> str:
         """Names this config among those that the process was ever told."""
-        return hashlib.sha256(self.to_json().encode()).hexdigest()
+        # Not to_json: the indenting encoder leaves a reference cycle behind, and the collector may be disabled.
+        return hashlib.sha256(json.dumps(asdict(self), sort_keys=True).encode()).hexdigest()
 
     @property
     def facts_path(self) -> Path:

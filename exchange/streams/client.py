@@ -537,7 +537,7 @@ class StreamClient(asyncio.Protocol):
             answer.set_result(None)
         self._staged(writer)
         if answer is None and writer.on_resumed is not None:
-            writer.on_resumed()
+            writer.on_resumed(writer)
         self._tell_progress()
 
     def _lose(self, writer: OwnedWriter) -> None:

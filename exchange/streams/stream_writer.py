@@ -166,7 +166,8 @@ class OwnedWriter(StreamWriter):
         self.lost = False
         self.on_appended: Callable[[], None] | None = None
         self.on_lost: Callable[[], None] | None = None
-        self.on_resumed: Callable[[], None] | None = None
+        self.on_resumed: Callable[[OwnedWriter], None] | None = None
+        """Receives the writer: a callback that stored it would form a reference cycle, which is never collected."""
         self.on_wanted: Callable[[], None] | None = None
 
     def opened(self, number: int, end: StreamEnd, settled: StreamEnd) -> None:
