@@ -9,6 +9,7 @@ import pytest
 import uvloop
 
 from gateway.fix_connection import FixConnection
+from gateway.session_journal import SessionJournal
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.venue_of_gateway import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, on_uvloop, until, venue
 
@@ -86,10 +87,13 @@ async def churn() -> None:
         names = [f"{participant}-{number}" for participant in USER_PARTITIONS for number in (1, 2)]
         gc.collect()
         gc.disable()
+        journals = sum(isinstance(found, SessionJournal) for found in gc.get_objects())
         try:
             await asyncio.gather(*(come_and_go(running, name, random.Random(name)) for name in names))
             await until(lambda: not running.gateway.acceptor.connections)
             await until(lambda: not any(isinstance(found, FixConnection) for found in gc.get_objects()))
+            await running.gateway.acceptor.left()
+            assert sum(isinstance(found, SessionJournal) for found in gc.get_objects()) <= journals + len(names)
         finally:
             gc.enable()
         for name in names:

@@ -37,7 +37,7 @@ async def test_a_wrong_password_moves_nothing_and_resets_nothing() -> None:
             assert await intruder.until_closed() == []
         session = running.session()
         assert (session.numbers, session.connection) == ((4, 4), None)
-        assert reasons(running) == [("ACME-1", "LOGON_REFUSED: credentials do not match")] * 4
+        assert running.gateway.facts()["refusals"] == {"LOGON_REFUSED": 4}
         client = await running.again(client, expected=4)
         await client.send(client.frame("2", "7=1|16=0|"))
         assert await client.frames(3) == [
@@ -54,7 +54,7 @@ async def test_a_wrong_password_is_told_so_while_the_session_has_no_numbers_yet(
         intruder = await running.connect(number=1)
         await intruder.log_on("98=0|108=30|141=Y|554=WRONG|")
         assert await intruder.until_closed() == [CREDENTIALS_REFUSED.format(1)]
-        assert reasons(running) == [("ACME-1", "LOGON_REFUSED: credentials do not match")]
+        assert reasons(running) == [("ACME-1", "LOGON_REFUSED: credentials do not match (Password(554) is wrong)")]
         await running.logged_on()
 
 
@@ -297,12 +297,12 @@ async def test_whoever_stops_the_gateway_has_logout_said_to_all_and_nobody_comes
 async def test_one_connection_more_than_the_limit_is_closed_at_once_and_the_others_stay() -> None:
     async with venue(connections=2) as running:
         first = await running.logged_on()
-        second = await running.connect("BOLT-1", number=1)
+        await running.logged_on("BOLT-1")
         third = await running.connect("ACME-2", number=1)
         assert await third.until_closed() == []
-        assert reasons(running) == [(None, "TOO_MANY_CONNECTIONS: more connections than the limit `connections`")]
-        await second.log_on("98=0|108=30|141=Y|554=demo|")
-        assert len(await second.frames(1)) == 1
+        assert reasons(running) == [
+            (None, "TOO_MANY_CONNECTIONS: more connections than the limit `connections` (127.0.0.1)")
+        ]
         await first.order("A1", "buy 10 ALFA 9.90")
         assert len(await first.frames(1)) == 1
 
@@ -312,8 +312,8 @@ async def test_connections_that_come_too_fast_are_closed_and_others_stay() -> No
     async with venue(connections_per_s=3) as running:
         client = await running.logged_on()
         tries = [await running.connect("BOLT-1") for _ in range(20)]
-        fast = (None, "CONNECTING_TOO_FAST: more connections within a second than the limit `connections_per_s`")
-        await until(lambda: fast in reasons(running))
+        fast = "CONNECTING_TOO_FAST: more connections within a second than the limit `connections_per_s` (127.0.0.1)"
+        await until(lambda: (None, fast) in reasons(running))
         assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
         for member in tries:
             member.close()

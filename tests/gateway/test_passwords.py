@@ -50,7 +50,7 @@ async def test_a_password_changed_at_logon_holds_at_once_and_everywhere_and_the_
         await running.stop_gateway()
         await running.start_gateway()
         assert (await answer(running, "108=30|554=demo|")).endswith(WRONG)
-        assert (await answer(running, "108=30|554=fresh-one|")).endswith(WRONG)
+        assert await answer(running, "108=30|554=fresh-one|") == ""
         assert await answer(running, "108=30|554=latest-one|") == ACCEPTED
         assert changes(running) == [("ACME-1", "ACME-1", "NewPassword(925)")] * 2
 
@@ -99,7 +99,7 @@ async def test_a_refused_logon_changes_no_password() -> None:
         said = await answer(running, "108=30|554=demo|925=seven-b|")
         assert "|58=PASSWORD_TOO_SHORT: NewPassword(925) needs at least 8 bytes|" in said
         said = await answer(running, "108=999|554=demo|925=fresh-one|")
-        assert "|58=HEART_BT_INT_OUT_OF_BOUNDS: " in said
+        assert "|58=INVALID_LOGON_OPTION: " in said
         await answer(running, "108=30|554=WRONG|925=fresh-one|")
         assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
         assert changes(running) == []
@@ -111,7 +111,7 @@ async def test_whoever_guesses_a_password_is_refused_unchecked_and_keeps_no_memb
         for _ in range(4):
             await answer(running, "108=30|554=WRONG|", address="127.0.0.2")
         reasons = [entry["reason"] for entry in running.gateway.facts()["refused_logons"]]
-        assert reasons == ["LOGON_REFUSED: credentials do not match"] * 3 + [TOO_MANY]
+        assert reasons == ["LOGON_REFUSED: credentials do not match (Password(554) is wrong)"] * 3 + [TOO_MANY]
         assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
         assert (await answer(running, "108=30|554=demo|", "BOLT-1", "127.0.0.2")).startswith("35=A|")
         assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")

@@ -245,9 +245,7 @@ def test_a_quarantined_request_is_refused_to_whoever_sent_it_and_changes_nothing
 
 LOGON = "98=0|108=30|"
 LOGONS = [
-    (SessionRefusal.ENCRYPTION_NOT_SUPPORTED, 2, "98=1|108=30|", "EncryptMethod(98) must be 0"),
-    (SessionRefusal.HEART_BT_INT_OUT_OF_BOUNDS, 2, "98=0|108=0|", "HeartBtInt(108) must be 1 to 300 seconds"),
-    (SessionRefusal.RESET_FLAG_INCORRECT, 2, f"{LOGON}141=X|", "ResetSeqNumFlag(141) must be Y or N"),
+    (SessionRefusal.INVALID_LOGON_OPTION, 2, "98=1|108=30|", "unsupported value (EncryptMethod(98)=1; allowed: 0)"),
     (SessionRefusal.RESET_NEEDS_34_1, 2, f"{LOGON}141=Y|", "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1"),
     (SessionRefusal.MSG_SEQ_NUM_TOO_LOW, 1, LOGON, "MsgSeqNum too low, expecting 2 but received 1"),
 ]
@@ -401,7 +399,6 @@ def test_every_refusal_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -
     elsewhere |= {
         "VERSION_NOT_ALLOWED",
         "VERSION_CHANGED",
-        "WRONG_APPL_VERSION",
         "CLOCK_TOO_FAR_OFF",
         "TEST_MESSAGE",
         "NEXT_EXPECTED_TOO_HIGH",
@@ -422,7 +419,7 @@ def test_every_refusal_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -
     files = (
         "fix/test_throttle.py", "test_drop_copy.py", "test_logon.py", "test_told_by_the_operator.py",
         "test_resend_from_streams.py", "test_tls.py", "test_passwords.py",
-        "test_versions.py", "fix/test_session.py",
+        "test_versions.py", "test_pending_connections.py", "fix/test_session.py",
     )  # fmt: skip
     literal = "".join((Path(__file__).parent / name).read_text() for name in files)
     assert [code for code in elsewhere if f"{code}: " not in literal] == []

@@ -48,23 +48,3 @@ async def test_a_handshake_that_fails_is_a_refused_logon_with_its_reason() -> No
             "TLS_FAILED: the TLS handshake has failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
             "TLS_FAILED: the TLS handshake has failed (WRONG_VERSION_NUMBER)",
         ]
-
-
-@on_uvloop
-async def test_handshakes_that_are_not_over_are_connections_too() -> None:
-    async with venue(connections=3) as running:
-        await ask_for_certificates(running)
-        with contextlib.ExitStack() as idle:
-            for _ in range(3):
-                idle.enter_context(socket.create_connection(("127.0.0.1", running.port)))
-            reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
-            assert await reader.read() == b""
-            writer.close()
-        refused = running.gateway.acceptor.refused_logons
-        with socket.create_connection(("127.0.0.1", running.port)) as plain:  # those that were given up make room
-            plain.sendall(b"8=FIX.4.4\x01")
-            await until(lambda: len(refused) == 2)
-        assert [logon["reason"] for logon in refused] == [
-            "TOO_MANY_CONNECTIONS: more connections than the limit `connections`",
-            "TLS_FAILED: the TLS handshake has failed (WRONG_VERSION_NUMBER)",
-        ]

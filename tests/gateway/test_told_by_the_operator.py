@@ -127,15 +127,15 @@ async def test_a_session_that_is_removed_while_its_password_is_checked_is_not_lo
     async with venue() as running:
         await add_dune(running)
         checked = running.gateway.acceptor.credentials
-        held = checked.hold
+        held = checked.find_fault
 
-        async def hold_and_remove(*logon: Any) -> bool:
-            holds = await held(*logon)
+        async def hold_and_remove(*logon: Any) -> str:
+            fault = await held(*logon)
             await running.command("sym-1", "refdata", [REMOVAL])
             await until(lambda: "DUNE-1" not in running.gateway.sessions)
-            return holds
+            return fault
 
-        checked.hold = hold_and_remove  # type: ignore[method-assign]
+        checked.find_fault = hold_and_remove  # type: ignore[method-assign]
         dune = await running.connect("DUNE-1")
         await dune.log_on("98=0|108=30|141=Y|554=demo|")
         assert await dune.until_closed() == []

@@ -100,7 +100,11 @@ async def test_a_version_that_is_not_agreed_is_refused() -> None:
 @pytest.mark.parametrize(
     ("version", "body", "said"),
     [
-        (Version.FIX_5_0_SP2, LOGON + "1137=8|", "WRONG_APPL_VERSION: DefaultApplVerID(1137) must be 9"),
+        (
+            Version.FIX_5_0_SP2,
+            LOGON + "1137=8|",
+            "INVALID_LOGON_OPTION: unsupported value (DefaultApplVerID(1137)=8; allowed: 9)",
+        ),
         (Version.FIX_4_4, LOGON + "464=Y|", "TEST_MESSAGE: TestMessageIndicator(464)=Y is not for this venue"),
     ],
 )

@@ -130,13 +130,29 @@ def test_a_logon_too_low_gets_the_same_answer_each_time_and_moves_nothing(venue:
 @pytest.mark.parametrize(
     ("number", "body", "text"),
     [
-        (1, "98=1|108=30|141=Y|", "ENCRYPTION_NOT_SUPPORTED: EncryptMethod(98) must be 0"),
-        (1, "108=30|141=Y|", "ENCRYPTION_NOT_SUPPORTED: EncryptMethod(98) must be 0"),
-        (1, "98=0|141=Y|", "HEART_BT_INT_OUT_OF_BOUNDS: HeartBtInt(108) must be 1 to 300 seconds"),
-        (1, "98=0|108=0|141=Y|", "HEART_BT_INT_OUT_OF_BOUNDS: HeartBtInt(108) must be 1 to 300 seconds"),
-        (1, "98=0|108=301|141=Y|", "HEART_BT_INT_OUT_OF_BOUNDS: HeartBtInt(108) must be 1 to 300 seconds"),
-        (1, "98=0|108=-5|141=Y|", "HEART_BT_INT_OUT_OF_BOUNDS: HeartBtInt(108) must be 1 to 300 seconds"),
-        (1, "98=0|108=30|141=X|", "RESET_FLAG_INCORRECT: ResetSeqNumFlag(141) must be Y or N"),
+        (1, "98=1|108=30|141=Y|", "INVALID_LOGON_OPTION: unsupported value (EncryptMethod(98)=1; allowed: 0)"),
+        (1, "108=30|141=Y|", "INVALID_LOGON_OPTION: unsupported value (EncryptMethod(98) is missing; allowed: 0)"),
+        (
+            1,
+            "98=0|141=Y|",
+            "INVALID_LOGON_OPTION: unsupported value (HeartBtInt(108) is missing; allowed: 1 to 300 seconds)",
+        ),
+        (
+            1,
+            "98=0|108=0|141=Y|",
+            "INVALID_LOGON_OPTION: unsupported value (HeartBtInt(108)=0; allowed: 1 to 300 seconds)",
+        ),
+        (
+            1,
+            "98=0|108=301|141=Y|",
+            "INVALID_LOGON_OPTION: unsupported value (HeartBtInt(108)=301; allowed: 1 to 300 seconds)",
+        ),
+        (
+            1,
+            "98=0|108=-5|141=Y|",
+            "INVALID_LOGON_OPTION: unsupported value (HeartBtInt(108)=-5; allowed: 1 to 300 seconds)",
+        ),
+        (1, "98=0|108=30|141=X|", "INVALID_LOGON_OPTION: unsupported value (ResetSeqNumFlag(141)=X; allowed: Y or N)"),
         (2, "98=0|108=30|141=Y|", "RESET_NEEDS_34_1: ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1"),
     ],
 )
@@ -310,7 +326,9 @@ def test_a_client_that_does_not_want_a_reset_may_log_out() -> None:
 def test_a_reset_in_session_with_wrong_terms_ends_the_session(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("A", 1, "98=0|108=0|141=Y|")) == []
-    assert venue.take() == [sent("5", 2, "58=HEART_BT_INT_OUT_OF_BOUNDS: HeartBtInt(108) must be 1 to 300 seconds|")]
+    assert venue.take() == [
+        sent("5", 2, "58=INVALID_LOGON_OPTION: unsupported value (HeartBtInt(108)=0; allowed: 1 to 300 seconds)|")
+    ]
     assert venue.session.close_expected
 
 
@@ -916,7 +934,7 @@ def test_the_last_number_processed_proves_all_up_to_it(venue: Venue) -> None:
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 3)]
 
 
-@pytest.mark.parametrize(("said", "proven"), [("369=3|", 3), ("789=4|", 3), ("789=5|", 4), ("789=x|", 0)])
+@pytest.mark.parametrize(("said", "proven"), [("369=3|", 3), ("789=4|", 3), ("789=5|", 4), ("789=1|", 0)])
 def test_a_logon_can_prove_what_was_received(venue: Venue, said: str, proven: int) -> None:
     venue.log_on()
     for position in (40, 41, 42):

@@ -182,7 +182,7 @@ def test_an_initiator_hangs_up_on_anything_but_a_logon_or_a_logout(data: bytes, 
 @pytest.mark.parametrize(
     ("body", "reset", "known", "reason"),
     [
-        ("98=1|108=10|", False, 1, "ENCRYPTION_NOT_SUPPORTED: EncryptMethod(98) must be 0"),
+        ("98=1|108=10|", False, 1, "INVALID_LOGON_OPTION: unsupported value (EncryptMethod(98)=1; allowed: 0)"),
         ("98=0|108=10|", False, 7, "MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 7 but received 1"),
     ],
 )

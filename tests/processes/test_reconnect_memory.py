@@ -1,0 +1,134 @@
+"""No long-lived process grows over reconnects: FIX ports, HTTP, stream ports and Unix sockets, with and without TLS."""
+
+import json
+import os
+import shutil
+import signal
+import socket
+import ssl
+import struct
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trustme
+
+from exchange.streams.tls import client_context
+from tests.gateway.fix_client import framed, utc_now
+from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.operations.venues import write_demo
+
+ROUNDS = 30
+ORDER_ENTRY, DROP_COPY, STREAMS, HTTP = 1, 2, 3, 80
+OTHER_ROLES = """
+[process.committer-2]
+runs = ["committer"]
+directory = "other-disk"
+
+[process.auditor-1]
+runs = ["auditor:sym-1"]
+
+[limits]
+failed_logons = 2
+recent_bytes = 1
+"""
+
+
+def write_venue(directory: Path, has_tls: bool) -> Path:
+    """Write a config with every kind of process, its certificates and the memory probe."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(directory / "authority.pem")
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(directory / "venue.pem")
+    shutil.copy(Path(__file__).with_name("memory_probe.py"), directory / "sitecustomize.py")
+    config = write_demo(
+        directory,
+        ('runs = ["sequencer"]', f'runs = ["sequencer"]\nstreams_port = {9000 + STREAMS}'),
+        ('runs = ["gateway"]', 'runs = ["gateway"]\nreach_sequencer = "tcp"'),
+        append=OTHER_ROLES + ('[tls]\ncertificate = "venue.pem"\nkey = "venue.pem"\n' if has_tls else ""),
+    )
+    with (directory / "demo.credentials.toml").open("a") as credentials:
+        credentials.write(f'\n[secrets]\nsequencer = "{"s" * 32}"\n')
+    return config
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.005)
+
+
+def measure(venue: RunningVenue) -> dict[str, Any]:
+    """Return the probe's report for each process."""
+    usage = {}
+    for name, pid in (venue.pids() | {"supervisor": venue.process.pid}).items():
+        report = venue.config.with_name(f"{pid}.json")
+        os.kill(pid, signal.SIGUSR1)
+        wait_until(report.exists)
+        usage[name] = json.loads(report.read_text())
+        report.unlink()
+    return usage
+
+
+def send(port: int, tls: ssl.SSLContext | None, request: bytes, waits: bool = True) -> bytes:
+    """Connect, send, optionally read the start of the reply, and reset the connection."""
+    with suppress(ConnectionError, ssl.SSLError), socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain:
+        plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with plain if tls is None else tls.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
+            connection.sendall(request)
+            return connection.recv(65_536) if waits else b""
+    return b""
+
+
+def logon(session: str, options: str) -> bytes:
+    return framed(f"35=A|49={session}|56=ORDINAL|34=1|52={utc_now()}|98=0|108=30|141=Y|{options}")
+
+
+def log_on(port: int, tls: ssl.SSLContext | None, session: str) -> None:
+    wait_until(lambda: b"\x0135=A\x01" in send(port, tls, logon(session, "554=demo|8013=Y|")))
+
+
+def reconnect(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
+    """Connect to every socket of the venue, in ways that succeed, fail and are abandoned."""
+    base, unique = venue.port_base, time.monotonic_ns()
+    for port, session in ((base + ORDER_ENTRY, "ACME-1"), (base + DROP_COPY, "ACME-DC")):
+        log_on(port, tls, session)
+        for options in ("554=wrong|", "553=other|554=demo|", "554=demo|8013=S|", "554=|"):
+            send(port, tls, logon(session, options))
+        send(port, tls, logon(f"UNKNOWN-{unique}", ""))
+        send(port, tls, logon(session, "554=demo|"), waits=False)
+    for path in (b"/", b"/metrics", b"/health/ready", b"/missing"):
+        assert send(base + HTTP, tls, b"GET %b HTTP/1.1\r\nHost: venue\r\n\r\n" % path).startswith(b"HTTP/1.1 ")
+    for offset in (ORDER_ENTRY, DROP_COPY, STREAMS, HTTP):
+        send(base + offset, None, b"", waits=False)
+        send(base + offset, None, b"8=FIX.4.4\x019=x\x01\r\n\r\n" * 20)
+    send(base + STREAMS, tls, b"not a hello")
+    for address in (venue.data / "run").glob("*.sock"):
+        with suppress(ConnectionError), socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(DEADLINE_S)
+            connection.connect(str(address))
+            connection.sendall(b"not a hello")
+            connection.recv(1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None:
+    with running_demo(tmp_path / "data", write_venue(tmp_path, has_tls), tmp_path) as venue:
+        tls = client_context(tmp_path / "authority.pem", tmp_path / "venue.pem") if has_tls else None
+        os.kill(venue.pids()["sequencer"], signal.SIGKILL)  # every stream client reconnects
+        for _ in range(17):  # fills caches and the list of recent failed Logons
+            reconnect(venue, tls)
+        before = measure(venue)
+        for _ in range(ROUNDS):
+            reconnect(venue, tls)
+        after = measure(venue)
+    for name, usage in after.items():
+        assert usage["leaked"] == {}, name
+        # The margins allow for work in progress at the moment of the probe, such as a poll by the monitor.
+        assert usage["objects"] - before[name]["objects"] < 1_000, name
+        assert usage["descriptors"] - before[name]["descriptors"] < ROUNDS, name
