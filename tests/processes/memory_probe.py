@@ -9,16 +9,17 @@ from pathlib import Path
 
 
 def count_objects() -> int:
-    """Count live objects, except integers: the sequencer's bounded caches of positions take minutes to fill."""
+    """Count live objects, except ints and tuples: the sequencer's bounded position and CRC caches fill slowly."""
     gc.unfreeze()
     gc.collect()
-    unvisited, seen = gc.get_objects(), set()
+    unvisited, seen, count = gc.get_objects(), set(), 0
     while unvisited:
         found = unvisited.pop()
-        if type(found) is not int and id(found) not in seen:
+        if id(found) not in seen:
             seen.add(id(found))
+            count += type(found) not in (int, tuple)
             unvisited += gc.get_referents(found)
-    return len(seen)
+    return count
 
 
 def report(*_: object) -> None:

@@ -126,9 +126,9 @@ def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None
         before = measure(venue)
         for _ in range(ROUNDS):
             reconnect(venue, tls)
-        after = measure(venue)
-    for name, usage in after.items():
-        assert usage["leaked"] == {}, name
-        # The margins allow for work in progress at the moment of the probe, such as a poll by the monitor.
-        assert usage["objects"] - before[name]["objects"] < 1_000, name
-        assert usage["descriptors"] - before[name]["descriptors"] < ROUNDS, name
+        # The minimum of several samples excludes work in progress, such as a poll by the monitor.
+        samples = [measure(venue) for _ in range(3)]
+    for name, usage in before.items():
+        assert samples[-1][name]["leaked"] == {}, name
+        assert min(sample[name]["objects"] for sample in samples) - usage["objects"] < 10 * ROUNDS, name
+        assert min(sample[name]["descriptors"] for sample in samples) - usage["descriptors"] < ROUNDS // 2, name
