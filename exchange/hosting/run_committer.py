@@ -1,5 +1,6 @@
 """An extra committer's process: `python -m exchange.hosting.run_committer CONFIG.json`."""
 
+import asyncio
 from errno import ENOSPC
 from pathlib import Path
 
