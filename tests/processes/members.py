@@ -157,7 +157,7 @@ class Copier(Member):
 
     def hear(self, fields: Mapping[bytes, bytes]) -> None:
         """See Member."""
-        places = (b"627", b"628", b"630") if fields[b"35"] == b"r" else ()
+        places = (b"627",) if fields[b"35"] == b"r" else ()
         super().hear({tag: value for tag, value in fields.items() if tag not in places})
 
 

@@ -69,7 +69,7 @@ def copied_of(participant: str, reports: Iterable[Report]) -> dict[str, list[Tol
             continue  # a status is an answer, and no event
         fields[b"115"] = session.encode()
         if stream != MASS_ANSWERS:
-            fields |= {b"627": b"1", b"628": stream.encode(), b"630": b"%d" % (position + 1)}
+            fields[b"627"] = b"1\x01628=%b\x01630=%d\x01" % (stream.encode(), position + 1)
         if fields[b"35"] == b"8":
             fields[b"797"] = b"Y"
         found.setdefault(stream, []).append(tuple(sorted(fields.items())))

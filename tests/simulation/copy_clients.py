@@ -64,6 +64,8 @@ class CopyClient(FixClient):
             self.wrong_beacons += filter(self._is_wrong, fields[b"58"].decode().split("; "))
             return
         is_again = fields.get(b"97") == b"Y"
+        # The session keeps a repeating group as one value. A drop copy has exactly one hop.
+        fields |= dict(field.split(b"=") for field in (b"627=" + fields[b"627"]).split(b"\x01") if field)
         if b"531" in fields:
             del fields[b"628"], fields[b"630"]
             self._note(number, body_of(fields), is_again)
