@@ -26,7 +26,7 @@ from gateway.delivery import instant
 from gateway.fix.dictionary import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
 from gateway.fix.fields import printable_value
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.refusal_table import FAULTS_OF_NUMBERS, SessionRefusal, code_of
+from gateway.fix.refusal_table import ALWAYS_EXPLAINED, SessionRefusal, code_of
 from gateway.fix.session_events import (
     ApplicationMessage,
     Event,
@@ -292,15 +292,16 @@ class FixConnection(asyncio.Protocol):
     async def _say_refusal(self, session: ServedSession, owned: Ownership, refusal: str) -> None:
         """Its number must outlive every crash: shown twice it would lock a stock client out.
 
-        A client that lacks messages may count it as one of them: it is told nothing but what is wrong with its own
-        numbers, and then has everything once more.
+        A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
+        numbers. It gets a Logout only for ALWAYS_EXPLAINED codes, and those reports are then sent again.
         """
         is_owed = self._acceptor.is_owed(session, owned)
-        if is_owed and code_of(refusal) not in FAULTS_OF_NUMBERS:
+        must_explain = code_of(refusal) in ALWAYS_EXPLAINED
+        if is_owed and not must_explain and not owned.fix.logon_requests_reset:
             return
         owned.fix.refuse_logon(refusal, instant())
         self._journal(owned)
-        if is_owed:
+        if is_owed and must_explain:
             self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.owe_again()])
         await self._acceptor.journal_client.settled(owned.journal_writer)
         self._write(owned.fix.data_to_send())

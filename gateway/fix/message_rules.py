@@ -213,6 +213,19 @@ def _tag_rules() -> dict[bytes, _TagRule]:
 
 
 _TAG_RULES: Final = _tag_rules()
+_EXPECTED: Final = (
+    {field.number: field.type for field in fields(Version.FIX_4_4, Dialect.EXTENDED)}
+    | data_types()
+    | {tag: "one of " + " ".join(texts) for tag, texts in values().items()}
+    | {530: "1 or 7"}  # the defined values differ between FIX versions
+)
+"""The valid values of each tag, or its FIX data type."""
+
+
+def describe_invalid_value(tag: bytes, fields: Fields) -> str:
+    """Return the detail for a session Reject of a value: the tag, the value received and what FIX defines."""
+    expected = _EXPECTED.get(int(tag), "a valid value").replace("UTCTIMESTAMP", "YYYYMMDD-HH:MM:SS[.sss]")
+    return f"tag {tag.decode()} is {printable_value(fields, tag)}; expected {expected}"
 
 
 def duplicate_fault(msg_type: bytes, fields: Fields) -> FieldFault | None:

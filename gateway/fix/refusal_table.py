@@ -384,8 +384,14 @@ def code_of(text: str) -> str:
     return text.partition(":")[0]
 
 
-FAULTS_OF_NUMBERS: Final = frozenset((SessionRefusal.MSG_SEQ_NUM_TOO_LOW.name, SessionRefusal.RESET_NEEDS_34_1.name))
-"""Codes of refused logons that the peer must be told in any case: it cannot mend its numbers otherwise."""
+ALWAYS_EXPLAINED: Final = frozenset(
+    (
+        SessionRefusal.MSG_SEQ_NUM_TOO_LOW.name,
+        SessionRefusal.RESET_NEEDS_34_1.name,
+        SessionRefusal.INVALID_LOGON_OPTION.name,
+    )
+)
+"""Logon reject codes that get a Logout even if reports are unacknowledged: the peer needs the text (decision 28)."""
 
 CODES: Final = (*(refusal.name for refusal in Refusal), *(refusal.name for refusal in SessionRefusal))
 """Every code there is."""

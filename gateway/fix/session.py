@@ -44,10 +44,16 @@ from gateway.fix.inbound_gap import InboundGap, ParkedMessage
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.layouts import Layouts
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.message_rules import RULES, describe_invalid_option, duplicate_fault, logon_fault
+from gateway.fix.message_rules import (
+    RULES,
+    describe_invalid_option,
+    describe_invalid_value,
+    duplicate_fault,
+    logon_fault,
+)
 from gateway.fix.outbound_frames import FrameParts
 from gateway.fix.receipt import Receipt
-from gateway.fix.refusal_table import FAULTS_OF_NUMBERS, SessionRefusal, code_of
+from gateway.fix.refusal_table import ALWAYS_EXPLAINED, SessionRefusal, code_of
 from gateway.fix.rendering import OURS, Rendering
 from gateway.fix.resends import GapFill, Resends
 from gateway.fix.routing import routed_back
@@ -261,15 +267,20 @@ class Session:
         self._establish(logon.msg_seq_num, logon.fields, logon.reset_seq_num, now, events)
         return events
 
+    @property
+    def logon_requests_reset(self) -> bool:
+        """Whether the Logon that awaits an answer has ResetSeqNumFlag(141)=Y."""
+        return self._logon is not None and self._logon.reset_seq_num
+
     def refuse_logon(self, text: str, now: Instant) -> None:
         """Refuse the Logon with a Logout that carries `text`. Only our own number moves: the Logout takes one.
 
-        A peer that lacks messages is told nothing: the number would be above the one that it expects, and stock engines
-        do not get over that. But it must know if the fault is in its own numbers, which it cannot mend otherwise.
+        A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
+        of a missed message. The exceptions are ALWAYS_EXPLAINED and a peer that is resetting its sequence numbers.
         """
         if self._state is not State.LOGON_RECEIVED:
             return
-        if self.lacks_receipt and code_of(text) not in FAULTS_OF_NUMBERS:
+        if self.lacks_receipt and not self.logon_requests_reset and code_of(text) not in ALWAYS_EXPLAINED:
             self._fail(text)
             return
         self._send(LOGOUT, _text_field(text), now)
@@ -421,6 +432,12 @@ class Session:
             body += b"371=%b\x01" % tag
         if 0 < len(msg_type) <= _REF_MSG_TYPE_BYTES:
             body += b"372=%b\x01" % msg_type
+        if (
+            not detail
+            and tag in fields
+            and refusal in (SessionRefusal.VALUE_INCORRECT, SessionRefusal.INCORRECT_DATA_FORMAT)
+        ):
+            detail = describe_invalid_value(tag, fields)
         text = refusal.text(detail=detail)
         self._tell(REJECT, body + b"373=%d\x01" % refusal.reason, text, now)
         return MessageRejected(msg_seq_num, msg_type, refusal.reason, tag or None, text, fields)

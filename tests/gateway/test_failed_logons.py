@@ -39,6 +39,20 @@ async def test_an_unknown_option_value_rejects_the_logon(session: str) -> None:
 
 
 @on_uvloop
+async def test_a_client_with_unacknowledged_reports_learns_why_its_logon_was_rejected() -> None:
+    async with venue() as running:
+        client = await running.logged_on()
+        await client.order("A", "buy 1 ALFA 10")
+        await client.until("|11=A|")
+        await client.log_off()
+        await running.released()
+        assert await fail_logon(running, "ACME-1", "141=Y|554=wrong|") == [REFUSED]
+        detail = "CancelOnDisconnect(8013)=S; allowed: Y or N"
+        assert await fail_logon(running, "ACME-1", "554=demo|8013=S|") == [INVALID.format(detail)]
+        assert values(await (await running.logged_on()).until("|11=A|"), 97) == ["Y"]
+
+
+@on_uvloop
 async def test_a_mid_session_logon_may_repeat_cancel_on_disconnect_but_not_change_it() -> None:
     async with venue() as running:
         client, replies = await running.connect(), []

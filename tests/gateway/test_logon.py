@@ -24,7 +24,7 @@ def reasons(running: Venue) -> list[tuple[object, object]]:
 
 
 @on_uvloop
-async def test_a_wrong_password_moves_nothing_and_resets_nothing() -> None:
+async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.order("A1", "buy 10 ALFA 9.90")
@@ -34,17 +34,17 @@ async def test_a_wrong_password_moves_nothing_and_resets_nothing() -> None:
         for credentials in ("554=WRONG|", "", "553=ACME-2|554=demo|", "553=ACME-1|554=demo1|"):
             intruder = await running.connect(number=1)
             await intruder.log_on(f"98=0|108=30|141=Y|{credentials}")
-            assert await intruder.until_closed() == []
+            assert numbers(await intruder.until_closed()) == ([4] if credentials == "554=WRONG|" else [])
         session = running.session()
-        assert (session.numbers, session.connection) == ((4, 4), None)
+        assert (session.numbers, session.connection) == ((4, 5), None)
         assert running.gateway.facts()["refusals"] == {"LOGON_REFUSED": 4}
-        client = await running.again(client, expected=4)
+        client = await running.again(client, expected=5)
         await client.send(client.frame("2", "7=1|16=0|"))
         assert await client.frames(3) == [
             "35=4|49=ORDINAL|56=ACME-1|34=1|52=T|43=Y|122=T|123=Y|36=2|",
             "35=8|49=ORDINAL|56=ACME-1|34=2|52=T|43=Y|122=T|37=sym-1-7|17=sym-1-7-0|150=0|39=0|11=A1|55=ALFA|54=1|"
             "40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|",
-            "35=4|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|123=Y|36=5|",
+            "35=4|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|123=Y|36=6|",
         ]
 
 

@@ -68,7 +68,8 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them() -
         await acme.send(acme.frame("D", "11=A3|55=ALFA|54=Z|60=20260105-09:00:00|38=1|40=1|"))
         assert await acme.frames(1) == [
             "35=3|49=ORDINAL|56=ACME-1|34=7|52=T|45=6|371=54|372=D|373=5|"
-            "58=VALUE_INCORRECT: the tag does not take this value|"
+            "58=VALUE_INCORRECT: the tag does not take this value "
+            "(tag 54 is Z; expected one of 1 2 3 4 5 6 7 8 9 A B C D E F G H)|"
         ]
         assert [running.session(name).in_flight for name in ("ACME-1", "BOLT-1")] == [0, 0]
 

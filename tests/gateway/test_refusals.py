@@ -323,7 +323,8 @@ REJECTS = [
     ("D", "1=|" + ORDER, "371=1|373=4", "TAG_WITHOUT_VALUE: a tag has no value"),
     ("4", "123=X|36=9|", "371=123|373=5", "VALUE_INCORRECT: the tag does not take this value (neither Y nor N)"),
     ("D", ORDER.replace("60=20260105", "60=2026-01-05"), "371=60|373=6",
-     "INCORRECT_DATA_FORMAT: the value has not the format of its tag"),
+     "INCORRECT_DATA_FORMAT: the value has not the format of its tag "
+     "(tag 60 is 2026-01-05-09:00:00; expected YYYYMMDD-HH:MM:SS[.sss])"),
     ("Z9", "", "373=11", "INVALID_MSG_TYPE: the version has no such MsgType(35)"),
     ("G", "41=A0|" + ORDER + "38=1000|", "371=38|373=13", "TAG_REPEATED: a tag appears more than once"),
     ("D", ORDER + "10=000|", "371=10|373=14", "TAG_OUT_OF_ORDER: a tag stands in the wrong place"),

@@ -84,7 +84,7 @@ def test_a_logon_refused_for_its_password_changes_nothing_and_says_nothing_to_wh
     venue.session.disconnected()
     assert venue.numbers() == (5, 10)
 
-    assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|553=u1|554=WRONG|"), accept=False) == []
+    assert venue.connect(from_client("A", 5, "98=0|108=30|553=u1|554=WRONG|"), accept=False) == []
     assert venue.take() == []
     assert venue.session.close_expected
     venue.session.disconnected()
@@ -400,15 +400,16 @@ def test_a_time_too_far_from_our_clock_is_rejected_and_ends_the_session(
 )
 def test_a_malformed_time_costs_the_message_not_the_session(venue: Venue, stamp: str) -> None:
     venue.log_on()
-    reason = "INCORRECT_DATA_FORMAT: the value has not the format of its tag"
+    reason = "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag %d is %s; expected %s)"
+    detail = stamp, "YYYYMMDD-HH:MM:SS[.sss]"
     assert venue.feed(framed(f"35=D|49=CL1|56=XCHG|34=2|52={stamp}|{ORDER}")) == [
-        MessageRejected(2, b"D", 6, b"52", reason)
+        MessageRejected(2, b"D", 6, b"52", reason % (52, *detail))
     ]
     body = ORDER.replace("60=20260105-09:00:00", f"60={stamp}")
-    assert venue.feed(from_client("D", 3, body)) == [MessageRejected(3, b"D", 6, b"60", reason)]
+    assert venue.feed(from_client("D", 3, body)) == [MessageRejected(3, b"D", 6, b"60", reason % (60, *detail))]
     assert venue.take() == [
-        sent("3", 2, f"45=2|371=52|372=D|373=6|58={reason}|"),
-        sent("3", 3, f"45=3|371=60|372=D|373=6|58={reason}|"),
+        sent("3", 2, f"45=2|371=52|372=D|373=6|58={reason % (52, *detail)}|"),
+        sent("3", 3, f"45=3|371=60|372=D|373=6|58={reason % (60, *detail)}|"),
     ]
     assert venue.numbers() == (4, 4)
 
@@ -602,6 +603,7 @@ def test_a_duplicate_needs_its_first_sending_time(venue: Venue) -> None:
     venue.feed(from_client("D", 2, ORDER))
     missing = "REQUIRED_TAG_MISSING: a required tag is missing"
     malformed = "INCORRECT_DATA_FORMAT: the value has not the format of its tag"
+    malformed += " (tag 122 is x; expected YYYYMMDD-HH:MM:SS[.sss])"
     later = "SENDING_TIME_ACCURACY: SendingTime(52) is too far from the venue's clock, or before OrigSendingTime(122)"
     assert venue.feed(from_client("D", 2, "43=Y|" + ORDER)) == [MessageRejected(2, b"D", 1, b"122", missing)]
     assert venue.feed(from_client("D", 2, "43=Y|122=x|" + ORDER)) == [MessageRejected(2, b"D", 6, b"122", malformed)]
@@ -660,10 +662,22 @@ def test_late_gap_fills_and_resets(venue: Venue) -> None:
     [
         ("123=Y|36=2|", 5, "36", "VALUE_INCORRECT: the tag does not take this value (2 is not above MsgSeqNum 2)", 3),
         ("123=Y|36=1|", 5, "36", "VALUE_INCORRECT: the tag does not take this value (1 is not above MsgSeqNum 2)", 3),
-        ("123=Y|36=x|", 6, "36", "INCORRECT_DATA_FORMAT: the value has not the format of its tag", 3),
+        (
+            "123=Y|36=x|",
+            6,
+            "36",
+            "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 36 is x; expected SEQNUM)",
+            3,
+        ),
         ("123=Y|", 1, "36", "REQUIRED_TAG_MISSING: a required tag is missing", 3),
         ("123=X|36=9|", 5, "123", "VALUE_INCORRECT: the tag does not take this value (neither Y nor N)", 3),
-        ("36=x|", 6, "36", "INCORRECT_DATA_FORMAT: the value has not the format of its tag", 2),
+        (
+            "36=x|",
+            6,
+            "36",
+            "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 36 is x; expected SEQNUM)",
+            2,
+        ),
         ("123=N|", 1, "36", "REQUIRED_TAG_MISSING: a required tag is missing", 2),
         ("36=|", 4, "36", "TAG_WITHOUT_VALUE: a tag has no value", 2),
     ],
@@ -703,6 +717,7 @@ def test_a_reject_goes_back_the_way_that_the_message_came(venue: Venue) -> None:
     routed = "50=TRADER|57=MATCHING|115=FIRM|116=DESK|128=POOL|"
     venue.feed(from_client("D", 2, routed + ORDER.replace("40=2", "40=w")))
     said = "VALUE_INCORRECT: the tag does not take this value"
+    said += " (tag 40 is w; expected one of 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M P Q R S)"
     back = "57=TRADER|50=MATCHING|128=FIRM|129=DESK|115=POOL|"
     assert venue.take() == [sent("3", 2, f"{back}45=2|371=40|372=D|373=5|58={said}|")]
 

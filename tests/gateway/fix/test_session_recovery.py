@@ -245,22 +245,18 @@ def test_every_request_gets_full_and_consecutive_cover(venue: Venue) -> None:
     assert venue.feed(from_client("2", 7, "7=6|16=0|", 10), 10) == [MessageRejected(7, b"2", 5, b"7", above)]
     below = "VALUE_INCORRECT: the tag does not take this value (below BeginSeqNo(7))"
     assert venue.feed(from_client("2", 8, "7=4|16=2|", 10), 10) == [MessageRejected(8, b"2", 5, b"16", below)]
+    bad_begin = "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 7 is x; expected SEQNUM)"
+    bad_end = "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 16 is -1; expected SEQNUM)"
     zero = "VALUE_INCORRECT: the tag does not take this value (0 is not between 1 and the last number sent, 7)"
     assert venue.feed(from_client("2", 9, "7=0|16=0|", 10), 10) == [MessageRejected(9, b"2", 5, b"7", zero)]
-    assert venue.feed(from_client("2", 10, "7=x|16=0|", 10), 10) == [
-        MessageRejected(10, b"2", 6, b"7", "INCORRECT_DATA_FORMAT: the value has not the format of its tag")
-    ]
-    assert venue.feed(from_client("2", 11, "7=1|16=-1|", 10), 10) == [
-        MessageRejected(11, b"2", 6, b"16", "INCORRECT_DATA_FORMAT: the value has not the format of its tag")
-    ]
+    assert venue.feed(from_client("2", 10, "7=x|16=0|", 10), 10) == [MessageRejected(10, b"2", 6, b"7", bad_begin)]
+    assert venue.feed(from_client("2", 11, "7=1|16=-1|", 10), 10) == [MessageRejected(11, b"2", 6, b"16", bad_end)]
     assert venue.take() == [
         sent("3", 6, f"45=7|371=7|372=2|373=5|58={above}|", 10),
         sent("3", 7, f"45=8|371=16|372=2|373=5|58={below}|", 10),
         sent("3", 8, f"45=9|371=7|372=2|373=5|58={zero}|", 10),
-        sent("3", 9, "45=10|371=7|372=2|373=6|58=INCORRECT_DATA_FORMAT: the value has not the format of its tag|", 10),
-        sent(
-            "3", 10, "45=11|371=16|372=2|373=6|58=INCORRECT_DATA_FORMAT: the value has not the format of its tag|", 10
-        ),
+        sent("3", 9, f"45=10|371=7|372=2|373=6|58={bad_begin}|", 10),
+        sent("3", 10, f"45=11|371=16|372=2|373=6|58={bad_end}|", 10),
     ]
     assert venue.numbers() == (12, 11)
 
