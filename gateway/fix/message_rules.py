@@ -6,7 +6,15 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from gateway.fix.dialect import Dialect
-from gateway.fix.dictionary import APPLICATION_MSG_TYPES, GROUPS, HEADER_TAGS, LOGOUT, SEQUENCE_RESET
+from gateway.fix.dictionary import (
+    APPLICATION_MSG_TYPES,
+    GROUPS,
+    HEADER_TAGS,
+    LOGOUT,
+    ORDER_CANCEL_REQUEST,
+    ORDER_STATUS_REQUEST,
+    SEQUENCE_RESET,
+)
 from gateway.fix.fields import FieldFault, Fields, parse_timestamp, printable_value, whole_number
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
@@ -170,6 +178,8 @@ class MessageRules:
         is_extension = number in _USER_DEFINED or (number > _LAST_CHECKED and (tag in TAG_NAMES or tag in ORDER_TAGS))
         if is_extension and msg_type in CHECKED_TYPES:
             return None  # clients send these in any version; the allow-list decides, and its reject has the ClOrdID
+        if is_extension and tag in ORDER_TAGS and msg_type in (ORDER_CANCEL_REQUEST, ORDER_STATUS_REQUEST):
+            return None  # a client that adds an informational tag to every request must be able to cancel its orders
         if number > _LAST_TAGS[self._version] or number in _USER_DEFINED:
             return SessionRefusal.INVALID_TAG_NUMBER
         if number <= _LAST_CHECKED:

@@ -168,3 +168,11 @@ def test_session_messages_accept_repeating_groups() -> None:
     venue.connect(logon)
     venue.feed(from_client("1", 2, f"{HOPS}112=T|") + logon)
     assert [frame.split("|")[2] for frame in venue.take()] == ["35=A", "35=0", "35=A"]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_an_informational_extension_tag_does_not_prevent_a_cancel(version: Version) -> None:
+    client = Client(version)
+    assert "|150=0|" in client.send("D", "1028=N|")
+    assert "|150=4|" in client.send("F", "41=X1|1028=N|")
+    assert client.send("H", "1028=N|").startswith("35=8|")
