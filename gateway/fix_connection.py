@@ -56,6 +56,8 @@ STALL_CHECK_MS = 250
 """The interval between calls of FixConnection.check_stalls."""
 _BLOCKED_DURING_STALL_MS = 500
 """How long a connection may stay blocked while a partition is stalled."""
+_BACKLOG_HOLDS = frozenset(("credentials", "outbound_bytes"))
+"""Reasons for not reading a socket that can outlast a stall without a disconnect."""
 _LATE_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 log = logger()
@@ -94,6 +96,9 @@ class FixConnection(asyncio.Protocol):
         self._announced_stalls: list[str] = []
         self._blocked_on: tuple[str, int] | None = None
         self._blocked_ms = 0
+        self._backlog_since: int | None = None
+        """When input began to wait in the socket or behind a sequence gap, in monotonic nanoseconds."""
+        self._had_backlog = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -357,10 +362,12 @@ class FixConnection(asyncio.Protocol):
         owned.acting_from = owned.fix.next_in
         self._act(session, owned, owned.fix.receive(data, now), now)
         owned.acting_from = None
+        if owned.fix.has_inbound_gap:
+            self._note_backlog(now)
 
     def _act(self, session: ServedSession, owned: Ownership, events: list[Event], now: Instant) -> None:
         convert, home = self._acceptor.order_entry.convert, session.entry.home_partition
-        stalled = self._stalls(session).stalled_partitions(now.monotonic)
+        stalled = self._stalls(session).stalled_partitions(now.monotonic, self._backlog_since)
         default_account, is_unrestricted = session.default_account, session.throttle is None and not stalled
         staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
         for event in events:
@@ -406,7 +413,7 @@ class FixConnection(asyncio.Protocol):
             event.msg_type != ORDER_MASS_STATUS_REQUEST
             or owned.mass_requests.being_listed(now.monotonic) < self._acceptor.limits.mass_status_requests
         )
-        stalled = self._stalls(session).stalled_partitions(now.monotonic)
+        stalled = self._stalls(session).stalled_partitions(now.monotonic, self._backlog_since)
         outcome, too_much = let_through(
             self._acceptor.order_entry, session, event, owned.fix.asked_until, now.monotonic, has_room, stalled
         )
@@ -489,6 +496,12 @@ class FixConnection(asyncio.Protocol):
     def _stalls(self, session: ServedSession) -> StallDetector:
         return self._acceptor.deliveries[session.user_partition].stalls
 
+    def _note_backlog(self, now: Instant) -> None:
+        """Keep this connection's gate closed after a stall until the input that is waiting has been processed."""
+        self._had_backlog = True
+        if self._backlog_since is None:
+            self._backlog_since = now.monotonic
+
     def check_stalls(self, timeout_ms: int, now: Instant) -> None:
         """Announce partitions that have stalled or recovered, and disconnect the client if the connection is blocked.
 
@@ -498,8 +511,11 @@ class FixConnection(asyncio.Protocol):
         session, owned = self._session, self._owned
         if session is None or owned is None or not owned.fix.established:
             return
+        if not self._had_backlog:  # for a whole interval, in which the socket was read
+            self._backlog_since = None
+        self._had_backlog = owned.fix.has_inbound_gap or not _BACKLOG_HOLDS.isdisjoint(self._held)
         detector = self._stalls(session)
-        stalled = detector.stalled_partitions(now.monotonic)
+        stalled = detector.stalled_partitions(now.monotonic, self._backlog_since)
         if stalled != self._announced_stalls:
             for partition in sorted(set(stalled) ^ set(self._announced_stalls)):
                 owned.fix.send_passing(*detector.build_news(partition, partition in stalled), now)
@@ -536,6 +552,8 @@ class FixConnection(asyncio.Protocol):
         if not self._held and self.transport is not None and not self.transport.is_closing():
             self.transport.pause_reading()
         self._held.add(reason)
+        if reason in _BACKLOG_HOLDS:
+            self._note_backlog(instant())
 
     def release(self, reason: str) -> None:
         """Go on reading, once no reason is left."""

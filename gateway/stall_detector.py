@@ -12,9 +12,10 @@ from gateway.mass_requests import Message
 
 _MILLISECOND = 1_000_000
 _REOPEN_DELAY_NS = 250 * _MILLISECOND
-"""How long a partition still counts as stalled after it recovers.
+"""How long heartbeats must keep arriving before a stalled partition counts as recovered.
 
-If the gateway itself was suspended, this lets it read and reject the orders that waited in its sockets.
+If the gateway itself was suspended, this lets it read and reject the orders that waited in its sockets. Heartbeats that
+waited there arrive all at once, so they do not reopen the gate.
 """
 _SYMBOLS_LISTED = 50
 
@@ -36,7 +37,8 @@ class StallDetector:
     def __init__(self, partitions: Mapping[str, PartitionSettings]) -> None:
         self._partitions = partitions
         self._current_at: dict[str, int] = {}
-        self._reopens_at: dict[str, int] = {}
+        self._recovering_since: dict[str, int] = {}
+        self._reopened_at: dict[str, int] = {}
         self._tick_times: dict[str, int] = {}
 
     def on_heartbeat(self, partition: str, tick_time: int, delivery_time: int, now: int) -> None:
@@ -47,16 +49,24 @@ class StallDetector:
         if settings is None or settings.stall_timeout_ms is None or lag > settings.stall_timeout_ms * _MILLISECOND:
             return
         if self._is_overdue(partition, now):
-            self._reopens_at[partition] = now + _REOPEN_DELAY_NS
+            self._recovering_since[partition] = now
+        elif now - self._recovering_since.get(partition, now) >= _REOPEN_DELAY_NS:
+            del self._recovering_since[partition]
+            self._reopened_at[partition] = now
         self._current_at[partition] = now - lag
         self._tick_times[partition] = tick_time
 
-    def stalled_partitions(self, now: int) -> list[str]:
-        """Return the symbol partitions for which new orders and replaces must be rejected."""
+    def stalled_partitions(self, now: int, since: int | None = None) -> list[str]:
+        """Return the symbol partitions for which new orders and replaces must be rejected.
+
+        For orders that may have been waiting from the time `since`, this includes partitions that recovered after it.
+        """
         return [
             partition
             for partition in self._partitions
-            if self._is_overdue(partition, now) or now < self._reopens_at.get(partition, now)
+            if self._is_overdue(partition, now)
+            or partition in self._recovering_since
+            or (since is not None and since < self._reopened_at.get(partition, since))
         ]
 
     def _is_overdue(self, partition: str, now: int) -> bool:

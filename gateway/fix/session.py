@@ -191,6 +191,11 @@ class Session:
         return self._state is not State.DISCONNECTED
 
     @property
+    def has_inbound_gap(self) -> bool:
+        """Whether messages from the peer are waiting for a sequence gap to be filled."""
+        return self._gap.highest > 0
+
+    @property
     def established(self) -> bool:
         """Whether Logons have been exchanged and no Logout."""
         return self._state is State.ESTABLISHED

@@ -19,8 +19,20 @@ def test_only_the_silent_partition_stalls_and_it_reopens_after_a_delay() -> None
     assert detector.stalled_partitions(3_000 * MS) == []
     assert detector.stalled_partitions(3_001 * MS) == ["sym-1"]
     detector.on_heartbeat("sym-1", 8, 8, 4_000 * MS)
+    detector.on_heartbeat("sym-1", 9, 9, 4_249 * MS)
     assert detector.stalled_partitions(4_249 * MS) == ["sym-1"]
+    detector.on_heartbeat("sym-1", 10, 10, 4_250 * MS)
     assert detector.stalled_partitions(4_250 * MS) == []
+    assert detector.stalled_partitions(4_900 * MS, since=4_249 * MS) == ["sym-1"]
+    assert detector.stalled_partitions(4_900 * MS, since=4_250 * MS) == []
+
+
+def test_heartbeats_that_waited_for_a_suspended_gateway_do_not_reopen_the_gate() -> None:
+    detector = make_detector()
+    assert detector.stalled_partitions(0) == []
+    for tick_time in range(0, 500 * MS, 100 * MS):
+        detector.on_heartbeat("sym-1", tick_time, tick_time, 9_000 * MS)
+    assert detector.stalled_partitions(10_000 * MS) == ["sym-1", "sym-2"]
 
 
 def test_a_lagging_partition_stalls_although_heartbeats_arrive() -> None:

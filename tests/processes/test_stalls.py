@@ -95,3 +95,19 @@ async def test_a_client_at_the_in_flight_limit_is_disconnected_during_a_stall(tm
             await client.send(b"".join(client.order_frame(f"N{n}", "buy 1 ALFA 10") for n in range(10_000)))
             await client.until_closed()
         assert [event["blocked_on"] for event in venue.events() if "blocked_on" in event] == ["in_flight_orders"]
+
+
+async def test_an_order_that_waited_behind_a_sequence_gap_during_a_stall_is_rejected(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        observer, client = await log_on_and_offer(venue), await log_on(venue, "ACME-2")
+        with suspended(venue, "matcher-a", "matcher-b"):
+            await observer.until("|148=GATE_CLOSED|33=1|58=sym-1")
+            gap_fill = client.frame("4", f"43=Y|122={utc_now()}|123=Y|36=3|")
+            await client.order("PARKED", "buy 1 ALFA 10")
+            await client.until("35=2|")
+        await observer.until("|148=GATE_OPEN|33=1|58=sym-1")
+        await client.send(gap_fill)
+        frames = await client.until("|148=GATE_OPEN|33=1|58=sym-1")
+        await client.order("NEW", "buy 1 ALFA 10")
+        frames += await client.until("=NEW|")
+        assert (values(frames, 379), values(frames, 11)) == (["PARKED"], ["NEW"])
