@@ -146,6 +146,12 @@ class Acceptor:
             self._evict(self.pending.next_to_evict(), SessionRefusal.FILE_DESCRIPTORS_EXHAUSTED, limit)
         return connection in self.connections
 
+    def is_full(self) -> bool:
+        """Return whether a new connection would be closed, because a limit is reached and none can be evicted."""
+        if not self.listening or self.pending:
+            return False
+        return len(self.connections) >= self.limits.connections or _lacks_descriptors()
+
     def _evict(self, connection: FixConnection, reason: SessionRefusal, *values: object) -> None:
         self.logon_refused(None, reason.text(*values, detail=connection.address))
         connection.abort()

@@ -14,6 +14,9 @@ class PendingConnections(Generic[_Connection]):
         self._by_site: dict[str | int, list[_Connection]] = {}
         self._sites: dict[_Connection, str | int] = {}
 
+    def __len__(self) -> int:
+        return len(self._sites)
+
     def add(self, connection: _Connection, address: str) -> int:
         """Register a connection. Return the number now pending from its address."""
         site = self._sites[connection] = site_of(address)

@@ -314,6 +314,7 @@ class Gateway:
             "operator": {name: reader.commands_end for name, reader in self._references.items()},
             "user_partitions": {name: delivery.facts() for name, delivery in self._deliveries.items()},
             "stalled_partitions": self._stalled_partitions,
+            "full_ports": [acceptor.port for acceptor in acceptors if acceptor.is_full()],
             "refusals": dict(refusals),
             "counters": {
                 "logons_refused": sum(acceptor.logons_refused for acceptor in acceptors),

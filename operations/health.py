@@ -223,6 +223,8 @@ class HealthJudge:
             checks.append(self._moving(partition, track, source.a_moment_ago, source, now))
         stalled = [partition for partition in facts.get("stalled_partitions", ()) if partition not in self._beginning]
         checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
+        full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
+        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in facts.get("full_ports", ())]
         return Check(
             name,
             True,

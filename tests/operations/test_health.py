@@ -233,6 +233,19 @@ def test_a_closed_gate_is_failed() -> None:
     assert unwell(health) == [Check("gateway-1", True, True, False, 0.0, "sym-2 is stalled: orders are rejected")]
 
 
+def test_a_full_port_is_degraded() -> None:
+    def fill_port(answers: Round, now: float) -> None:
+        facts = answers["gateway-1"].facts
+        assert facts is not None
+        facts["full_ports"] = [9001]
+
+    health = judged(fill_port)
+    assert health.status == "degraded"
+    assert [check.reason for check in unwell(health)] == [
+        "port 9001 accepts no connections: raise RLIMIT_NOFILE or limits.connections"
+    ]
+
+
 def test_twins_that_differ_are_failed() -> None:
     def differ(answers: Round, now: float) -> None:
         facts = answers["sequencer"].facts
