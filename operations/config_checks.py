@@ -20,7 +20,7 @@ from gateway.reset_schedule import ResetSchedule
 from operations.config_tables import ProjectionTable, SessionTable, mantissa_and_decimals, shown
 from operations.copy_scopes import scope_of
 from operations.failures import ConfigFaults
-from operations.limits import LARGEST, ORDERED
+from operations.limits import LARGEST, ORDERED, SMALLEST
 from operations.venue import DECODER_KINDS, MEMBERS_OF_A_PAIR, PORT_KEYS, Process, Venue
 
 
@@ -305,6 +305,9 @@ def check_limits(venue: Venue, faults: ConfigFaults) -> None:
     for name, largest in LARGEST.items():
         if venue.limits[name] > largest:
             faults.add(f"limits.{name}", f"too large; allowed: at most {largest}")
+    for name, smallest in SMALLEST.items():
+        if venue.limits[name] < smallest:
+            faults.add(f"limits.{name}", f"{venue.limits[name]} is too small; allowed: at least {smallest}")
     for smaller, larger in ORDERED:
         if venue.limits[smaller] > venue.limits[larger]:
             faults.add(f"limits.{smaller}", f"above limits.{larger}; allowed: at most {venue.limits[larger]}")

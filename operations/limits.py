@@ -46,6 +46,9 @@ ORDERED = (
 )
 """Pairs of keys of which the first must not exceed the second: what one carries must fit into the other."""
 
+SMALLEST = {STALL_TIMEOUT_MS: 300}
+"""Minimum values above 1. A stall timeout near the heartbeat interval of 100 ms would keep the gate closed."""
+
 LARGEST = {"identifier_bytes": LONGEST_PAYLOAD // 64, "replay_loop_percent": 99}
 """Key to its largest value: three identifiers, two bytes for each of theirs at most, fit into what a matcher reads.
 

@@ -25,8 +25,11 @@ _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
 """Cancels and status requests are not checked: they identify one order, and no standard tag changes their effect."""
 
-_ANNOTATIONS = HEADER_TAGS.union(b"58 60 354 355 376 453 526 1028 2351 2352 2404".split())
-"""Text, TransactTime, Parties, SecondaryClOrdID and compliance data."""
+_ANNOTATIONS = HEADER_TAGS.union(
+    b"58 60 354 355 376 453 526 1028 2351 2352 2404".split(),
+    b"377 481 1029 1030 1031 1032 1688 1724 1725 1726 2102 2525 2593 2882 2883 2884".split(),
+)
+"""Text, TransactTime, Parties, SecondaryClOrdID, compliance data and regulatory flags."""
 _INSTRUMENT = frozenset(b"22 48 55 106 107 167 207 348 349 350 351 454 460 461 470 471 472 762 1151 1300".split())
 """Symbol(55), which alone identifies the instrument, and tags that describe the instrument."""
 _MASS_REQUEST_TAGS = _ANNOTATIONS.union(b"11 54 530 584 585".split())
@@ -36,7 +39,6 @@ ORDER_TAGS: Final = _ANNOTATIONS.union(
     b"21 100 1133 2704".split(),  # routing to the venue
     b"66 75 140 229 583 586 768 797 2422 2829".split(),  # the client's own references and timestamps
     b"47 76 109 204 522 528 529 581 582 660 1815".split(),  # capacity and identity
-    b"377 481 1029 1030 1031 1032 1688 1724 1725 1726 2102 2525 2593 2882 2883 2884".split(),  # regulatory flags
     b"12 13 479 497 635 1233 1238 2639 2897 2922".split(),  # commissions and currency code sources
     b"70 77 78 81 203 427 439 440 494 513 589 590 591 1816".split(),  # the client's post-trade booking
 )

@@ -487,3 +487,8 @@ def test_an_account_belongs_to_a_participant_and_a_session_may_have_its_own_by_d
         'venue.toml: account[B1].participant: "GNU" is not allowed; allowed: ACME, BOLT, CRUX',
         'venue.toml: session[ACME-1].default_account: "B1" is not allowed; allowed: A1',
     ]
+
+
+def test_a_stall_timeout_below_the_minimum_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"limits\.stall_timeout_ms: 50 is too small; allowed: at least 300"):
+        load_venue(write_demo(tmp_path, append="\n[limits]\nstall_timeout_ms = 50\n"))
