@@ -11,7 +11,7 @@ INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_BENCH := $(VENV)/.installed-bench
 
-.PHONY: run test test-long oracle simulate fuzz check bench clean bytecode
+.PHONY: run test test-long golden oracle simulate fuzz check bench clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG)
@@ -27,6 +27,10 @@ test: check system-packages bytecode
 
 test-long: $(INSTALLED_TEST) system-packages bytecode
 	$(BIN)/pytest -m long
+
+# Record the golden files of a new decoder version (docs/decoder-versions.md).
+golden: $(INSTALLED_TEST)
+	$(BIN)/python -m tests.golden $(if $(NEW_INPUTS),--new-inputs)
 
 # The matcher against its slow twin for as long as one likes: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)

@@ -1,7 +1,7 @@
-"""Which build of a decoder makes which stretch of a partition: recorded in the command partition before it does.
+"""Which version of a decoder makes which stretch of a partition: recorded in the command partition before it does.
 
-A build takes over where the one before it has stopped: at the last checkpoint, when nothing was published behind it.
-Where that is not so, because its copies were killed, the new build has to derive the rest as it was published.
+A version takes over where the one before it has stopped: at the last checkpoint, when nothing was published behind it.
+Where that is not so, because its copies were killed, the new version has to derive the rest as it was published.
 """
 
 import asyncio
@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from exchange.decoding.decisions import decisions_about, decode_decision
 from exchange.decoding.logged_checkpoints import restore_nearest
+from exchange.decoding.source_digest import SOURCE_DIGEST
 from exchange.records.codec import encode
 from exchange.records.decoder_commands import STREAM, DecoderActivated, decoder_activated, decoder_suspended
 from exchange.records.partitions import COMMAND
@@ -33,8 +34,6 @@ from operations.venue_log import level_end, read_log, sequencer_facts
 log = logger()
 
 _POLL_S = 0.05
-_SHORTEST_BUILD = 8
-"""Characters of a digest that name a build."""
 
 
 class Pair(NamedTuple):
@@ -44,36 +43,36 @@ class Pair(NamedTuple):
     partition: str
 
     def installed(self, venue: Venue) -> str:
-        """The build that is installed here."""
-        return venue.decoders[self.kind](self.partition).build
+        """The version that is installed here."""
+        return venue.decoders[self.kind](self.partition).version
 
     def __str__(self) -> str:
         return f"{self.kind} of {self.partition}"
 
 
 async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = False) -> None:
-    """Record the installed builds where others were active, or none, and wait until that is settled.
+    """Record the installed versions where others were active, or none, and wait until that is settled.
 
     `only_new`: of decoders that never had one.
-    To be called before decoders start. CheckFailedError when one runs, or when a build may not take over.
+    To be called before decoders start. CheckFailedError when one runs, or when a version may not take over.
     """
     async with operator_peer(venue, data_dir) as peer:
         await peer.open(COMMAND, STREAM)
         decided = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
         activated = []
         for pair in _pairs(venue):
-            active = decisions_about(*pair, decided).build
+            active = decisions_about(*pair, decided).version
             if active != pair.installed(venue) and (active is None or not only_new):
                 copies = await copies_of(venue, data_dir, *pair)
                 running = [role for role, fact in copies.items() if fact is not None and not fact["stopped"]]
                 if running and active is not None:  # else they have yet to read that none is, and wait
-                    terms = f"{pair.kind} {pair.partition} --build {pair.installed(venue)[:12]} --why TEXT"
-                    what = f"runs another build than the installed one: ordinal admin {venue.file} activate {terms}"
+                    terms = f"{pair.kind} {pair.partition} --version {pair.installed(venue)} --why TEXT"
+                    what = f"runs another version than the installed one: ordinal admin {venue.file} activate {terms}"
                     raise CheckFailedError(f"{running[0]} {what}")
                 activated.append(await _activated(venue, data_dir, pair, CONFIG, "installed"))
         await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
-    for _, decoder, partition, position, build, *_ in activated:
-        log.info("build activated", decoder=decoder, partition=partition, position=position, build=build)
+    for _, decoder, partition, position, version, *_ in activated:
+        log.info("version activated", decoder=decoder, partition=partition, position=position, version=version)
 
 
 def _pairs(venue: Venue) -> list[Pair]:
@@ -82,13 +81,13 @@ def _pairs(venue: Venue) -> list[Pair]:
 
 
 async def _activated(venue: Venue, data_dir: Path, pair: Pair, who: str, why: str) -> DecoderActivated:
-    """The installed build takes over at the first position whose consequences it may publish.
+    """The installed version takes over at the first position whose consequences it may publish.
 
     CheckFailedError when it derives otherwise what was published behind the last checkpoint.
     """
     await _until_all_is_written(venue, data_dir)
     position = await asyncio.to_thread(_takeover_position, venue, data_dir, pair)
-    return decoder_activated(*pair, position, pair.installed(venue), who, why)
+    return decoder_activated(*pair, position, pair.installed(venue), SOURCE_DIGEST, who, why)
 
 
 async def _until_all_is_written(venue: Venue, data_dir: Path) -> None:
@@ -125,31 +124,33 @@ def _takeover_position(venue: Venue, data_dir: Path, pair: Pair) -> End:
                 )
                 audit.go_on(written, log_ends(written), lambda *_: None)
         except DifferenceError as difference:
-            build = pair.installed(venue)[:12]
+            version = pair.installed(venue)
             first = (
-                f"{pair}: installed build {build} may not take over: since the last checkpoint, at "
-                f"{checkpoint.end}, the build before it has published what this one does not derive. Run that one once "
-                "more and stop it in order, which leaves a checkpoint"
+                f"{pair}: installed version {version} may not take over: since the last checkpoint, at "
+                f"{checkpoint.end}, the previous version has published what this one does not derive. Run that one "
+                "again and stop it in order, which leaves a checkpoint"
             )
             raise CheckFailedError((first, *difference.lines)) from difference
     return max(position, checkpoint.end)
 
 
-async def activate(venue: Venue, data_dir: Path, peer: OperatorPeer, pair: Pair, build: str, who: str, why: str) -> str:
-    """Have the copies of a running pair replaced by those of the installed build, at one position; what was done.
+async def activate(
+    venue: Venue, data_dir: Path, peer: OperatorPeer, pair: Pair, version: str, who: str, why: str
+) -> str:
+    """Have the copies of a running pair replaced by those of the installed version, at one position; what was done.
 
-    They end first, each with a checkpoint, and only when none is left is the new build activated. When it cannot be,
+    They end first, each with a checkpoint, and only when none is left is the new version activated. When it cannot be,
     the one before it goes on. So do all pairs that share processes with it, for a process has one installation.
 
     Raises WrongUseError before anything is published, CheckFailedError later.
     """
-    pairs = _checked(venue, pair, build)
+    pairs = _checked(venue, pair, version)
     await peer.open(COMMAND, STREAM)  # from here on nobody else decides
     decided = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
     before = {found: decisions_about(*found, decided) for found in pairs}
-    replaced = [found for found, decisions in before.items() if decisions.build != found.installed(venue)]
+    replaced = [found for found, decisions in before.items() if decisions.version != found.installed(venue)]
     if pair not in replaced:
-        raise WrongUseError(f"--build: {build} is active already; allowed: another one, once it is installed")
+        raise WrongUseError(f"--version: {version} is active already; allowed: another one, once it is installed")
     running = await _started(venue, data_dir, replaced)
     await peer.publish(COMMAND, STREAM, [encode(decoder_suspended(*found, who, why)) for found in replaced])
     try:
@@ -157,28 +158,29 @@ async def activate(venue: Venue, data_dir: Path, peer: OperatorPeer, pair: Pair,
         activated = [await _activated(venue, data_dir, found, who, why) for found in replaced]
     except CheckFailedError:
         again = [
-            encode(decoder_activated(*found, *decisions.stretches[-1], who, "goes on"))
+            encode(decoder_activated(*found, last.first, last.version, last.source_digest, who, "goes on"))
             for found, decisions in before.items()
-            if found in replaced and decisions.stretches
+            if found in replaced
+            for last in decisions.stretches[-1:]
         ]
         await peer.publish(COMMAND, STREAM, again)
         raise
     publication = await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
     done = [
-        f"{found}: build {entry.build[:12]} from position {entry.position} on: {COMMAND} position {place}"
+        f"{found}: version {entry.version} from position {entry.position} on: {COMMAND} position {place}"
         for found, entry, place in zip(replaced, activated, publication.positions, strict=True)
     ]
     await _until_running(venue, data_dir, replaced, done)
     return "\n".join(done)
 
 
-def _checked(venue: Venue, pair: Pair, build: str) -> list[Pair]:
-    """The pair and those that share processes with it. WrongUseError for a build that is not installed."""
+def _checked(venue: Venue, pair: Pair, version: str) -> list[Pair]:
+    """The pair and those that share processes with it. WrongUseError for a version that is not installed."""
     pairs = _pairs(venue)
     if pair not in pairs:
         raise WrongUseError(f"no {pair}; allowed: {', '.join(map(str, pairs))}")
-    if len(build) < _SHORTEST_BUILD or not pair.installed(venue).startswith(build):
-        raise WrongUseError(f"--build: {build} is not installed here; allowed: {pair.installed(venue)[:12]}")
+    if version != pair.installed(venue):
+        raise WrongUseError(f"--version: {version} is not installed here; allowed: {pair.installed(venue)}")
     processes = [{(role.kind, role.partition) for role in process.roles} for process in venue.of_family("decoders")]
     together: set[tuple[str, str | None]] = {pair}
     while any(roles & together and not roles <= together for roles in processes):
@@ -187,17 +189,17 @@ def _checked(venue: Venue, pair: Pair, build: str) -> list[Pair]:
 
 
 async def _started(venue: Venue, data_dir: Path, pairs: list[Pair]) -> dict[str, int]:
-    """When the process of each copy has started that has to end: all but those that wait for the installed build."""
+    """When the process of each copy has started that has to end: all but those that wait for the installed version."""
     return {
         role: fact["started"]
         for pair in pairs
         for role, fact in (await copies_of(venue, data_dir, *pair)).items()
-        if fact is not None and (fact["build"] != pair.installed(venue) or not fact["stopped"])
+        if fact is not None and (fact["version"] != pair.installed(venue) or not fact["stopped"])
     }
 
 
 async def _until_ended(venue: Venue, data_dir: Path, pairs: list[Pair], running: dict[str, int]) -> None:
-    """Wait until every copy that ran has ended, and its successor stands still. It must be of the installed build."""
+    """Wait until every copy that ran has ended, and its successor stands still. It must be of the installed version."""
     deadline = time.monotonic() + PATIENCE_S + venue.limits["stop_grace_ms"] / 1000
     waited_for = dict(running)
     while waited_for:
@@ -208,8 +210,8 @@ async def _until_ended(venue: Venue, data_dir: Path, pairs: list[Pair], running:
             for role, fact in (await answering_copies(venue, data_dir, *pair)).items():
                 if fact is None or fact["started"] == running.get(role) or not fact["stopped"]:
                     continue
-                if fact["build"] != pair.installed(venue):
-                    raise CheckFailedError(f"{role}: has build {fact['build'][:12]} installed; nothing was activated")
+                if fact["version"] != pair.installed(venue):
+                    raise CheckFailedError(f"{role}: has version {fact['version']} installed; nothing was activated")
                 waited_for.pop(role, None)
 
 

@@ -291,9 +291,9 @@ class Desk:
         place = Place(decoder, partition, position)
         return await quarantine(self._venue, self._data_dir, self._peer, place, *self._signed)
 
-    async def activate(self, kind: str, partition: str, build: str) -> str:
-        """The installed build of a decoder takes over from the one that runs."""
-        return await activate(self._venue, self._data_dir, self._peer, Pair(kind, partition), build, *self._signed)
+    async def activate(self, kind: str, partition: str, version: str) -> str:
+        """The installed version of a decoder takes over from the one that runs."""
+        return await activate(self._venue, self._data_dir, self._peer, Pair(kind, partition), version, *self._signed)
 
     # --- commands on the log
 

@@ -233,21 +233,21 @@ def quarantine_position(
 
 
 @admin_app.command("activate")
-def activate_build(
+def activate_version(
     context: typer.Context,
     kind: Annotated[str, typer.Argument(metavar="KIND", help="matcher or partitioner.")],
     partition: Annotated[str, typer.Argument(metavar="PARTITION", help="The symbol partition that it reads.")],
-    build: Annotated[str, typer.Option(metavar="DIGEST", help="The installed build, or how its digest begins.")],
+    version: Annotated[str, typer.Option(help="The installed version, as shown by `ordinal status`.")],
     why: Annotated[str, typer.Option("--why", metavar="TEXT", help="Why; it stands in the record.")],
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,
 ) -> None:
-    """Let the installed build of a decoder take over from the one that runs, at one position for both copies.
+    """Let the installed version of a decoder take over from the one that runs, at one position for both copies.
 
-    Example: ordinal admin config/demo.toml activate matcher sym-1 --build 1f0c77d2 --why "release 12"
+    Example: ordinal admin config/demo.toml activate matcher sym-1 --version 2 --why "release 12"
     """
-    _steer(context, data, port_base, by, why, lambda desk: desk.activate(kind, partition, build))
+    _steer(context, data, port_base, by, why, lambda desk: desk.activate(kind, partition, version))
 
 
 @admin_app.command()

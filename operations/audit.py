@@ -5,12 +5,17 @@ stream positions. It begins at position 0, where nothing has to be believed; or 
 look and for an audit that goes on while the venue runs. On its way it compares its state with every checkpoint of any
 copy. The end of the log is a moment of a running venue: input whose consequences are not written yet is counted, not
 judged. A record that no input caused is a difference.
+
+The installed code replays the output of every version. Equal bytes prove a range, whichever version wrote it. A
+mismatch in another version's output may be an intended change, so a full audit reports that range as not proved and
+continues from the checkpoint at which the next version took over.
 """
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -33,7 +38,7 @@ from exchange.records.record import Record
 from exchange.records.trade_tape import STREAM as TAPE
 from exchange.streams.log_reader import RecordLog
 from exchange.symbol_partition.matcher import Matcher
-from exchange.symbol_partition.projection import ProjectionEntry, kind_of_projection, make_projection
+from exchange.symbol_partition.projection import ProjectionEntry, make_projection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from operations.failures import CheckFailedError
 from operations.record_text import describe_payload, payload_text, record_to_json
@@ -54,7 +59,7 @@ class AuditedStream:
     """The stream position from which on it was compared."""
     equal: int = 0
     unwritten: int = 0
-    other_builds: int = 0
+    other_versions: int = 0
     """Checkpoints whose states have another spelling: nothing can be said of them."""
 
 
@@ -62,7 +67,7 @@ def audited_line(entry: AuditedStream) -> str:
     """How a stream fared, for a human."""
     begin = f" from {entry.first} on" if entry.first else ""
     unwritten = f", {entry.unwritten} not written yet" if entry.unwritten else ""
-    others = f", {entry.other_builds} of other builds" if entry.other_builds else ""
+    others = f", {entry.other_versions} of other versions" if entry.other_versions else ""
     records = f"{entry.equal} records{begin} equal what {entry.source} derives{unwritten}{others}"
     return f"{entry.partition} {entry.stream}: {records}"
 
@@ -70,15 +75,17 @@ def audited_line(entry: AuditedStream) -> str:
 class DifferenceError(CheckFailedError):
     """The first record that is not what its input says it must be."""
 
-    def __init__(self, found: Record, partition: str, source: str, derived: bytes | None) -> None:
-        self._found = record_to_json(found) | {"partition": partition, "source": source}
+    def __init__(self, found: Record, partition: str, source: str, derived: bytes | None, version: str | None) -> None:
+        self._found = record_to_json(found) | {"partition": partition, "source": source, "version": version}
         self._derived = (
             None if derived is None else dict(zip(("kind", "payload"), describe_payload(derived), strict=True))
         )
         said = "nothing: no input caused it" if derived is None else payload_text(derived)
+        place = f"{partition} position {found.position}: {found.stream}[{found.stream_position}]"
+        writer = "" if version is None else f" (written by version {version})"
         super().__init__(
             (
-                f"{partition} position {found.position}: {found.stream}[{found.stream_position}] differs from {source}",
+                f"{place} differs from {source}{writer}",
                 f"  written: {payload_text(found.payload)}",
                 f"  derived: {said}",
             )
@@ -93,19 +100,28 @@ class NotComparableError(CheckFailedError):
     """The installed decoder cannot say what the input means."""
 
 
-class OthersStretch(NamedTuple):
-    """What another build than the installed one made of the input from `first` up to `end`; None: up to now."""
+class UnprovedRange(NamedTuple):
+    """Input from `first` to `end` (exclusive) for which the installed code does not reproduce `version`'s output."""
 
     decoder: str
     partition: str
     first: int
-    end: int | None
-    build: str
+    end: int
+    version: str
+    reason: str
 
     def __str__(self) -> str:
-        until = "on" if self.end is None else f"to {self.end - 1}"
-        made = f"what {self.decoder}s made of {self.partition} from position {self.first} {until}"
-        return f"NOT PROVED: {made}: it takes ordinal audit of their build, {self.build[:12]}"
+        return (
+            f"NOT PROVED: {self.partition} positions {self.first} to {self.end - 1}: {self.reason}; "
+            f"run ordinal audit from a release with {self.decoder} version {self.version}"
+        )
+
+
+class AuditReport(NamedTuple):
+    """The result of an audit that found no difference in the output of the installed versions."""
+
+    streams: list[AuditedStream]
+    unproved: list[UnprovedRange]
 
 
 Progress = Callable[[str, int, int], None]
@@ -114,7 +130,7 @@ Progress = Callable[[str, int, int], None]
 
 def audit_venue(
     venue: Venue, data_dir: Path, only: str | None, progress: Progress, from_checkpoint: bool = False
-) -> list[AuditedStream]:
+) -> AuditReport:
     """Audit one partition or all. Raises DifferenceError at the first difference, and as `read_log` does."""
     if only is not None:
         check_partition(venue, only)
@@ -126,27 +142,8 @@ def audit_venue(
         audit = PartitionAudit(log, partition, venue.symbol_partitions, from_checkpoint, venue.projections)
         audit.go_on(log, log_ends(log), progress)
         audits.append(audit)
-    return outcome_of(audits)
-
-
-def stretches_of_others(venue: Venue, data_dir: Path, only: str | None) -> list[OthersStretch]:
-    """What `audit_venue` does not prove, because it takes other builds to derive it."""
-    log = read_log(data_dir)
-    pairs = [("matcher", name) for name in venue.symbol_partitions if only in (None, name)]
-    if only not in venue.symbol_partitions:
-        pairs += [("partitioner", name) for name in venue.symbol_partitions]
-    pairs += [
-        (kind_of_projection(name), it.partition) for name, it in venue.projections.items() if only in (None, it.into)
-    ]
-    found = []
-    for kind, partition in pairs:
-        decisions = logged_decisions(log, kind, partition)
-        others = dict.fromkeys(stretch.build for stretch in decisions.stretches)
-        others.pop(venue.decoders[kind](partition).build, None)
-        found += [
-            OthersStretch(kind, partition, *stretch, build) for build in others for stretch in decisions.made_by(build)
-        ]
-    return found
+    streams = outcome_of(audits)
+    return AuditReport(streams, list(dict.fromkeys(found for audit in audits for found in audit.unproved)))
 
 
 def outcome_of(audits: Iterable["PartitionAudit"]) -> list[AuditedStream]:
@@ -169,74 +166,99 @@ def _symbol_partition_of(stream: str) -> str | None:
 
 
 class _Source:
-    """One decoder over one input partition, derived as far as the comparison needs."""
+    """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
 
     def __init__(
-        self,
-        log: RecordLog,
-        name: str,
-        target: str,
-        make: Callable[[], Decoder],
-        from_checkpoint: bool,
+        self, log: RecordLog, name: str, target: str, make: Callable[[], Decoder], from_checkpoint: bool
     ) -> None:
         self.name = name
-        self._make = make
-        self._target = target
-        self._log = log
+        self.target = target
+        self.log = log
+        self.input_end = End(0)
         fresh = make()
-        decisions = logged_decisions(log, fresh.kind, name)
-        self._quarantined, self._active = decisions.quarantined, decisions.build
-        # Whoever begins at the latest checkpoint wants to know what this build makes of it, whichever was active.
-        latest = (log_ends(log).get(name, End(0)), None)
-        self._stretches = iter([latest] if from_checkpoint else decisions.made_by(fresh.build))
-        self._input_end = End(0)
-        self._lasting: dict[str, bytes] = {}
+        self.kind, self.version = fresh.kind, fresh.version
+        self.decisions = logged_decisions(log, fresh.kind, name)
+        self.is_strict = from_checkpoint
+        """Whether another version's output must match too: upgrade checks compare the installed code with it."""
         self.states: dict[str, AuditedStream] = {}
-        if not self.enter_next_stretch():
-            self._begin(fresh, Cut(End(0), {}), End(0))
+        if from_checkpoint:
+            starts = [log_ends(log).get(name, End(0))]
+        else:
+            starts = [End(0), *(stretch.first for stretch in self.decisions.stretches[1:])]
+        self.replays: list[_Replay] = []
+        following: Cut | None = None
+        for start in reversed(starts):
+            decoder, begin = restore_nearest(log, make, name, start)
+            if following is None or begin.end < following.end:
+                self.replays.insert(0, _Replay(self, decoder, begin, following))
+                following = begin
+        self.begin = self.replays[0].begin
 
-    def enter_next_stretch(self) -> bool:
-        """Go on where the installed build has made the output again; False when it has not."""
-        stretch = next(self._stretches, None)
-        if stretch is None:
-            return False
-        self._begin(*restore_nearest(self._log, self._make, self.name, stretch[0]), stretch[1])
-        return True
+    def read_on(self, log: RecordLog, end: End) -> None:
+        """The input goes on, up to `end`."""
+        self.log, self.input_end = log, end
 
-    def _begin(self, decoder: Decoder, begin: Cut, last: End | None) -> None:
-        self._decoder = under_quarantine(decoder, self._quarantined)
+    def check_active(self) -> None:
+        """NotComparableError when another version than the installed one was active as it began."""
+        if self.decisions.version != self.version:
+            what = f"installed {self.kind} version {self.version} of {self.name} is not active"
+            raise NotComparableError(f"{what}, {self.decisions.version or 'none'} is")
+
+    def prove(self, record: Record) -> bool:
+        """Compare an output record. Return False if it precedes the first replay or lies in an unproved range."""
+        for replay in reversed(self.replays):
+            if record.stream_position >= replay.begin.emitted.get((self.target, record.stream), 0):
+                return replay.prove(record)
+        return False
+
+
+class _Replay:
+    """The installed decoder over the input from the cut `begin` to the cut `following`, or to the end of the input."""
+
+    def __init__(self, source: _Source, decoder: Decoder, begin: Cut, following: Cut | None) -> None:
+        self._source = source
+        self._decoder = under_quarantine(decoder, source.decisions.quarantined)
         self.begin = begin
-        self._last = last
+        self._following = following
         self._read = begin.end
         self._emitted = dict(begin.emitted)
         self._derived: Iterator[Derived] = iter(())
         self._waiting: dict[str, deque[Derived]] = {}
-
-    @property
-    def build(self) -> str:
-        """The decoder's."""
-        return self._decoder.build
-
-    def read_on(self, log: RecordLog, end: End) -> None:
-        """The input goes on, up to `end`."""
-        self._log, self._input_end = log, end
+        self._lasting: dict[str, bytes] = {}
+        self.unproved: UnprovedRange | None = None
 
     @property
     def _end(self) -> End:
-        return self._input_end if self._last is None else min(self._input_end, self._last)
+        return self._source.input_end if self._following is None else min(self._source.input_end, self._following.end)
 
-    @property
-    def is_over(self) -> bool:
-        """Whether another build has made what follows."""
-        return self._last is not None and self._read >= self._last
+    def prove(self, record: Record) -> bool:
+        """Compare the next record of a stream. Return False if the range is unproved; raise DifferenceError."""
+        derived = self._next_of(record.stream)
+        if self.unproved is not None:
+            return False
+        if (
+            derived is not None
+            and derived.stream_position == record.stream_position
+            and derived.payload == record.payload
+        ):
+            return True
+        source = self._source
+        cause, payload = (self._end - 1, None) if derived is None else (derived.cause, derived.payload)
+        self._fail(
+            cause, DifferenceError(record, source.target, source.name, payload, source.decisions.version_at(cause))
+        )
+        return False
 
-    def check_active(self) -> None:
-        """NotComparableError when another build than the installed one was active as it began."""
-        if self._active != self.build:
-            what = f"installed {self._decoder.kind} {self.build[:12]} of {self.name} is not active"
-            raise NotComparableError(f"{what}, {'none' if self._active is None else self._active[:12]} is")
+    def _fail(self, position: int, error: CheckFailedError) -> None:
+        """Raise `error`, or mark the range as unproved if another version processed the input at `position`."""
+        source = self._source
+        version = source.decisions.version_at(position)
+        if source.is_strict or version is None or version == source.version:
+            raise error
+        self.unproved = UnprovedRange(source.kind, source.name, self.begin.end, self._end, version, error.lines[0])
+        self._waiting.clear()
 
-    def next_of(self, stream: str) -> Derived | None:
+    def _next_of(self, stream: str) -> Derived | None:
         """The next record that the decoder emits to `stream`; None when its input causes no more."""
         waiting = self._waiting.setdefault(stream, deque())
         while not waiting:
@@ -248,30 +270,43 @@ class _Source:
         """Derive to the end of the input; how many records of each stream were not asked for."""
         while self._derive_one():
             pass
+        if self._following is not None:
+            self._check_all_written(self._following)
         return {stream: len(waiting) for stream, waiting in self._waiting.items() if waiting}
 
+    def _check_all_written(self, cut: Cut) -> None:
+        """Fail if a derived record lies beyond the cut that closes the range: it will never be written."""
+        for derived in chain.from_iterable(self._waiting.values()):
+            if derived.stream_position >= cut.emitted.get((derived.partition, derived.stream), 0):
+                place = f"{derived.partition} {derived.stream}[{derived.stream_position}]"
+                self._fail(derived.cause, CheckFailedError(f"{place} is derived but was never written"))
+                return
+
     def _derive_one(self) -> bool:
+        if self.unproved is not None:
+            return False
         try:
             derived = next(self._derived, None)
             if derived is None and self._read < self._end:
-                records = self._log.records(self.name, Position(self._read), self._end)
+                records = self._source.log.records(self._source.name, Position(self._read), self._end)
                 self._derived = rederive(
                     lambda: self._decoder, self._past_checkpoints(records, self._read), self._emitted
                 )
                 self._read = self._end
                 derived = next(self._derived, None)
         except DecoderCrashedError as crash:
-            place = f"{self.name} position {crash.position} of {crash.stream}"
-            raise NotComparableError(f"{self._decoder.kind} crashed by {place} ({crash})") from crash
+            place = f"{self._source.name} position {crash.position} of {crash.stream}"
+            self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {place} ({crash})"))
+            return False
         if derived is None:
             return False
-        if derived.partition == self._target:
+        if derived.partition == self._source.target:
             self._waiting.setdefault(derived.stream, deque()).append(derived)
         return True
 
     def _past_checkpoints(self, records: Iterable[Record], since: End) -> Iterator[Record]:
         """The records as they are; wherever a copy took a checkpoint, its state is compared first."""
-        checkpoints = checkpoints_from(self._log, self._decoder.kind, self.name, since)
+        checkpoints = checkpoints_from(self._source.log, self._decoder.kind, self._source.name, since)
         following = next(checkpoints, None)
         for record in records:
             while following is not None and following.end <= record.position:
@@ -281,14 +316,16 @@ class _Source:
 
     def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
         record, named = checkpoint
-        fresh = AuditedStream(COMMAND, record.stream, self.name, record.stream_position)
-        entry = self.states.setdefault(record.stream, fresh)
-        if named.build != self._decoder.build:
-            entry.other_builds += 1
+        fresh = AuditedStream(COMMAND, record.stream, self._source.name, record.stream_position)
+        entry = self._source.states.setdefault(record.stream, fresh)
+        if named.version != self._decoder.version:
+            entry.other_versions += 1
             return
         digest = digest_of_state(self._decoder.snapshot(), self._lasting)
         if digest != named.digest:
-            raise DifferenceError(record, COMMAND, self.name, encode(named._replace(digest=digest)))
+            raise DifferenceError(
+                record, COMMAND, self._source.name, encode(named._replace(digest=digest)), named.version
+            )
         entry.equal += 1
 
 
@@ -328,12 +365,12 @@ class PartitionAudit:
         self.proved = End(self.begun)
 
     @property
-    def build(self) -> str:
-        """The build of the decoder that derives."""
-        return next(iter(self._sources.values())).build
+    def version(self) -> str:
+        """The version of the decoder that derives."""
+        return next(iter(self._sources.values())).version
 
     def check_active(self) -> None:
-        """NotComparableError when others than the installed builds were active as it began."""
+        """NotComparableError when others than the installed versions were active as it began."""
         for source in self._sources.values():
             source.check_active()
 
@@ -357,10 +394,18 @@ class PartitionAudit:
     def outcome(self) -> list[AuditedStream]:
         """How each stream has fared, that of checkpoints included."""
         for name, source in self._sources.items():
-            for stream, count in source.unwritten().items():
+            unwritten: Counter[str] = Counter()
+            for replay in source.replays:
+                unwritten.update(replay.unwritten())
+            for stream, count in unwritten.items():
                 self._expect(stream, name).unwritten = count
         states = [entry for source in self._sources.values() for entry in source.states.values()]
         return [*self._streams.values(), *states]
+
+    @property
+    def unproved(self) -> list[UnprovedRange]:
+        """The ranges of other versions that were not reproduced. Complete once `outcome` has been called."""
+        return [replay.unproved for source in self._sources.values() for replay in source.replays if replay.unproved]
 
     def _first_effect(self, log: RecordLog, name: str) -> Position:
         """Where to begin reading: at the first record of a source that its checkpoint does not account for."""
@@ -387,24 +432,10 @@ class PartitionAudit:
         return _symbol_partition_of(stream)
 
     def _compare(self, record: Record, source: _Source | None, name: str) -> None:
-        derived = None
-        if source is not None:
-            if self._is_accounted_for(record, source):
-                return
-            derived = source.next_of(record.stream)
-            if derived is None and source.is_over:
-                if not source.enter_next_stretch() or self._is_accounted_for(record, source):
-                    return  # another build has made it
-                derived = source.next_of(record.stream)
-        same_place = derived is not None and derived.stream_position == record.stream_position
-        if derived is None or not same_place or derived.payload != record.payload:
-            origin = name if source is None else source.name
-            raise DifferenceError(record, self._partition, origin, None if derived is None else derived.payload)
-        self._expect(record.stream, name).equal += 1
-
-    def _is_accounted_for(self, record: Record, source: _Source) -> bool:
-        """Whether the checkpoint at which the source has begun accounts for the record."""
-        return record.stream_position < source.begin.emitted.get((self._partition, record.stream), 0)
+        if source is None:
+            raise DifferenceError(record, self._partition, name, None, None)
+        if source.prove(record):
+            self._expect(record.stream, name).equal += 1
 
     def _expect(self, stream: str, source: str) -> AuditedStream:
         """The account of a stream, begun if need be."""

@@ -29,7 +29,7 @@ from gateway.credentials import hashed_password
 from operations import completion
 from operations.activation import activate_installed
 from operations.admin_cli import admin_app
-from operations.audit import AuditedStream, DifferenceError, Progress, audit_venue, audited_line, stretches_of_others
+from operations.audit import AuditedStream, DifferenceError, Progress, UnprovedRange, audit_venue, audited_line
 from operations.book import print_book, view_book
 from operations.child_process import command_line
 from operations.cli_parameters import Config, Data, console, read_password
@@ -316,34 +316,34 @@ def audit(
 ) -> None:
     """Derive the tape and every participant's stream again and compare them with the log, byte for byte.
 
-    Ends with 1 and shows the first difference, when there is one; with 4 when other builds than the installed ones
-    have made part of it, which only they can prove.
+    Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
+    code does not reproduce was written by another decoder version.
 
     Example: ordinal audit config/demo.toml
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     proved: dict[str, End] = {}
+    unproved: list[UnprovedRange] = []
     try:
         with _progress_bars("following, no difference so far; Ctrl-C ends" if follow else "") as progress:
             if follow:
                 audited, proved = follow_audit(venue, data_dir, partition, progress)
             else:
-                audited = audit_venue(venue, data_dir, partition, progress, from_checkpoint)
+                audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint)
     except DifferenceError as error:
         if as_json:
             print(json.dumps(error.to_json()))
         raise
-    others = [] if from_checkpoint or follow else stretches_of_others(venue, data_dir, partition)
     if as_json:
         streams = [asdict(entry) for entry in audited]
-        not_proved = [entry._asdict() for entry in others]
+        not_proved = [entry._asdict() for entry in unproved]
         print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved}))
     else:
         _print_audited(audited, from_checkpoint or follow)
         for name, end in proved.items():
             print(f"{name}: no difference below position {end}")
-    if others:
-        raise NotProvedError(map(str, others))
+    if unproved:
+        raise NotProvedError(map(str, unproved))
 
 
 def _print_audited(audited: list[AuditedStream], quick: bool) -> None:

@@ -55,8 +55,8 @@ class ContinuousAudit:
     """Audits `partitions`, each until it has a difference: `differences` has the first of each.
 
     `stopped` says of those that cannot be compared why, until the operator decides something new about decoders. With
-    `only_active` that is so where another build than the installed one is active: whoever watches a venue must not take
-    what that one makes for wrong. Without, the installed build is compared with whatever was published.
+    `only_active` that is so where another version than the installed one is active: an auditor must not take
+    what that one makes for wrong. Without, the installed version is compared with whatever was published.
     """
 
     def __init__(

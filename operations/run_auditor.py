@@ -44,7 +44,7 @@ class Auditor:
     async def run(self) -> int:
         """Audit until told to stop; the exit code. LogError when the log is damaged.
 
-        Whoever decides about decoders may have installed another build: only a new process has it.
+        Whoever decides about decoders may have installed another version: only a new process has it.
         """
         comparing: asyncio.Task[None] | None = None
         decided = 0
@@ -113,7 +113,7 @@ class Auditor:
             "begun": 0 if audit is None else audit.begun,
             "position": 0 if audit is None else audit.proved,
             "input_end": self._settled.ends.get(partition, 0),
-            "build": "" if audit is None else audit.build,
+            "version": "" if audit is None else audit.version,
             "rewinds": 0,
             "stopped": self._audit.stopped.get(partition, ""),
             "difference": None if difference is None else difference.lines[0],

@@ -20,9 +20,6 @@ from operations.venue_log import VenueLog, read_log
 
 Status = dict[str, Any]
 
-_BUILD = 12
-"""Characters of a build's digest that tables show: enough to name it."""
-
 
 async def venue_status(venue: Venue, data_dir: Path) -> Status:
     """The status document. Of a stopped venue it has what the log says. UnreachableError when there is neither."""
@@ -35,7 +32,7 @@ async def venue_status(venue: Venue, data_dir: Path) -> Status:
         "processes": _processes(venue, poller.latest),
         "partitions": partitions or _partitions_of_log(_log(data_dir, bool(answered))),
         "decoders": [_decoder(entry) for entry in copies if entry["kind"] != "clock"],
-        "installed_builds": {kind: decoder("").build for kind, decoder in venue.decoders.items()},
+        "installed_versions": {kind: decoder("").version for kind, decoder in venue.decoders.items()},
         "clocks": [_clock(entry) for entry in copies if entry["kind"] == "clock"],
         "sessions": [_session(name, entry) for name, facts in answered.items() for entry in facts.get("sessions", [])],
         "halted": _halted(answered),
@@ -83,7 +80,7 @@ def _partitions_of_log(log: VenueLog | None) -> list[Facts]:
 
 
 def _decoder(entry: Facts) -> Facts:
-    return {key: entry[key] for key in ("name", "tag", "partition", "position", "input_end", "rewinds", "build")}
+    return {key: entry[key] for key in ("name", "tag", "partition", "position", "input_end", "rewinds", "version")}
 
 
 def _clock(entry: Facts) -> Facts:
@@ -123,17 +120,14 @@ def print_status(status: Status, console: Console) -> None:
             console.print(f"  {check['name']}: {printable(check['reason'])}", highlight=False, markup=False)
     levels = status["partitions"][0]["levels"] if status["partitions"] else ()
     partitions = [entry | entry["levels"] for entry in status["partitions"]]
-    decoders = [
-        entry | {"behind": max(0, entry["input_end"] - entry["position"]), "build": entry["build"][:_BUILD]}
-        for entry in status["decoders"]
-    ]
-    builds = [{"decoder": kind, "build": build[:_BUILD]} for kind, build in status["installed_builds"].items()]
+    decoders = [entry | {"behind": max(0, entry["input_end"] - entry["position"])} for entry in status["decoders"]]
+    versions = [{"decoder": kind, "version": version} for kind, version in status["installed_versions"].items()]
     refused = [entry | {"last": time_text(entry["time"])} for entry in grouped(status["refused_logons"])]
     for title, rows, columns in (
         ("processes", status["processes"], ("name", "pid", "state", "deaths", "last_death")),
         ("partitions", partitions, ("name", "epoch", *levels)),
-        ("decoders", decoders, ("name", "partition", "tag", "position", "behind", "build")),
-        ("installed builds", builds, ("decoder", "build")),
+        ("decoders", decoders, ("name", "partition", "tag", "position", "behind", "version")),
+        ("installed versions", versions, ("decoder", "version")),
         ("clocks", status["clocks"], ("partition", "tag", "ticks")),
         ("sessions", status["sessions"], ("name", "gateway", "connected", "next_in", "next_out", "in_flight")),
         ("old history", status["history"], ("sequencer", "history", "segments")),

@@ -46,16 +46,16 @@ class TwinStates:
             return
         pair = (role.kind, role.partition)
         copies = self._told.setdefault(pair, {})
-        copies[role.tag] = (fact["build"], dict(fact["digests"]))
+        copies[role.tag] = (fact["version"], dict(fact["digests"]))
         if len(copies) == 2:
             self._compare(pair, *copies.values())
 
     def _compare(
         self, pair: tuple[str, str | None], one: tuple[str, Mapping[int, str]], other: tuple[str, Mapping[int, str]]
     ) -> None:
-        (build, digests), (other_build, others) = one, other
-        # Another build may spell the same state in other bytes.
-        common = sorted(digests.keys() & others.keys()) if build == other_build else []
+        (version, digests), (other_version, others) = one, other
+        # Another version may spell the same state in other bytes.
+        common = sorted(digests.keys() & others.keys()) if version == other_version else []
         differing = [end for end in common if digests[end] != others[end]]
         if not differing:
             self.differences.pop(pair, None)

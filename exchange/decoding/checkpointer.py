@@ -14,6 +14,7 @@ from exchange.decoding.decoder import Decoder
 from exchange.decoding.forked_encoding import ChildFailedError, encode_in_child
 from exchange.decoding.snapshot import Part
 from exchange.decoding.snapshot_reading import SnapshotReading
+from exchange.decoding.source_digest import SOURCE_DIGEST
 from exchange.decoding.stored_snapshot import (
     EncodedPart,
     StoredPart,
@@ -79,36 +80,36 @@ class Checkpointer:
 
     # --- finding one
 
-    async def open(self, build: str, since: End, resume: Callable[[Resumption], None]) -> None:
+    async def open(self, version: str, since: End, resume: Callable[[Resumption], None]) -> None:
         """Resume from the latest checkpoint that can be used; where the partition begins when there is none.
 
-        One is refused when it does not verify, and when `resume` raises ValueError: another build has another format.
+        One is refused when it does not verify, and when `resume` raises ValueError: another version has another format.
 
-        It is this copy's own, so that a twin that is wrong stays alone with it. But where another build's stretch ends,
-        at `since`, that build's state is needed, and whichever copy came so far has it.
+        It is this copy's own, so that a twin that is wrong stays alone with it. But where another version ends,
+        at `since`, that version's state is needed, and whichever copy came so far has it.
 
-        What the states of this `build` were is told as if the copy had never stopped, for its twin tells the same.
+        What the states of this `version` were is told as if the copy had never stopped, for its twin tells the same.
         """
         while True:
             await self._clients[COMMAND].opened(self._names)
             await self._clients[STATE].opened(self._snapshots)
             try:
-                await self._find(build, since, resume)
+                await self._find(version, since, resume)
                 return
             except ConnectionError as error:
                 # What a checkpoint names is settled: the next epoch has it, too.
                 self._log.warning("checkpoint not read yet", reason=reason_of(error))
 
-    async def _find(self, build: str, since: End, resume: Callable[[Resumption], None]) -> None:
+    async def _find(self, version: str, since: End, resume: Callable[[Resumption], None]) -> None:
         own = await self._newest(self._names.name, self._names.next)
         for named in own:
-            if named.build == build:
+            if named.version == version:
                 self._remember(cut_of(named).end, named.digest)
         found = own + await self._newest_of_twins()
         found.sort(key=lambda named: (min(cut_of(named).end, since), self._is_own(named), cut_of(named).end))
         for named in found[: -1 - CHECKPOINTS_KEPT : -1]:
             try:
-                resume(await self._load(named, build))
+                resume(await self._load(named, version))
                 return
             except ValueError as error:
                 self._log.warning("checkpoint refused", position=cut_of(named).end, reason=reason_of(error))
@@ -142,12 +143,12 @@ class Checkpointer:
             position = StreamPosition(runs[-1][0] + len(runs[-1][1]))
         return found
 
-    async def _load(self, named: Checkpoint, build: str) -> Resumption:
+    async def _load(self, named: Checkpoint, version: str) -> Resumption:
         stream = snapshot_stream(named.decoder, named.partition, named.tag)
         contents, parts = await SnapshotReading(self._clients[STATE], stream).parts_of(named)
         self.latest = Resumption(cut_of(named), parts)
-        # What another build has written may be spelled otherwise, and what a twin has written is in its own stream.
-        is_known = self._is_own(named) and named.build == build
+        # What another version has written may be spelled otherwise, and what a twin has written is in its own stream.
+        is_known = self._is_own(named) and named.version == version
         self._stored = {part.name: part for part in contents} if is_known else {}
         return self.latest
 
@@ -159,7 +160,7 @@ class Checkpointer:
             return
         known = self._stored if self._names.next % _WHOLE_EVERY else {}
         encoding = self._encode(decoder.snapshot(), known)
-        self._taking = asyncio.get_running_loop().create_task(self._publish(cut, decoder.build, encoding))
+        self._taking = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding))
         self._taking.add_done_callback(self._ended)
 
     def _ended(self, taking: asyncio.Task[None]) -> None:
@@ -187,7 +188,7 @@ class Checkpointer:
             self._taking.cancel()
             self._taking = None
 
-    async def _publish(self, cut: Cut, build: str, encoding: Awaitable[Sequence[EncodedPart]]) -> None:
+    async def _publish(self, cut: Cut, version: str, encoding: Awaitable[Sequence[EncodedPart]]) -> None:
         try:
             parts = await encoding
             stored = [await self._store(part) for part in parts]
@@ -201,7 +202,9 @@ class Checkpointer:
         else:
             digest = digest_of(stored)
             parts_from = min(part.at for part in stored)
-            named = checkpoint(*self._copy, build, places, parts_from, contents_at, len(contents), digest)
+            named = checkpoint(
+                *self._copy, version, SOURCE_DIGEST, places, parts_from, contents_at, len(contents), digest
+            )
             self._clients[COMMAND].stage(self._names, [encode(named)])
             held = self.latest.parts
             data = {part.name: held[part.name] if part.data is None else part.data for part in parts}

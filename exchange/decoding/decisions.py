@@ -20,10 +20,11 @@ _CLASSES: dict[int, type[Decision]] = {
 
 
 class Stretch(NamedTuple):
-    """From input position `first` on, up to the next stretch, the output is what `build` makes of it."""
+    """From input position `first` on, up to the next stretch, the output is what `version` makes of it."""
 
     first: End
-    build: str
+    version: str
+    source_digest: str
 
 
 class Decisions(NamedTuple):
@@ -40,24 +41,13 @@ class Decisions(NamedTuple):
         return self.stretches[-1].first if self.stretches else End(0)
 
     @property
-    def build(self) -> str | None:
-        """The build that is active; None when none is."""
-        return self.stretches[-1].build if self.stretches and not self.suspended else None
+    def version(self) -> str | None:
+        """The version that is active; None when none is."""
+        return self.stretches[-1].version if self.stretches and not self.suspended else None
 
-    def made_by(self, build: str) -> list[tuple[End, End | None]]:
-        """From where to where the output is what a build makes of it; None as an end: up to now.
-
-        Of what came before the first stretch nobody has said whose it is: it counts with that.
-        """
-        if not self.stretches:
-            return [(End(0), None)]
-        firsts = [End(0), *(stretch.first for stretch in self.stretches[1:])]
-        ends = [*firsts[1:], None]
-        return [
-            (first, end)
-            for stretch, first, end in zip(self.stretches, firsts, ends, strict=True)
-            if stretch.build == build and first != end
-        ]
+    def version_at(self, position: int) -> str | None:
+        """Return the version that processed an input position, or None if none had been activated by then."""
+        return next((stretch.version for stretch in reversed(self.stretches) if stretch.first <= position), None)
 
 
 UNDECIDED = Decisions()
@@ -86,8 +76,8 @@ def decisions_about(kind: str, partition: str, decided: Iterable[Decision]) -> D
             suspended = True
         else:
             suspended = False
-            if not stretches or stretches[-1].build != decision.build:
-                stretches.append(Stretch(End(decision.position), decision.build))
+            if not stretches or stretches[-1].version != decision.version:
+                stretches.append(Stretch(End(decision.position), decision.version, decision.source_digest))
     return Decisions(frozenset(quarantined), tuple(stretches), suspended)
 
 

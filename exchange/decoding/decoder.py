@@ -22,8 +22,11 @@ class Decoder(Protocol):
         """The role's name: `matcher`, `partitioner`."""
 
     @property
-    def build(self) -> str:
-        """Digest of the sources that make this function."""
+    def version(self) -> str:
+        """The declared version number; a projection appends `+` and a digest of its filter.
+
+        Decoders of equal kind and version produce equal output and snapshot bytes (docs/decoder-versions.md).
+        """
 
     def reads(self, stream: str) -> bool:
         """Whether records of this stream are input. A decoder does not read its own output streams."""

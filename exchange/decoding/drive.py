@@ -71,7 +71,7 @@ class DecoderDriver:
     async def start(self, decisions: Decisions = UNDECIDED) -> None:
         """Go on from the latest checkpoint, obeying what is decided by now. Its client must be connecting."""
         self._decisions = decisions
-        await self._checkpointer.open(self.decoder.build, decisions.since, self._resume)
+        await self._checkpointer.open(self.decoder.version, decisions.since, self._resume)
         self._clients[self.partition].subscribe(self)
 
     def _resume(self, resumption: Resumption) -> None:
@@ -167,7 +167,7 @@ class DecoderDriver:
             "partition": self.partition,
             "position": self._runner.applied,
             "input_end": self._input_end,
-            "build": decoder.build,
+            "version": decoder.version,
             "rewinds": self._rewinds,
             "stopped": self._stopped,
             **self._checkpointer.facts(),

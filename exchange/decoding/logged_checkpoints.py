@@ -35,7 +35,7 @@ class LoggedCheckpoint(NamedTuple):
 def restore_nearest(log: RecordLog, make: Callable[[], Kind], partition: str, end: End) -> tuple[Kind, Cut]:
     """A decoder at the last checkpoint at or below `end` of its input, whichever copy took it, and the cut there.
 
-    A snapshot that does not verify, that this build cannot read or that was removed is passed over for the one before
+    A snapshot that does not verify, that this version cannot read or that was removed is passed over for the one before
     it; without one the decoder is as new.
     """
     copies = _copies(log, make().kind, partition)

@@ -24,7 +24,7 @@ class _UnderQuarantine:
         self._positions = frozenset(positions)
         self._last = max(positions)
         self.kind = decoder.kind
-        self.build = decoder.build
+        self.version = decoder.version
         self.outputs = self._outputs
 
     def reads(self, stream: str) -> bool:

@@ -51,7 +51,7 @@ class ClockDriver:
             "partition": self._partition,
             "position": self._writer.end,
             "input_end": self._writer.end,
-            "build": "",
+            "version": "",
             "rewinds": 0,
             "age_ns": time.monotonic_ns() - self._ticked_ns,
         }

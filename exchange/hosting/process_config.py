@@ -184,7 +184,7 @@ def _tls(entry: dict[str, Any] | None) -> TlsEntry | None:
 
 
 def _projection(partition: str, into: str, key: str, value: Any) -> ProjectionEntry:
-    """A scope comes back with the tuples that it had: the decoder's build names it."""
+    """A scope comes back with the tuples that it had: the decoder's version names it."""
     return ProjectionEntry(partition, into, key, Scope.of(*value).encoded() if key == SCOPE else value)
 
 
@@ -206,5 +206,5 @@ def _monitor(entry: dict[str, Any] | None) -> MonitorEntry | None:
     if entry is None:
         return None
     roles = {name: tuple(kinds) for name, kinds in entry["decoder_roles"].items()}
-    quiet = tuple(entry.get("without_participants", ()))  # a node of a former build does not name them
+    quiet = tuple(entry.get("without_participants", ()))  # a node of a former version does not name them
     return MonitorEntry(entry["host"], entry["port"], tuple(entry["processes"]), roles, quiet, _tls(entry["tls"]))

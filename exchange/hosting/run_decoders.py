@@ -73,7 +73,7 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
 
 
 class _Decoders:
-    """The decoders of a process: each starts when its build is the active one. `over` ends the process."""
+    """The decoders of a process: each starts when its version is the active one. `over` ends the process."""
 
     def __init__(self, clients: dict[str, StreamClient], config: ProcessConfig) -> None:
         self._drivers: list[DecoderDriver] = []
@@ -92,17 +92,19 @@ class _Decoders:
         await asyncio.gather(*map(self._start, decoders))
 
     async def _start(self, driver: DecoderDriver) -> None:
-        kind, partition, build = driver.decoder.kind, driver.partition, driver.decoder.build
+        kind, partition, version = driver.decoder.kind, driver.partition, driver.decoder.version
         decisions = decisions_about(kind, partition, self._decisions.made)
-        if decisions.build == build:
+        if decisions.version == version:
             await driver.start(decisions)
             return
-        # Two builds must never write into one stream.
+        # Two versions must never write into one stream.
         self._waiting.append(driver)
-        active = "none is" if decisions.build is None else f"{decisions.build[:12]} is"
-        log.error("build is not active", decoder=kind, partition=partition, installed=build, active=decisions.build)
-        activate = f"ordinal admin CONFIG activate {kind} {partition} --build {build[:12]} --why TEXT"
-        driver.stand_still(f"installed build {build[:12]} is not active, {active}: {activate}")
+        active = "none is" if decisions.version is None else f"{decisions.version} is"
+        log.error(
+            "version is not active", decoder=kind, partition=partition, installed=version, active=decisions.version
+        )
+        activate = f"ordinal admin CONFIG activate {kind} {partition} --version {version} --why TEXT"
+        driver.stand_still(f"installed version {version} is not active, {active}: {activate}")
 
     def _decided(self, decision: Decision) -> None:
         """Start what has waited for this; what runs can only obey by starting again, and its process with it."""

@@ -41,7 +41,9 @@ class Checkpoint(NamedTuple):
     decoder: str
     partition: str
     tag: str
-    build: str
+    version: str
+    source_digest: str
+    """Provenance only: identifies the code of the process that took the checkpoint."""
     cut: Sequence[Place]
     parts_from: int
     contents_at: int
@@ -73,7 +75,8 @@ def checkpoint(
     decoder: str,
     partition: str,
     tag: str,
-    build: str,
+    version: str,
+    source_digest: str,
     cut: Sequence[Place],
     parts_from: int,
     contents_at: int,
@@ -82,7 +85,17 @@ def checkpoint(
 ) -> Checkpoint:
     """A Checkpoint with its kind filled in."""
     return Checkpoint(
-        Kind.CHECKPOINT, decoder, partition, tag, build, cut, parts_from, contents_at, contents_pieces, digest
+        Kind.CHECKPOINT,
+        decoder,
+        partition,
+        tag,
+        version,
+        source_digest,
+        cut,
+        parts_from,
+        contents_at,
+        contents_pieces,
+        digest,
     )
 
 

@@ -22,19 +22,21 @@ class PositionQuarantined(NamedTuple):
 
 
 class DecoderActivated(NamedTuple):
-    """From input `position` of `partition` on, the output of decoders of kind `decoder` is what `build` makes of it."""
+    """From input `position` of `partition` on, `version` writes the output of decoders of kind `decoder`."""
 
     kind: int
     decoder: str
     partition: str
     position: int
-    build: str
+    version: str
+    source_digest: str
+    """Provenance only: identifies the code of the process that activated the version."""
     who: str
     why: str
 
 
 class DecoderSuspended(NamedTuple):
-    """Copies of kind `decoder` end where they stand, and none goes on in `partition` until a build is activated."""
+    """Copies of kind `decoder` end where they stand, and none goes on in `partition` until a version is activated."""
 
     kind: int
     decoder: str
@@ -48,9 +50,11 @@ def position_quarantined(decoder: str, partition: str, position: int, who: str, 
     return PositionQuarantined(Kind.POSITION_QUARANTINED, decoder, partition, position, who, why)
 
 
-def decoder_activated(decoder: str, partition: str, position: int, build: str, who: str, why: str) -> DecoderActivated:
+def decoder_activated(
+    decoder: str, partition: str, position: int, version: str, source_digest: str, who: str, why: str
+) -> DecoderActivated:
     """A DecoderActivated with its kind filled in."""
-    return DecoderActivated(Kind.DECODER_ACTIVATED, decoder, partition, position, build, who, why)
+    return DecoderActivated(Kind.DECODER_ACTIVATED, decoder, partition, position, version, source_digest, who, why)
 
 
 def decoder_suspended(decoder: str, partition: str, who: str, why: str) -> DecoderSuspended:

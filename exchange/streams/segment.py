@@ -26,7 +26,7 @@ from exchange.streams.disk import Disk
 from exchange.streams.log_error import LogError
 from exchange.streams.log_table import LogTable, SegmentIndex
 
-SEGMENT_VERSION = 3
+SEGMENT_VERSION = 4
 _INDEX_VERSION = 5
 _MAGIC = b"ORDINALS"
 _HEADER = struct.Struct("<8sIIQ")
@@ -133,7 +133,10 @@ def _open_segment(disk: Disk, path: Path) -> Segment | None:
     if magic != _MAGIC:
         raise LogError(f"{path}: not a segment")
     if version != SEGMENT_VERSION:
-        raise LogError(f"{path}: segment format version {version} is not {SEGMENT_VERSION}")
+        raise LogError(
+            f"{path}: log format {version} is not supported (this release reads format {SEGMENT_VERSION}); "
+            "use a new data directory (--data), or the release that wrote this one"
+        )
     if number != int(match[1]):
         raise LogError(f"{path}: the file says it is segment {number}")
     return Segment(path, number, base)

@@ -8,7 +8,6 @@ rest. docs/rules.md says the rules in full.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from exchange.decoding.build import digest_of_sources
 from exchange.decoding.snapshot import Part
 from exchange.records import clock, epochs, heartbeat, operator_commands, projection, reference_data, trade_tape
 from exchange.records.codec import decode, encode, encode_with_notional
@@ -73,48 +72,9 @@ from exchange.symbol_partition.terms import (
 from exchange.symbol_partition.trading_day import TradingDay
 from exchange.symbol_partition.unread_requests import refusal_of_unread
 
-SOURCES = (
-    "exchange.decoding.snapshot",
-    "exchange.records.clock",
-    "exchange.records.codec",
-    "exchange.records.decimal_text",
-    "exchange.records.end_reasons",
-    "exchange.records.epochs",
-    "exchange.records.heartbeat",
-    "exchange.records.kinds",
-    "exchange.records.operator_commands",
-    "exchange.records.order_entry",
-    "exchange.records.positions",
-    "exchange.records.presence",
-    "exchange.records.projection",
-    "exchange.records.record",
-    "exchange.records.reference_data",
-    "exchange.records.refusals",
-    "exchange.records.routes",
-    "exchange.records.trade_tape",
-    "exchange.symbol_partition.accounts",
-    "exchange.symbol_partition.book",
-    "exchange.symbol_partition.cl_ord_ids",
-    "exchange.symbol_partition.instrument",
-    "exchange.symbol_partition.live_orders",
-    "exchange.symbol_partition.matcher",
-    "exchange.symbol_partition.operator_commands",
-    "exchange.symbol_partition.order_routes",
-    "exchange.symbol_partition.order_rules",
-    "exchange.symbol_partition.presences",
-    "exchange.symbol_partition.reference_data",
-    "exchange.symbol_partition.reject_details",
-    "exchange.symbol_partition.scoped_questions",
-    "exchange.symbol_partition.sent_again",
-    "exchange.symbol_partition.tape_payloads",
-    "exchange.symbol_partition.targets",
-    "exchange.symbol_partition.terms",
-    "exchange.symbol_partition.trading_day",
-    "exchange.symbol_partition.unread_requests",
-)
-"""The modules that make this decoder's function."""
+VERSION = 1
+"""Increment when the output or snapshot bytes of the matcher change (docs/decoder-versions.md)."""
 
-_BUILD = digest_of_sources(SOURCES)
 
 # Plain ints, and local names for what every order touches: the kinds are compared and encoded for each record.
 _NEW_ORDER = int(Kind.NEW_ORDER)
@@ -144,7 +104,7 @@ class Matcher:
     """The decoder of kind `matcher` for one symbol partition; see exchange.decoding.decoder.Decoder."""
 
     kind = "matcher"
-    build = _BUILD
+    version = str(VERSION)
 
     def __init__(self, partition: str) -> None:
         self._to_tape = (partition, _TAPE)
@@ -844,10 +804,10 @@ class Matcher:
         )
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Take the state of a snapshot. ValueError if it is of a format that this build does not read."""
+        """Take the state of a snapshot. ValueError if it is of a format that this version does not read."""
         state = decode(parts[_STATE])
         if state[0] != _SNAPSHOT_FORMAT:
-            raise ValueError(f"matcher snapshot of format {state[0]}; this build reads {_SNAPSHOT_FORMAT}")
+            raise ValueError(f"matcher snapshot of format {state[0]}; this version reads {_SNAPSHOT_FORMAT}")
         _, self._remembered_orders, self._day.time_of_day, self._day.next_end = state[:4]
         presences, accounts, instruments, participants, routes, self._stall_timeout_ns = state[4:]
         self._routes.live.update(routes)

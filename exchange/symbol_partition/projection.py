@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from exchange.decoding.build import digest_of_sources
 from exchange.decoding.snapshot import Part
 from exchange.records import clock, order_entry, trade_tape, user_feed
 from exchange.records.codec import MalformedPayloadError, decode, decode_fields, encode
@@ -25,27 +24,9 @@ from exchange.records.projection import (
 from exchange.records.record import Destination, Draft, Outputs, Record
 from exchange.symbol_partition.copy_scope import Encoded, Scope
 
-SOURCES = (
-    "exchange.decoding.snapshot",
-    "exchange.records.clock",
-    "exchange.records.codec",
-    "exchange.records.kinds",
-    "exchange.records.order_entry",
-    "exchange.records.partitions",
-    "exchange.records.positions",
-    "exchange.records.projection",
-    "exchange.records.record",
-    "exchange.records.reference_data",
-    "exchange.records.refusals",
-    "exchange.records.routes",
-    "exchange.records.trade_tape",
-    "exchange.records.user_feed",
-    "exchange.symbol_partition.copy_scope",
-    "exchange.symbol_partition.projection",
-)
-"""The modules that make this decoder's function, but for the filter, which its build names too."""
+VERSION = 1
+"""Increment when the output or snapshot bytes of any projection change (docs/decoder-versions.md)."""
 
-_BUILD = digest_of_sources(SOURCES)
 _STATE = "state"
 
 
@@ -89,7 +70,7 @@ class Projection:
 
     def __init__(self, name: str, entry: ProjectionEntry) -> None:
         self.kind = kind_of_projection(name)
-        self.build = sha256(f"{_BUILD} {tuple(entry)}".encode()).hexdigest()
+        self.version = f"{VERSION}+{sha256(encode(tuple(entry))).hexdigest()[:12]}"
         self._partition = entry.partition
         self._is_of_members = not is_symbol_partition(entry.partition)
         self._destination = entry.into, projection_stream(entry.partition, name)

@@ -10,7 +10,6 @@ from typing import Any
 
 from msgpack import unpackb
 
-from exchange.decoding.build import digest_of_sources
 from exchange.decoding.snapshot import Part
 from exchange.records import heartbeat, reference_data, trade_tape
 from exchange.records.codec import decode, encode
@@ -21,26 +20,9 @@ from exchange.records.user_feed import EVERYBODY, Liquidity, beacon, not_deliver
 from exchange.symbol_partition.order_rules import decode_input
 from exchange.symbol_partition.reference_data import decode_reference_data
 
-SOURCES = (
-    "exchange.decoding.snapshot",
-    "exchange.records.codec",
-    "exchange.records.heartbeat",
-    "exchange.records.kinds",
-    "exchange.records.order_entry",
-    "exchange.records.positions",
-    "exchange.records.presence",
-    "exchange.records.record",
-    "exchange.records.reference_data",
-    "exchange.records.refusals",
-    "exchange.records.trade_tape",
-    "exchange.records.user_feed",
-    "exchange.symbol_partition.order_rules",
-    "exchange.symbol_partition.reference_data",
-    "exchange.symbol_partition.user_partitioner",
-)
-"""The modules that make this decoder's function."""
+VERSION = 1
+"""Increment when the output or snapshot bytes of the partitioner change (docs/decoder-versions.md)."""
 
-_BUILD = digest_of_sources(SOURCES)
 
 _TRADE = int(Kind.TRADE)
 _FILL = int(Kind.FILL)
@@ -70,7 +52,7 @@ class UserPartitioner:
     """The decoder of kind `partitioner` for one symbol partition; see exchange.decoding.decoder.Decoder."""
 
     kind = "partitioner"
-    build = _BUILD
+    version = str(VERSION)
 
     def __init__(self, partition: str) -> None:
         self._partition = partition
@@ -183,9 +165,9 @@ class UserPartitioner:
         )
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Take the state of a snapshot. ValueError if it is of a format that this build does not read."""
+        """Take the state of a snapshot. ValueError if it is of a format that this version does not read."""
         state = decode(parts[_STATE])
         if state[0] != _SNAPSHOT_FORMAT:
-            raise ValueError(f"partitioner snapshot of format {state[0]}; this build reads {_SNAPSHOT_FORMAT}")
+            raise ValueError(f"partitioner snapshot of format {state[0]}; this version reads {_SNAPSHOT_FORMAT}")
         for participant, user_partition in state[1]:
             self._add_participant(participant, user_partition)

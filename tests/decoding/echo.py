@@ -10,7 +10,7 @@ class Echo:
     """Emits each record to `even` or `odd` of another partition, with a count of all seen. `crash` crashes it."""
 
     kind = "echo"
-    build = "test"
+    version = "test"
 
     def __init__(self) -> None:
         self.seen = 0
@@ -44,9 +44,9 @@ class Echo:
 
 
 class LaterEcho(Echo):
-    """Another build, which does not read the snapshots of the one before it."""
+    """Another version, which does not read the snapshots of the one before it."""
 
-    build = "later"
+    version = "later"
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         raise ValueError("a snapshot of another format")

@@ -36,7 +36,7 @@ async def test_a_checkpoint_names_input_and_outputs_on_both_axes(tmp_path: Path)
     assert named.cut[0] == ("sym-1", None, 10, 10)
     assert sorted(place[:3] for place in named.cut[1:]) == [("user-1", "even", 4), ("user-1", "odd", 5)]
     assert all(end >= 9 for *_, end in named.cut[1:])
-    assert (named.decoder, named.partition, named.tag, named.build) == ("echo", "sym-1", "a", "test")
+    assert (named.decoder, named.partition, named.tag, named.version) == ("echo", "sym-1", "a", "test")
 
 
 async def test_a_copy_that_starts_again_goes_on_from_its_checkpoint_as_if_it_had_never_stopped(tmp_path: Path) -> None:
@@ -92,13 +92,13 @@ async def test_without_a_checkpoint_that_verifies_the_partition_is_read_from_its
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 14)]
 
 
-async def test_a_build_that_cannot_read_the_state_of_another_reads_the_partition(tmp_path: Path) -> None:
+async def test_a_version_that_cannot_read_the_state_of_another_reads_the_partition(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         await run_past(venue, 12, checkpoints=1)
         async with echo_copy(venue, LaterEcho) as driver:
-            assert (driver.facts()["checkpoint"], driver.facts()["build"]) == (0, "later")
+            assert (driver.facts()["checkpoint"], driver.facts()["version"]) == (0, "later")
             await venue.publish(19)
-            await until(lambda: venue.checkpoints()[-1].build == "later")
+            await until(lambda: venue.checkpoints()[-1].version == "later")
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 32)]
 
 
@@ -131,14 +131,14 @@ async def test_naming_a_checkpoint_pins_history_from_its_cut_on_for_the_latest_t
         assert free_point(reader, (NAMES, "checkpoints/echo/sym-1/b"), committed) == 0
 
 
-async def test_a_copy_resumes_from_its_own_checkpoint_unless_another_build_ended_behind_it(tmp_path: Path) -> None:
+async def test_a_copy_resumes_from_its_own_checkpoint_unless_another_version_ended_behind_it(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         await run_past(venue, 12, checkpoints=1)
         async with echo_copy(venue, tag="b") as twin:
             await until(lambda: twin.facts()["checkpoint"] == 10)
             await venue.publish(10)
             await until(lambda: twin.facts()["checkpoint"] == 20)
-        ended = Decisions(stretches=(Stretch(End(0), "old"), Stretch(End(20), "test")))
+        ended = Decisions(stretches=(Stretch(End(0), "old", ""), Stretch(End(20), "test", "")))
         async with echo_copy(venue, decisions=ended) as driver:
             assert driver.facts()["checkpoint"] == 20
         async with echo_copy(venue) as driver:

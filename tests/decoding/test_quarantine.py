@@ -39,27 +39,27 @@ def test_a_decoder_obeys_what_was_decided_about_its_kind_and_its_partition() -> 
         position_quarantined("echo", "sym-1", 7, "ana", ""),
         position_quarantined("echo", "sym-2", 8, "ana", ""),
         position_quarantined("matcher", "sym-1", 9, "ana", ""),
-        decoder_activated("echo", "sym-2", 10, "one", "ana", ""),
+        decoder_activated("echo", "sym-2", 10, "one", "0f", "ana", ""),
         position_quarantined("echo", "sym-1", 11, "ana", ""),
     ]
     assert decisions_about("echo", "sym-1", decided) == Decisions(frozenset((7, 11)))
 
 
-def test_each_build_has_its_stretch_and_none_is_active_while_a_decoder_is_suspended() -> None:
+def test_each_version_has_its_stretch_and_none_is_active_while_a_decoder_is_suspended() -> None:
     decided = [
-        decoder_activated("echo", "sym-1", 0, "one", "ana", ""),
+        decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", ""),
         decoder_suspended("echo", "sym-1", "ana", ""),
-        decoder_activated("echo", "sym-1", 0, "one", "ana", "goes on"),
-        decoder_activated("echo", "sym-1", 40, "two", "ana", ""),
+        decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", "goes on"),
+        decoder_activated("echo", "sym-1", 40, "two", "1e", "ana", ""),
     ]
-    stretches = (Stretch(End(0), "one"), Stretch(End(40), "two"))
+    stretches = (Stretch(End(0), "one", "0f"), Stretch(End(40), "two", "1e"))
     active = decisions_about("echo", "sym-1", decided)
-    assert (active, active.build, active.since) == (Decisions(stretches=stretches), "two", 40)
-    assert [active.made_by(build) for build in ("one", "two", "three")] == [[(0, 40)], [(40, None)], []]
+    assert (active, active.version, active.since) == (Decisions(stretches=stretches), "two", 40)
+    assert [active.version_at(position) for position in (0, 39, 40)] == ["one", "one", "two"]
     suspended = decisions_about("echo", "sym-1", decided[:2])
-    assert (suspended.build, suspended.since, UNDECIDED.build, UNDECIDED.made_by("any")) == (None, 0, None, [(0, None)])
-    back = decisions_about("echo", "sym-1", [*decided, decoder_activated("echo", "sym-1", 70, "one", "ana", "")])
-    assert back.made_by("one") == [(0, 40), (70, None)]
+    assert (suspended.version, suspended.since, UNDECIDED.version, UNDECIDED.version_at(0)) == (None, 0, None, None)
+    back = decisions_about("echo", "sym-1", [*decided, decoder_activated("echo", "sym-1", 70, "one", "0f", "ana", "")])
+    assert (back.version_at(69), back.version_at(70)) == ("two", "one")
 
 
 async def test_a_copy_stands_still_before_the_record_that_crashes_it_and_has_published_all_before(

@@ -237,9 +237,6 @@ def _record(position: int, stream: str, payload: bytes) -> Record:
 
 
 @each_decoder
-def test_the_build_is_a_digest(case: Case) -> None:
-    build = case.make().build
-    assert len(build) == 64
-    assert int(build, 16)
+def test_a_decoder_declares_its_kind_and_version(case: Case) -> None:
     assert case.make().kind == case.name
-    assert build == case.make().build
+    assert case.make().version.partition("+")[0].isdecimal()

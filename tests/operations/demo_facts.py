@@ -73,7 +73,7 @@ def decoder_facts(role: Role, end: int) -> dict[str, Any]:
         "partition": role.partition,
         "position": end,
         "input_end": end,
-        "build": "",
+        "version": "",
         "rewinds": 0,
         "age_ns": 0,
     }

@@ -1,4 +1,4 @@
-"""Builds of decoders: one makes the output at a time, and another takes over at a position that the log names."""
+"""Versions of decoders: one makes the output at a time, and another takes over at a position that the log names."""
 
 import json
 import os
@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from exchange.symbol_partition.matcher import Matcher
+from exchange.decoding.source_digest import SOURCE_DIGEST
+from exchange.symbol_partition.matcher import VERSION, Matcher
 from tests.gateway.fix_client import FixClient, values
 from tests.operations.members import logged_on, logged_on_again
 from tests.operations.running_demo import (
@@ -31,13 +32,14 @@ SUPERSTITION = f"""\
         if quantity == 13:
             return self._refuse(Cause(position, now), entrance, fields, Refusal.QUANTITY_TOO_LARGE)
 {RULE}"""
+NEXT_VERSION = (f"\nVERSION = {VERSION}\n", f"\nVERSION = {VERSION + 1}\n")
 
 
-def decisions(data: Path) -> list[tuple[str, dict[str, Any]]]:
-    """What stands in the command partition about the matcher of sym-1."""
+def decisions(data: Path, decoder: str = "matcher") -> list[tuple[str, dict[str, Any]]]:
+    """What stands in the command partition about a decoder of sym-1."""
     tail = ordinal("tail", str(DEMO), "command", "--stream", "operator", "--json", "--data", str(data))
     payloads = [(line["kind"], line["payload"]) for line in map(json.loads, tail.stdout.splitlines())]
-    return [entry for entry in payloads if (entry[1]["decoder"], entry[1]["partition"]) == ("matcher", "sym-1")]
+    return [entry for entry in payloads if (entry[1]["decoder"], entry[1]["partition"]) == (decoder, "sym-1")]
 
 
 async def outcome(client: FixClient, cl_ord_id: str, terms: str) -> list[str]:
@@ -46,8 +48,8 @@ async def outcome(client: FixClient, cl_ord_id: str, terms: str) -> list[str]:
     return values(await client.frames(1), 150)
 
 
-async def test_another_build_takes_over_where_the_one_before_it_was_stopped(tmp_path: Path) -> None:
-    other = checkout(tmp_path / "other", (MATCHER, RULE, SUPERSTITION))
+async def test_another_version_takes_over_where_the_one_before_it_was_stopped(tmp_path: Path) -> None:
+    other = checkout(tmp_path / "other", (MATCHER, RULE, SUPERSTITION), (MATCHER, *NEXT_VERSION))
     data = tmp_path / "data"
     with running_demo(data) as venue:
         client = await logged_on(venue, "ACME-1")
@@ -57,52 +59,58 @@ async def test_another_build_takes_over_where_the_one_before_it_was_stopped(tmp_
         client = await logged_on_again(venue, client)
         assert await outcome(client, "A2", "buy 13 ALFA 9.90") == ["8"]
         assert await outcome(client, "A3", "sell 12 ALFA 9.90") == ["0"]
-        assert values(await client.frames(2), 11) == ["A1", "A3"], "the book is that of the build before it"
+        assert values(await client.frames(2), 11) == ["A1", "A3"], "the book is that of the version before it"
         client.close()
     first, second = decisions(data)
     assert first == ("decoder_activated", {
-        "decoder": "matcher", "partition": "sym-1", "position": 0, "build": Matcher.build, "who": "config",
-        "why": "installed",
+        "decoder": "matcher", "partition": "sym-1", "position": 0, "version": Matcher.version, "who": "config",
+        "why": "installed", "source_digest": SOURCE_DIGEST,
     })  # fmt: skip
-    assert second[1]["build"] != Matcher.build
-    position, build = second[1]["position"], second[1]["build"]
-    made = "NOT PROVED: what matchers made of sym-1 from position"
-    by_second = ordinal("audit", str(DEMO), "sym-1", "--data", str(data), sources=other)
-    assert (by_second.returncode, by_second.stderr) == (
-        4, f"{made} 0 to {position - 1}: it takes ordinal audit of their build, {Matcher.build[:12]}\n",
-    )  # fmt: skip
-    assert "sym-1 tape: 3 records from 1 on equal what sym-1 derives\n" in by_second.stdout
-    by_first = ordinal("audit", str(DEMO), "sym-1", "--data", str(data))
-    assert (by_first.returncode, by_first.stderr) == (
-        4, f"{made} {position} on: it takes ordinal audit of their build, {build[:12]}\n",
-    )  # fmt: skip
-    assert "sym-1 tape: 1 records equal what sym-1 derives\n" in by_first.stdout
+    assert second[1]["version"] == str(VERSION + 1)
+    assert second[1]["source_digest"] != SOURCE_DIGEST
+    assert len(decisions(data, "partitioner")) == 1, "a source change alone needs no activation"
+    position = second[1]["position"]
+    for sources, span, index, writer, equal in (
+        (other, f"0 to {position - 1}", 0, VERSION, 3),
+        (None, rf"{position} to \d+", 1, VERSION + 1, 1),
+    ):
+        audit = ordinal("audit", str(DEMO), "--data", str(data), sources=sources)
+        assert audit.returncode == 4
+        # There is no line for sym-2: both versions produce the same bytes there, which proves all of it.
+        assert re.fullmatch(
+            rf"NOT PROVED: sym-1 positions {span}: sym-1 position \d+: tape\[{index}\] differs from sym-1 "
+            rf"\(written by version {writer}\); run ordinal audit from a release with matcher version {writer}\n",
+            audit.stderr,
+        )
+        assert f"sym-1 tape: {equal} records equal what sym-1 derives\n" in audit.stdout
 
 
-async def test_a_new_build_installed_under_a_running_venue_makes_nothing_until_it_is_activated(tmp_path: Path) -> None:
+async def test_a_new_version_installed_under_a_running_venue_makes_nothing_until_it_is_activated(
+    tmp_path: Path,
+) -> None:
     installed = checkout(tmp_path / "installed")
     with running_demo(tmp_path / "data", sources=installed) as venue:
         client = await logged_on(venue, "ACME-1")
         assert await outcome(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         matcher = installed / MATCHER
-        matcher.write_text(matcher.read_text().replace(RULE, SUPERSTITION))
+        matcher.write_text(matcher.read_text().replace(RULE, SUPERSTITION).replace(*NEXT_VERSION))
         os.kill(venue.pids()["matcher-b"], signal.SIGKILL)
         stands_still = standing_still(venue, "matcher:sym-1:b")
-        build = stands_still.split()[2]
+        version = stands_still.split()[2]
         assert stands_still == (
-            f"installed build {build} is not active, {Matcher.build[:12]} is: "
-            f"ordinal admin CONFIG activate matcher sym-1 --build {build} --why TEXT"
+            f"installed version {version} is not active, {Matcher.version} is: "
+            f"ordinal admin CONFIG activate matcher sym-1 --version {version} --why TEXT"
         )
         assert await outcome(client, "A2", "buy 13 ALFA 9.80") == ["0"], "its twin goes on"
         admin = ("admin", str(DEMO), "activate", "matcher", "sym-1", "--data", str(venue.data), "--why", "release")
-        wrong = ordinal(*admin, "--build", Matcher.build, sources=installed)
+        wrong = ordinal(*admin, "--version", Matcher.version, sources=installed)
         assert (wrong.returncode, wrong.stderr) == (
-            2, f"--build: {Matcher.build} is not installed here; allowed: {build}\n",
+            2, f"--version: {Matcher.version} is not installed here; allowed: {version}\n",
         )  # fmt: skip
-        done = ordinal(*admin, "--build", build, sources=installed)
+        done = ordinal(*admin, "--version", version, sources=installed)
         assert done.returncode == 0, done.stderr
         assert [line.split(" from position ")[0] for line in done.stdout.splitlines()] == [
-            f"matcher of sym-1: build {build}", f"matcher of sym-2: build {build}",
+            f"matcher of sym-1: version {version}", f"matcher of sym-2: version {version}",
         ]  # fmt: skip
         assert await outcome(client, "A3", "buy 13 ALFA 9.70") == ["8"]
         await client.order("A4", "sell 26 ALFA 9.80")
@@ -128,7 +136,7 @@ def standing_still(venue: RunningVenue, role: str) -> str:
 
 
 def follow_audit(data: Path, sources: Path) -> subprocess.Popen[str]:
-    """A build that runs beside the venue and compares what it would publish with what is published."""
+    """A version that runs beside the venue and compares what it would publish with what is published."""
     command = [ORDINAL, "audit", str(DEMO), "sym-1", "--follow", "--data", str(data)]
     return subprocess.Popen(
         command, env=environment(sources), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -148,8 +156,11 @@ def interrupted_audit(data: Path, sources: Path) -> list[str]:
 
 
 @pytest.mark.long
-async def test_a_build_that_derives_otherwise_what_was_published_may_not_take_over(tmp_path: Path) -> None:
-    other, data = checkout(tmp_path / "other", (MATCHER, RULE, SUPERSTITION)), tmp_path / "data"
+async def test_a_version_that_derives_otherwise_what_was_published_may_not_take_over(tmp_path: Path) -> None:
+    other, data = (
+        checkout(tmp_path / "other", (MATCHER, RULE, SUPERSTITION), (MATCHER, *NEXT_VERSION)),
+        tmp_path / "data",
+    )
     with running_demo(data) as venue:
         client = await logged_on(venue, "ACME-1")
         assert await outcome(client, "A1", "buy 12 ALFA 9.90") == ["0"]
@@ -167,8 +178,8 @@ async def test_a_build_that_derives_otherwise_what_was_published_may_not_take_ov
     refused = ordinal("run", str(DEMO), "--data", str(data), "--port-base", str(venue.port_base), sources=other)
     assert (refused.returncode, refused.stdout) == (1, "")
     told = [line for line in refused.stderr.splitlines() if not line.startswith("{")]
-    assert told[0].startswith("matcher of sym-1: installed build ")
-    assert "may not take over: since the last checkpoint, at 0, the build before it has published" in told[0]
+    assert told[0].startswith("matcher of sym-1: installed version ")
+    assert "may not take over: since the last checkpoint, at 0, the previous version has published" in told[0]
     assert told[1:] == difference.splitlines()
     with running_demo(data):
         pass

@@ -9,6 +9,7 @@ import pytest
 from exchange.decoding.rederive import rederive
 from exchange.records.clock import TICK_PAYLOAD
 from exchange.records.codec import decode_fields, encode
+from exchange.records.decoder_commands import decoder_activated
 from exchange.records.order_entry import OrderType, Side, TimeInForce, new_order
 from exchange.streams.log_reader import open_log
 from exchange.streams.retention import REMOVE
@@ -60,7 +61,7 @@ async def sequence_trade(directory: Path) -> Writes:
 
 
 def audit(directory: Path, only: str | None = None) -> list[AuditedStream]:
-    return audit_venue(demo_venue(), directory, only, lambda name, done, total: None)
+    return audit_venue(demo_venue(), directory, only, lambda name, done, total: None).streams
 
 
 def difference(directory: Path) -> list[str]:
@@ -170,3 +171,25 @@ async def test_a_tool_that_meets_removed_history_says_so_in_one_line(tmp_path: P
     done = ordinal("tail", str(DEMO), "sym-1", "--data", str(tmp_path))
     removed = re.fullmatch(rf"{tmp_path}/log/segment-00000001\.archive: removed from byte \d+ on\n", done.stderr)
     assert (done.returncode, removed is not None) == (1, True), done.stderr
+
+
+async def activate_matcher(directory: Path, *versions: str) -> None:
+    activations = [encode(decoder_activated("matcher", "sym-1", 0, version, "", "ana", "")) for version in versions]
+    await write_log(directory, [("command", "operator", None, activations)])
+
+
+async def test_equal_bytes_prove_the_output_of_another_version(tmp_path: Path) -> None:
+    await sequence_trade(tmp_path)
+    await activate_matcher(tmp_path, "0")
+    assert audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None) == (TAPES[:2], [])
+
+
+async def test_a_mismatch_names_the_version_that_wrote_the_record(tmp_path: Path) -> None:
+    tape = await sequence_input(tmp_path)
+    await write_log(tmp_path, [("sym-1", "tape", "a", [tape[1]])])
+    mismatch = "sym-1 position 17: tape[0] differs from sym-1 (written by version {})"
+    await activate_matcher(tmp_path, "0")
+    report = audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None)
+    assert report.unproved == [("matcher", "sym-1", 0, 18, "0", mismatch.format(0))]
+    await activate_matcher(tmp_path, "0", Matcher.version)
+    assert difference(tmp_path)[0] == mismatch.format(Matcher.version)

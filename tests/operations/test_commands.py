@@ -183,11 +183,11 @@ def test_tls_to_a_port_without_it_is_explained(venue: RunningVenue, tmp_path: Pa
 def test_status_has_processes_partitions_decoders_sessions_and_health(venue: RunningVenue) -> None:
     status = json.loads(ordinal("status", CONFIG, "--data", str(venue.data), "--json").stdout)
     assert sorted(status) == [
-        "clocks", "decoders", "halted", "health", "history", "installed_builds", "partitions", "processes",
+        "clocks", "decoders", "halted", "health", "history", "installed_versions", "partitions", "processes",
         "refused_logons", "sessions",
     ]  # fmt: skip
     assert status["history"] == [{"sequencer": "sequencer", "history": "keep", "free_point": 0, "segments": 0}]
-    assert {decoder["name"]: decoder["build"] for decoder in status["decoders"]} == status["installed_builds"]
+    assert {decoder["name"]: decoder["version"] for decoder in status["decoders"]} == status["installed_versions"]
     assert [(process["name"], process["state"]) for process in status["processes"]] == [
         (name, "running")
         for name in (
@@ -303,7 +303,7 @@ def test_audit_holds_on_a_running_venue(venue: RunningVenue) -> None:
     (tape,) = (entry for entry in audited["streams"] if entry["stream"] == "tape")
     assert (audited["difference"], sorted(tape)) == (
         None,
-        ["equal", "first", "other_builds", "partition", "source", "stream", "unwritten"],
+        ["equal", "first", "other_versions", "partition", "source", "stream", "unwritten"],
     )
 
 

@@ -273,10 +273,10 @@ def test_copies_with_different_states_are_failed_also_while_one_of_them_is_away(
     assert (judged(differ).status, judged(differ).to_json()["state_differences"]) == ("failed", [found])
 
 
-def test_copies_of_two_builds_have_states_that_cannot_be_compared() -> None:
+def test_copies_of_two_versions_have_states_that_cannot_be_compared() -> None:
     def upgrade(answers: Round, now: float) -> None:
         for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
-            decoders_of(answers, process)[0] |= {"digests": [[10, digest]], "build": digest}
+            decoders_of(answers, process)[0] |= {"digests": [[10, digest]], "version": digest}
 
     assert judged(upgrade).status == "ok"
 

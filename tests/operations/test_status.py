@@ -12,9 +12,9 @@ def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
         "health": {"status": "ok", "checks": []},
         "processes": [], "partitions": [], "clocks": [], "sessions": [],
         "decoders": [
-            {"name": "matcher", "partition": "sym-1", "tag": "a", "position": 7, "input_end": 9, "build": "0f" * 32}
+            {"name": "matcher", "partition": "sym-1", "tag": "a", "position": 7, "input_end": 9, "version": "1"}
         ],
-        "installed_builds": {"matcher": "1e" * 32},
+        "installed_versions": {"matcher": "2"},
         "history": [{"sequencer": "sequencer", "history": "archive", "free_point": 5, "segments": 3}],
         "halted": [{"symbol": "X", "partition": "p"}],
         "refused_logons": [
@@ -27,11 +27,11 @@ def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
     assert [line.rstrip() for line in out.getvalue().splitlines()] == [
         "health: ok",
         "decoders",
-        "name     partition  tag  position  behind  build",
-        "matcher  sym-1      a    7         2       0f0f0f0f0f0f",
-        "installed builds",
-        "decoder  build",
-        "matcher  1e1e1e1e1e1e",
+        "name     partition  tag  position  behind  version",
+        "matcher  sym-1      a    7         2       1",
+        "installed versions",
+        "decoder  version",
+        "matcher  2",
         "old history",
         "sequencer  history  segments",
         "sequencer  archive  3",

@@ -116,7 +116,7 @@ async def traded_by(venue: EchoVenue, *makes: Callable[[], Matcher]) -> list[Sta
 
 
 def audited(data: Path) -> list[AuditedStream]:
-    return audit_venue(demo_venue(), data, "sym-1", lambda name, done, total: None)
+    return audit_venue(demo_venue(), data, "sym-1", lambda name, done, total: None).streams
 
 
 def first_difference(data: Path) -> DifferenceError:
@@ -154,7 +154,8 @@ async def test_the_audit_says_which_copy_remembers_wrongly(tmp_path: Path) -> No
     spelled = payload_text(wrong.payload)
     digests = [Checkpoint(*decode_fields(record.payload)).digest.hex() for record in (wrong, right)]
     assert first_difference(tmp_path).lines == (
-        f"command position {wrong.position}: checkpoints/matcher/sym-1/b[1] differs from sym-1",
+        f"command position {wrong.position}: checkpoints/matcher/sym-1/b[1] differs from sym-1 "
+        f"(written by version {Matcher.version})",
         f"  written: {spelled}",
         f"  derived: {spelled.replace(*digests)}",
     )

@@ -222,13 +222,15 @@ def _is_served(client: FixClient, gateway: Any) -> bool:
 
 
 async def _prepare() -> None:
-    """What the node does before anybody may trade: reference data, and the installed builds from the beginning on."""
+    """What the node does before anybody may trade: reference data, and the installed versions from the beginning on."""
     await publish_reference_data(simulated_venue(), DATA)
     async with operator_peer(simulated_venue(), DATA) as peer:
         await peer.open(COMMAND, decoder_commands.STREAM)
         if not await peer.read(COMMAND, decoder_commands.STREAM):
             activated = [
-                encode(decoder_commands.decoder_activated(kind, partition, End(0), make(partition).build, CONFIG, ""))
+                encode(
+                    decoder_commands.decoder_activated(kind, partition, End(0), make(partition).version, "", CONFIG, "")
+                )
                 for partition in simulated_venue().symbol_partitions
                 for kind, make in DECODERS.items()
             ]

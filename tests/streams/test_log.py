@@ -181,9 +181,9 @@ def test_an_unknown_segment_version_is_refused_in_one_line(tmp_path: Path) -> No
     write_two(tmp_path)
     (segment,) = list_segments(DISK, tmp_path / "log")
     whole = bytearray(segment.path.read_bytes())
-    whole[8] = 9
+    whole[8] = 3
     segment.path.write_bytes(whole)
-    with pytest.raises(LogError, match=r"segment-00000001.log: segment format version 9 is not 3$"):
+    with pytest.raises(LogError, match=r"01.log: log format 3 is not supported .* format 4\); use a new data dir"):
         Scribe(tmp_path)
 
 

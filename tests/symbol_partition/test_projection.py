@@ -76,8 +76,8 @@ def test_a_projection_of_a_market_has_every_record_of_its_instrument() -> None:
 
 def test_another_filter_is_another_function() -> None:
     entry = ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")
-    builds = {Projection("one", filtered).build for filtered in (entry, entry, entry._replace(value="BETA"))}
-    assert len(builds) == 2
+    versions = {Projection("one", filtered).version for filtered in (entry, entry, entry._replace(value="BETA"))}
+    assert len(versions) == 2
 
 
 def test_a_projection_reads_no_projection() -> None:

@@ -1,0 +1,47 @@
+"""Record the golden files of new decoder versions (`make golden`)."""
+
+import argparse
+import sys
+
+from exchange.records.codec import encode
+from exchange.records.order_entry import new_order
+from exchange.records.reference_data import instrument_added, participant_added
+from exchange.symbol_partition.cl_ord_ids import PAGE
+from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, path_of, replay, save
+from tests.laws.programs import SequencedPartition, program, user_program
+
+SEED, LENGTH = 0, 600
+
+
+def generate_inputs() -> Inputs:
+    """Generate mixed traffic, and enough unfilled IOC orders to fill a lasting part of the matcher's snapshot."""
+    page = SequencedPartition()
+    page.put("refdata", encode(instrument_added("ALFA", (1, 2, 1, 0), 50)))
+    page.put("refdata", encode(participant_added("ACME", "user-1")))
+    for number in range(PAGE + 2):
+        page.put("orders/ACME/ACME-1", encode(new_order(1, number + 1, f"C{number}", None, "ALFA", 1, 2, 3, 1, 100)))
+    now = page.records[0].event_time  # a constant time compresses better
+    orders = [
+        record._replace(event_time=now, sequencing_time=now) for record in page.records if record.stream != "tape"
+    ]
+    return {"sym-1": program(SEED, LENGTH), "user-1": user_program(SEED, LENGTH), "full-page": orders}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--new-inputs", action="store_true", help="replace the stored inputs with generated ones")
+    arguments = parser.parse_args()
+    for name in CASES:
+        if path_of(name).exists() and (change := find_unversioned_change(load(name), replay(name, load("inputs")))):
+            sys.exit(f"{name}: {change}")
+    if arguments.new_inputs:
+        save("inputs", generate_inputs())
+    for name in CASES:
+        recording = replay(name, load("inputs"))
+        if not path_of(name).exists() or recording != load(name):
+            save(name, recording)
+            print(f"{name}: recorded version {recording['version']}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,89 @@
+"""Golden files: xz-compressed MessagePack that holds stream names and bytes, but no Python names."""
+
+import lzma
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import zip_longest
+from pathlib import Path
+from typing import Any
+
+import msgpack
+
+from exchange.decoding.decoder import Decoder
+from exchange.records.record import Record
+from exchange.symbol_partition.decoders import DECODERS
+from exchange.symbol_partition.projection import ProjectionEntry, make_projection
+from tests.laws.programs import DESK
+
+DIRECTORY = Path(__file__).parent
+SNAPSHOT_INTERVAL = 400
+QUARANTINE_INTERVAL = 25
+
+Inputs = Mapping[str, Sequence[Any]]
+"""The fields of each input record, by input name."""
+
+
+def _projection(entry: ProjectionEntry) -> tuple[str, Callable[[], Decoder]]:
+    return entry.partition, partial(make_projection, "golden", entry)
+
+
+CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
+    **{kind: ("sym-1", partial(make, "sym-1")) for kind, make in DECODERS.items()},
+    "matcher-full-page": ("full-page", partial(DECODERS["matcher"], "sym-1")),
+    "projection-scope": _projection(DESK),
+    **{
+        f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))
+        for partition, key, value in (
+            ("sym-1", "instrument", "ALFA"),
+            ("sym-1", "account", "HOUSE"),
+            ("sym-1", "fills_of", "ACME"),
+            ("sym-1", "records", "trade"),
+            ("user-1", "account", "HOUSE"),
+            ("user-1", "fills_of", "ACME"),
+        )
+    },
+}
+"""The input name and the decoder of each golden file."""
+
+
+def path_of(name: str) -> Path:
+    return DIRECTORY / f"{name}.msgpack.xz"
+
+
+def load(name: str) -> Any:
+    return msgpack.unpackb(lzma.decompress(path_of(name).read_bytes()), use_list=False)
+
+
+def save(name: str, content: object) -> None:
+    path_of(name).write_bytes(lzma.compress(msgpack.packb(content)))
+
+
+def replay(name: str, inputs: Inputs) -> dict[str, Any]:
+    """Run a case with the installed code and return the content of its golden file."""
+    source, make = CASES[name]
+    decoder = make()
+    return {"version": decoder.version, "events": tuple(_run(decoder, [Record(*row) for row in inputs[source]]))}
+
+
+def _run(decoder: Decoder, records: Sequence[Record]) -> Iterator[tuple[Any, ...]]:
+    for record in records:
+        if decoder.reads(record.stream):
+            if record.position % QUARANTINE_INTERVAL == 0:
+                yield from (("quarantine", record.position, *output) for output in decoder.refuse_unread(*record))
+            yield from (("output", record.position, *output) for output in decoder.outputs(*record))
+        if record.position % SNAPSHOT_INTERVAL == 0 or record is records[-1]:
+            for part in decoder.snapshot():
+                yield "snapshot", record.position, (part.name, part.lasting), part.encode()
+
+
+def find_unversioned_change(recorded: Mapping[str, Any], replayed: Mapping[str, Any]) -> str | None:
+    """Describe the first difference between two recordings, unless the version number has increased."""
+    old, new = (int(recording["version"].partition("+")[0]) for recording in (recorded, replayed))
+    if new <= old:
+        for expected, actual in zip_longest(recorded["events"], replayed["events"]):
+            if expected != actual:
+                return (
+                    f"behaviour differs from version {old}; if intended, increment VERSION and run `make golden`\n"
+                    f"  recorded: {expected!r:.600}\n  replayed: {actual!r:.600}"
+                )
+    return None

@@ -1,0 +1,36 @@
+"""A decoder's output and snapshot bytes change only with its version (docs/decoder-versions.md)."""
+
+import pytest
+
+from exchange.records.codec import decode_fields
+from exchange.records.kinds import Kind
+from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, replay
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_decoder_reproduces_its_golden_file(name: str) -> None:
+    recorded, replayed = load(name), replay(name, load("inputs"))
+    assert replayed["version"] == recorded["version"], "record the new version with `make golden`"
+    if change := find_unversioned_change(recorded, replayed):
+        pytest.fail(change)
+    assert {event for event, *_ in recorded["events"]} == {"output", "quarantine", "snapshot"}
+
+
+def test_golden_files_cover_every_output_kind() -> None:
+    payloads = [payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"]
+    output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
+    assert {decode_fields(payload)[0] for payload in payloads} == output_kinds
+
+
+def test_golden_files_cover_a_lasting_snapshot_part() -> None:
+    assert any(lasting for event, _, (_, lasting), _ in load("matcher-full-page")["events"] if event == "snapshot")
+
+
+def test_golden_files_stay_small() -> None:
+    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 150_000
+
+
+@pytest.mark.parametrize(("version", "is_allowed"), [("1", False), ("2", False), ("2+0f", False), ("3", True)])
+def test_changed_bytes_require_a_higher_version(version: str, is_allowed: bool) -> None:
+    change = find_unversioned_change({"version": "2", "events": ()}, {"version": version, "events": (b"new",)})
+    assert (change is None) == is_allowed
