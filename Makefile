@@ -11,7 +11,7 @@ INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_BENCH := $(VENV)/.installed-bench
 
-.PHONY: run test test-long golden oracle simulate fuzz check bench clean bytecode
+.PHONY: run test test-long soak golden oracle simulate fuzz check bench clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG)
@@ -23,10 +23,14 @@ check: $(INSTALLED_TEST)
 
 # In two lanes; tests/conftest.py says what may run beside each other.
 test: check system-packages bytecode
-	$(BIN)/pytest -m "not long" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
+	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
 
 test-long: $(INSTALLED_TEST) system-packages bytecode
-	$(BIN)/pytest -m long
+	$(BIN)/pytest -m "long and not soak"
+
+# Not in CI: the full kill matrix, every simulator mutation and 2,000 simulator seeds.
+soak: $(INSTALLED_TEST) system-packages bytecode
+	$(BIN)/pytest -m soak
 
 # Record the golden files of a new decoder version (docs/decoder-versions.md).
 golden: $(INSTALLED_TEST)

@@ -18,6 +18,7 @@ from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, venue_on
 from tests.processes.audits import assert_audit_holds
 from tests.processes.sent_again import accepted_ids, order_ids, without_an_answer
+from tests.soak import soak_after
 
 RATE, SECONDS = 4_000, 4
 BREAKS_AFTER_S = 1.5
@@ -67,7 +68,7 @@ async def send_again(venue: VenueProcess, rest: OrderProgram) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", soak_after(1, range(3)))
 async def test_a_killed_gateway_loses_no_order_and_doubles_none(seed: int, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
@@ -84,7 +85,7 @@ async def test_a_killed_gateway_loses_no_order_and_doubles_none(seed: int, scrat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", soak_after(1, range(2)))
 @pytest.mark.parametrize("breaks", [terminate, kill_everything])
 async def test_a_venue_that_ends_in_a_burst_and_starts_again_loses_no_order_and_doubles_none(
     breaks: Callable[[VenueProcess], Awaitable[None]], seed: int, scratch: Path

@@ -17,6 +17,7 @@ from tests.processes.audits import assert_audit_holds
 from tests.processes.members import Copier, Member, Told, Trader
 from tests.processes.test_kills import running_pid
 from tests.processes.told_by_the_log import MASS_ANSWERS, copied_of, reports_in, told_to
+from tests.soak import soak_after
 
 DEADLINE_S = 60
 LIMITS = {"deaths_per_minute": 1_000, "checkpoint_records": 3_000}
@@ -172,7 +173,7 @@ async def test_eight_sessions_outlive_gateways(scratch: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", soak_after(1, range(3)))
 async def test_two_hundred_sessions_and_fifty_drop_copies_outlive_every_process(seed: int, scratch: Path) -> None:
     network = Network(participants=50, sessions_each=4, copies=50, canceled_after_s=1, limits=LIMITS)
     await endure(scratch, network, GATEWAYS + OTHERS, seed, seconds=30, rate=400, pause_s=0.1)

@@ -19,6 +19,7 @@ from bench.report_check import check_run
 from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, running_venue
 from tests.processes.audits import assert_audit_holds
+from tests.soak import soak_after
 
 RATE = 5_000
 SECONDS = 5
@@ -27,7 +28,7 @@ DEADLINE_S = 60
 CHECKPOINT_RECORDS = 3_000
 MSG_SEQ_NUM = re.compile(rb"\x0134=(\d+)\x01")
 EXEC_ID = re.compile(rb"\x0117=([^\x01]+)\x01")
-PROCESSES = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "clock-a", "clock-b", "sequencer", "monitor")
+PROCESSES = ("partitioner-a", "clock-a", "monitor", "matcher-a", "matcher-b", "partitioner-b", "clock-b", "sequencer")
 PAIRS = (
     ("matcher-a", "matcher-b"),
     ("partitioner-a", "partitioner-b"),
@@ -44,8 +45,8 @@ async def test_a_kill_under_load_loses_nothing_and_doubles_nothing(process: str,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2, 7))
-@pytest.mark.parametrize("process", PROCESSES)
+@pytest.mark.parametrize("seed", soak_after(1, range(2, 7)))
+@pytest.mark.parametrize("process", soak_after(3, PROCESSES))
 async def test_twenty_kills_of_each_process_lose_nothing_and_double_nothing(
     process: str, seed: int, scratch: Path
 ) -> None:
@@ -53,7 +54,7 @@ async def test_twenty_kills_of_each_process_lose_nothing_and_double_nothing(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("processes", PAIRS, ids="+".join)
+@pytest.mark.parametrize("processes", soak_after(4, PAIRS), ids="+".join)
 async def test_kills_of_two_processes_at_once_lose_nothing_and_double_nothing(
     processes: tuple[str, ...], scratch: Path
 ) -> None:

@@ -9,9 +9,11 @@ import pytest
 
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.simulation import simulate
+from tests.soak import soak_after
 
 SEEDS = 100
-MORE_SEEDS = 2_000
+LONG_SEEDS = 400
+SOAK_SEEDS = 2_000
 ROOT = Path(__file__).parents[2]
 
 
@@ -22,7 +24,9 @@ def simulated(*options: str, hash_seed: str = "0") -> subprocess.CompletedProces
     )  # fmt: skip
 
 
-@pytest.mark.parametrize("seeds", [SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "seeds", [SEEDS, pytest.param(LONG_SEEDS, marks=pytest.mark.long), pytest.param(SOAK_SEEDS, marks=pytest.mark.soak)]
+)
 def test_whatever_breaks_no_rule_is_broken_and_everybody_is_answered(seeds: int) -> None:
     run = simulated("--seeds", str(seeds))
     assert run.returncode == 0, run.stdout + run.stderr
@@ -36,7 +40,7 @@ def test_a_seed_is_one_run_whatever_the_hashes() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", MUTATIONS)
+@pytest.mark.parametrize("name", soak_after(2, MUTATIONS))
 def test_a_rule_that_is_broken_on_purpose_is_noticed(name: str) -> None:
     for seed in range(1_000):  # the rarest is noticed in one of a hundred
         if simulate(seed, name).failure is not None:
