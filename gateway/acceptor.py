@@ -131,7 +131,7 @@ class Acceptor:
         At a limit, one unauthenticated connection is evicted: the new one only if there is no other.
         """
         peer = transport.get_extra_info("peername")
-        connection.address = peer[0] if peer else ""  # none: it is gone already
+        connection.address = peer[0] if peer else ""  # the peer has already disconnected
         if self._is_too_fast(connection.address):
             self._evict(connection, SessionRefusal.CONNECTING_TOO_FAST)
             return False

@@ -26,7 +26,7 @@ from gateway.delivery import instant
 from gateway.fix.dictionary import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
 from gateway.fix.fields import printable_value
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.refusal_table import ALWAYS_EXPLAINED, SessionRefusal, code_of
+from gateway.fix.refusal_table import LOGOUT_REQUIRED, SessionRefusal, code_of
 from gateway.fix.session_events import (
     ApplicationMessage,
     Event,
@@ -298,15 +298,15 @@ class FixConnection(asyncio.Protocol):
         """Its number must outlive every crash: shown twice it would lock a stock client out.
 
         A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
-        numbers. It gets a Logout only for ALWAYS_EXPLAINED codes, and those reports are then sent again.
+        numbers. It gets a Logout only for LOGOUT_REQUIRED codes, and those reports are then sent again.
         """
         is_owed = self._acceptor.is_owed(session, owned)
-        must_explain = code_of(refusal) in ALWAYS_EXPLAINED
-        if is_owed and not must_explain and not owned.fix.logon_requests_reset:
+        requires_logout = code_of(refusal) in LOGOUT_REQUIRED
+        if is_owed and not requires_logout and not owned.fix.logon_requests_reset:
             return
         owned.fix.refuse_logon(refusal, instant())
         self._journal(owned)
-        if is_owed and must_explain:
+        if is_owed and requires_logout:
             self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.owe_again()])
         await self._acceptor.journal_client.settled(owned.journal_writer)
         self._write(owned.fix.data_to_send())
@@ -505,13 +505,13 @@ class FixConnection(asyncio.Protocol):
     def check_stalls(self, timeout_ms: int, now: Instant) -> None:
         """Announce partitions that have stalled or recovered, and disconnect the client if the connection is blocked.
 
-        A client whose journal cannot be written receives nothing. Orders in a socket that is not being read would
-        look new after the stall, and trade.
+        A connection is blocked if its journal cannot be written, so that no News can be sent, or if it has reached
+        `in_flight_orders`, so that unread orders would appear new after the stall and trade.
         """
         session, owned = self._session, self._owned
         if session is None or owned is None or not owned.fix.established:
             return
-        if not self._had_backlog:  # for a whole interval, in which the socket was read
+        if not self._had_backlog:  # no input has waited since the previous check
             self._backlog_since = None
         self._had_backlog = owned.fix.has_inbound_gap or not _BACKLOG_HOLDS.isdisjoint(self._held)
         detector = self._stalls(session)

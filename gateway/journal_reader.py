@@ -51,7 +51,7 @@ async def read_records(client: StreamClient, partition: str, stream: str, first:
 async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes], int]:
     """Return the last readable SessionState of a journal with the records that follow it without a gap.
 
-    Also return the number of records from there to `end`. It is 0 unless the operator has accepted damage to them.
+    Also return the number of unusable records, from the gap to `end`: 0 unless the operator has accepted damage.
     """
     # A session that was released ends with a state, so the last record is usually enough.
     start, stop = end - 1, end
@@ -81,7 +81,7 @@ async def used_from(
     is_removed = False
     async for _, payload in _kept_records(client, session, place, end):
         if payload is None:
-            is_removed = True  # `state` still applies if it is of the current numbering, which no reset has ended
+            is_removed = True  # keep `state`: if it has the current session epoch, the gap contains no reset
             continue
         fields = decode(payload)
         if fields[0] == Kind.SESSION_STATE:

@@ -43,6 +43,7 @@ from gateway.fix.dictionary import (
 )
 from gateway.fix.fields import (
     DECIMAL_DIGITS,
+    MAX_ECHO_BYTES,
     Fields,
     NotANumberError,
     OffUnitError,
@@ -55,7 +56,7 @@ from gateway.fix.limits import DEFAULT_LIMITS
 from gateway.fix.refusal_table import SessionRefusal
 from gateway.fix.routing import ROUTING_TAGS
 from gateway.fix.session_events import ApplicationMessage, UnusualOrder
-from gateway.fix.unusual_orders import VALUE_BYTES, ZERO, term_not_offered
+from gateway.fix.unusual_orders import ZERO, term_not_offered
 
 APPLICATION_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
@@ -66,7 +67,7 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 """What an order-entry session takes that is about many orders."""
 
 _SIDES = {b"%d" % side: int(side) for side in Side}
-# Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). Its reject has 7 (undisclosed).
+# Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _ORDER_TYPES = {b"%d" % order_type: int(order_type) for order_type in OrderType}
 _TIMES_IN_FORCE = {b"%d" % time_in_force: int(time_in_force) for time_in_force in TimeInForce}
@@ -76,7 +77,7 @@ _RESTING_ORDER_TYPES = {b"%d" % _LIMIT: _LIMIT}
 _RESTING_TIMES_IN_FORCE = {b"%d" % time: int(time) for time in (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)}
 _NEW_ORDER = int(Kind.NEW_ORDER)
 _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
-_VALID_NUMBERS = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
+_ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _NUMBERS_KEPT = 16_384
 
 
@@ -127,7 +128,7 @@ _SCOPES = {
     ORDER_MASS_CANCEL_REQUEST: (b"530", {b"%X" % scope: scope for scope in range(1, 13)}),
     ORDER_MASS_STATUS_REQUEST: (b"585", {b"%d" % scope: scope for scope in range(1, 11)}),
 }
-"""The tag with the scope of a mass request, and the number in records of each scope that FIX defines."""
+"""The tag with the scope of a mass request, and a map from its FIX values to the integers stored in records."""
 _REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790")
 
 
@@ -137,7 +138,7 @@ class _UnacceptableError(Exception):
     def __init__(self, refusal: Refusal, value: bytes = b"", explanation: bytes = b"") -> None:
         super().__init__(refusal.name)
         self.refusal = refusal
-        self.detail = b"; ".join(filter(None, (value[:VALUE_BYTES], explanation))).decode("latin-1")
+        self.detail = b"; ".join(filter(None, (value[:MAX_ECHO_BYTES], explanation))).decode("latin-1")
 
 
 class OrderEntry:
@@ -311,8 +312,8 @@ class OrderEntry:
             time_in_force = _TIMES_IN_FORCE.get(fields.get(b"59", b"0"))
             quantity = listing.lots.get(fields.get(b"38", b""))
             price = listing.ticks.get(fields.get(b"44", b""))
-            is_unknown = side is None or time_in_force is None or quantity is None or price is None
-            if order_type != _LIMIT or is_unknown or not_offered or (listing.base_currency and b"15" in fields):
+            is_uncached = side is None or time_in_force is None or quantity is None or price is None
+            if order_type != _LIMIT or is_uncached or not_offered or (listing.base_currency and b"15" in fields):
                 order_type, time_in_force, quantity, price = _terms(
                     fields, listing, _ORDER_TYPES, _TIMES_IN_FORCE, not_offered
                 )
@@ -532,11 +533,11 @@ def _list_allowed(values: Mapping[bytes, int]) -> bytes:
 def _find_conflict(fields: Fields, listing: _Listing, order_type: int) -> bytes | None:
     """Describe a field that the venue cannot honor with this order type or instrument. None if there is none."""
     if order_type != _LIMIT and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
-        return b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:VALUE_BYTES]
+        return b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:MAX_ECHO_BYTES]
     # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
     base = listing.base_currency
     if base and fields.get(b"15", base) != base:
-        return b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:VALUE_BYTES], base)
+        return b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:MAX_ECHO_BYTES], base)
     return None
 
 
@@ -552,12 +553,12 @@ def _units_of(
     try:
         number = parse_units(text, mantissa, decimals)
     except NotANumberError:
-        raise _UnacceptableError(refusals.malformed, text, _VALID_NUMBERS) from None
+        raise _UnacceptableError(refusals.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
     except OffUnitError:
         unit_size = b"%b size %b" % (refusals.unit, decimal_text(mantissa, decimals))
         raise _UnacceptableError(refusals.off_unit, text, unit_size) from None
     if not number:
-        raise _UnacceptableError(refusals.malformed, text, _VALID_NUMBERS)
+        raise _UnacceptableError(refusals.malformed, text, _ALLOWED_NUMBERS_TEXT)
     return _keep(known, text, number)
 
 

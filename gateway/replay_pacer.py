@@ -8,9 +8,9 @@ from typing import Any
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 
 _BURST_NS = 5_000_000
-"""Most loop time that can be saved up. It lets a replay get its share when a busy loop wakes it late."""
-_LEAST_BATCH_NS = 100_000
-"""Least charge for a batch, so that a replay also yields in virtual time, where work takes no time."""
+"""Maximum accumulated credit. It lets a replay get its share when a busy loop wakes it late."""
+_MIN_BATCH_NS = 100_000
+"""Minimum charge for a batch, so that a replay also yields in simulated time, where work takes no time."""
 
 
 class ReplayPacer:
@@ -43,7 +43,7 @@ class ReplayPacer:
 
     async def pause(self) -> None:
         """Sleep if replays have used more than their share. Call it after each batch, inside `meter`."""
-        self._credit_ns -= max(self._take_elapsed(), _LEAST_BATCH_NS)
+        self._credit_ns -= max(self._take_elapsed(), _MIN_BATCH_NS)
         if self._credit_ns < 0:
             await asyncio.sleep(-self._credit_ns * (100 - self._percent) / self._percent / NANOSECONDS_PER_SECOND)
 

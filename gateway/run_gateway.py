@@ -263,8 +263,9 @@ class Gateway:
             await delivery.ready.wait()
         if self._opening:
             await asyncio.wait(self._opening.values())
-        # A gateway that starts during a stall must not accept orders. Checking all detectors starts all timeouts.
-        while False in [each.stalls.has_status(instant().monotonic) for each in self._deliveries.values()]:  # noqa: ASYNC110
+        # A gateway that starts during a stall must not accept orders.
+        # A detector's timeout starts at its first check, so this test must not short-circuit.
+        while False in [each.stalls.is_initialized(instant().monotonic) for each in self._deliveries.values()]:  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         port = await self.acceptor.listen(entry.host, entry.port, _tls(entry))
         if entry.echoes:

@@ -24,7 +24,7 @@ class PartitionSettings(Protocol):
     """The reference data of one symbol partition that stall detection uses."""
 
     stall_timeout_ms: int | None
-    """None until reference data sets it; the partition then never counts as stalled."""
+    """None until reference data sets it. Without a timeout, the partition never counts as stalled."""
 
     @property
     def instruments(self) -> Mapping[str, object]:
@@ -36,7 +36,8 @@ class StallDetector:
 
     def __init__(self, partitions: Mapping[str, PartitionSettings]) -> None:
         self._partitions = partitions
-        self._current_at: dict[str, int] = {}
+        self._last_tick_at: dict[str, int] = {}
+        """By partition: the estimated monotonic time of the last acknowledged tick. `_tick_times` has it in UTC."""
         self._recovering_since: dict[str, int] = {}
         self._reopened_at: dict[str, int] = {}
         self._tick_times: dict[str, int] = {}
@@ -53,13 +54,13 @@ class StallDetector:
         elif now - self._recovering_since.get(partition, now) >= _REOPEN_DELAY_NS:
             del self._recovering_since[partition]
             self._reopened_at[partition] = now
-        self._current_at[partition] = now - lag
+        self._last_tick_at[partition] = now - lag
         self._tick_times[partition] = tick_time
 
     def stalled_partitions(self, now: int, since: int | None = None) -> list[str]:
         """Return the symbol partitions for which new orders and replaces must be rejected.
 
-        For orders that may have been waiting from the time `since`, this includes partitions that recovered after it.
+        `since` is when the orders began to wait in the gateway. Partitions that recovered after that are included.
         """
         return [
             partition
@@ -72,9 +73,11 @@ class StallDetector:
     def _is_overdue(self, partition: str, now: int) -> bool:
         timeout_ms = self._partitions[partition].stall_timeout_ms
         # A new partition has one timeout, from the first check, to deliver its first heartbeat.
-        return timeout_ms is not None and now - self._current_at.setdefault(partition, now) > timeout_ms * _MILLISECOND
+        return (
+            timeout_ms is not None and now - self._last_tick_at.setdefault(partition, now) > timeout_ms * _MILLISECOND
+        )
 
-    def has_status(self, now: int) -> bool:
+    def is_initialized(self, now: int) -> bool:
         """Return whether every monitored partition has either delivered a recent heartbeat or timed out."""
         stalled = self.stalled_partitions(now)
         return all(

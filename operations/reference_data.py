@@ -233,7 +233,7 @@ def missing_records(venue: Venue, told: Mapping[str, Sequence[bytes]]) -> dict[s
             *missing,
             *missing_scopes(venue, partition, told[partition]),
             *_schedule(venue, told[partition]),
-            *_update_stall_timeout(venue, told[partition]),
+            *_missing_stall_timeout(venue, told[partition]),
         ]
         for partition, missing in missing_at_start(venue, published).items()
     }
@@ -245,7 +245,7 @@ def _schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetScheduleSet]
     return [] if ["", *told][-1] == venue.session_reset else [reset_schedule_set(venue.session_reset)]
 
 
-def _update_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
+def _missing_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
     """Return the record that sets the configured stall timeout, unless that value is already in force."""
     configured = venue.limits[STALL_TIMEOUT_MS]
     published = [entry.value for entry in map(decode_reference_data, payloads) if _is_stall_timeout(entry)]

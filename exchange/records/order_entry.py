@@ -35,7 +35,7 @@ BOOK_SIDES: Mapping[int, int] = {int(side): int(Side.BUY if side is Side.BUY els
 """Maps each supported Side to BUY or SELL. A short sale matches as a sell and keeps its own value in reports."""
 
 SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F G".split(), 1))
-"""Every Side(54) of FIX 4.4, by its number in records. A reject repeats the side even if it is not supported."""
+"""Every Side(54) of FIX 4.4, keyed by the integer stored in records. Rejects echo unsupported sides too."""
 
 
 class OrderState(IntEnum):

@@ -280,7 +280,7 @@ class StreamClient(asyncio.Protocol):
         """Some records of one stream from `first` on, and whether they reach its present end; `most` will do.
 
         ConnectionError when the sequencer is away; HistoryRemovedError when `first` was removed by retention, LogError
-        when the disk has spoiled it, RecordsLostError once the operator has accepted that;
+        when it is damaged, RecordsLostError once the operator has accepted the loss;
         StreamClientError when the sequencer refuses.
         """
         kind, body = await self._ask(FrameType.READ, partition, stream, first, most)

@@ -158,7 +158,7 @@ class LogReader:
         """The first unaccepted damage found in each segment. The scrubber clears it."""
 
     def report_damage(self, damage: Damage) -> None:
-        """Keep damage for the health check, unless the operator has accepted it."""
+        """Record damage for the health check, unless the operator has accepted it."""
         if damage.segment not in self.damage and not damage.is_accepted(self.disk):
             self.damage[damage.segment] = damage
 
@@ -202,7 +202,7 @@ class LogReader:
                     if header.partition != partition or not runs:
                         continue
                     if skipped and runs[0].first > next_:
-                        raise self._describe_loss(skipped, runs[0].first)
+                        raise self._build_loss_error(skipped, runs[0].first)
                     skipped.clear()
                     if runs[-1].end > next_:
                         next_ = runs[-1].end
@@ -210,12 +210,12 @@ class LogReader:
             if skipped:
                 table = self._table(place) if place < last else self.table
                 if table.stream_end(partition, stream) > next_:
-                    raise self._describe_loss(skipped, table.stream_end(partition, stream))
+                    raise self._build_loss_error(skipped, table.stream_end(partition, stream))
             if place >= last:
                 return
             place += 1
 
-    def _describe_loss(self, skipped: list[Damage], end: int) -> LogError:
+    def _build_loss_error(self, skipped: list[Damage], end: int) -> LogError:
         for damage in skipped:
             if not damage.is_accepted(self.disk):
                 return LogError(str(damage))
@@ -412,7 +412,7 @@ class LogReader:
     def _read(
         self, segment: Segment, offset: int, stop: int, skipped: list[Damage] | None = None
     ) -> Iterator[LoggedBlock]:
-        """Yield intact blocks. Damage is reported, then added to `skipped` or, without that, raised as LogError."""
+        """Yield intact blocks. Report damage and append it to `skipped`; raise LogError if `skipped` is None."""
         for found in salvage_blocks(self.disk, segment, offset, stop):
             if not isinstance(found, Damage):
                 yield found

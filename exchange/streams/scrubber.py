@@ -11,13 +11,13 @@ from exchange.streams.segment import Segment
 from exchange.telemetry.log import logger
 
 _STEP_BYTES = 8 * 1024
-"""Verified between two pauses. The scrub shares its loop with the order path."""
+"""Bytes verified between pauses. The scrub shares its loop with the order path."""
 _INTERVAL_S = 1.0
 log = logger()
 
 
 class Scrubber:
-    """Keeps `LogReader.damage` current. `reader` returns the reader, which a committer replaces when it cuts a tail."""
+    """Keeps `LogReader.damage` current. `reader` is a callable because truncating a log replaces its reader."""
 
     def __init__(self, reader: Callable[[], LogReader], bytes_per_s: int) -> None:
         self._reader = reader

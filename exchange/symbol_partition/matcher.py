@@ -50,7 +50,7 @@ from exchange.symbol_partition.order_rules import (
 )
 from exchange.symbol_partition.presences import Disconnect, Presences
 from exchange.symbol_partition.reference_data import decode_reference_data
-from exchange.symbol_partition.reject_details import describe_limit, describe_order
+from exchange.symbol_partition.reject_details import describe_limit, describe_mismatch
 from exchange.symbol_partition.scoped_questions import OrdersInScope, question_in_scope
 from exchange.symbol_partition.sent_again import ORDERS, decode_sent_again, is_stale
 from exchange.symbol_partition.tape_payloads import NOBODY, Asked, Cause, Entrance
@@ -153,7 +153,7 @@ class Matcher:
                 self._routes.live[position] = route
                 self._routes.participants.add(entrance.participant)
         kind = fields[0]
-        if now - event_time > self._stall_timeout_ns and _can_trade(fields):
+        if now - event_time > self._stall_timeout_ns and _is_order_or_replace(fields):
             told = self._reject_late(Cause(position, now), event_time, entrance, fields)
         elif kind == _NEW_ORDER and is_new_order(fields):
             told = self._enter(position, now, entrance, fields)
@@ -432,7 +432,7 @@ class Matcher:
         target = None if ids is None else find_target(ids, orig_cl_ord_id, order_position)
         refusal = _refusal_of_request(entrance, cl_ord_id) or _refusal_of_target(target, symbol, side)
         if refusal is not None:
-            detail = describe_order(refusal, target)
+            detail = describe_mismatch(refusal, target)
             return self._refuse_request(Kind.CANCEL_REFUSED, cause, entrance, fields, target, refusal, detail)
         assert ids is not None and target is not None and target.order is not None
         order = target.order
@@ -459,7 +459,7 @@ class Matcher:
         target = None if entrance.ids is None else find_target(entrance.ids, orig_cl_ord_id, order_position)
         refusal = self._refusal_of_replacement(entrance, fields, target)
         if refusal is not None:
-            detail = describe_order(refusal, target)
+            detail = describe_mismatch(refusal, target)
             if not detail and symbol in self.instruments:
                 detail = describe_limit(refusal, self.instruments[symbol], quantity, price)
             return self._refuse_request(Kind.REPLACE_REFUSED, cause, entrance, fields, target, refusal, detail)
@@ -717,7 +717,7 @@ class Matcher:
             return self._tell_status(cause, entrance, by_id)
         if _is_held_back(fields):
             return self._refuse_unacceptable(cause, stream, entrance, fields)
-        if cause.now - event_time > self._stall_timeout_ns and _can_trade(fields):
+        if cause.now - event_time > self._stall_timeout_ns and _is_order_or_replace(fields):
             return self._reject_late(cause, event_time, entrance, fields)
         canceled_at = self._presences.canceled_at(entrance.participant, entrance.session)
         if _refusal_of_request(entrance, cl_ord_id) is None and is_stale(again, cause.now, canceled_at):
@@ -855,7 +855,7 @@ def _refusal_of_request(entrance: Entrance, cl_ord_id: str) -> Refusal | None:
     return Refusal.DUPLICATE_CL_ORD_ID if entrance.ids.knows(cl_ord_id) else None
 
 
-def _can_trade(fields: tuple[Any, ...]) -> bool:
+def _is_order_or_replace(fields: tuple[Any, ...]) -> bool:
     """Return whether a record is a well-formed new order or replace."""
     return is_new_order(fields) if fields[0] == _NEW_ORDER else fields[0] == _REPLACE_ORDER and is_replace_order(fields)
 

@@ -233,7 +233,8 @@ def refusal_of_replacement_terms(
     if time_in_force not in _RESTING_TIMES_IN_FORCE:
         return Refusal.UNSUPPORTED_TIME_IN_FORCE
     # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
-    price, quantity = 1 if price is None else price, 1 if quantity is None else quantity
+    price = 1 if price is None else price
+    quantity = 1 if quantity is None else quantity
     return refusal_of_terms(order_type, GOOD_TILL_CANCEL, price, quantity, limits)
 
 

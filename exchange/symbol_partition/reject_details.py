@@ -16,8 +16,8 @@ def describe_limit(refusal: Refusal, instrument: Instrument, quantity: int | Non
     return ""
 
 
-def describe_order(refusal: Refusal, target: Target | None) -> str:
-    """Return the order's values that a cancel or a replace failed to repeat. Empty for other reasons."""
+def describe_mismatch(refusal: Refusal, target: Target | None) -> str:
+    """Describe the order's values that a cancel or replace must match. Empty for other reasons."""
     if target is None:
         return ""
     terms = target.terms

@@ -33,7 +33,8 @@ _DELIMITERS = b"=\x01"
 _FRAMING_TAGS = (b"8", b"9", b"35")
 _FAULTS_READ = 64
 """Behind so many faults nothing more of a message is read: each costs more than a sound field."""
-_PRINTED_BYTES = 64
+MAX_ECHO_BYTES = 64
+"""A reject text or log line repeats at most this many bytes of a value."""
 _TAG_DIGITS = 9
 """Longest tag read: engines hold tags, and RefTagID(371), in 32 bits."""
 
@@ -178,13 +179,13 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
 def printable_value(fields: Fields, tag: bytes) -> str | None:
     """Return a tag's value, escaped and truncated for a log line or Text(58); None if the tag is absent.
 
-    Credentials are redacted. A value is cut at `=`: after a wrong delimiter it includes the fields that follow.
+    Credentials are redacted. A value is cut at `=`, because after a wrong delimiter it may include a password field.
     """
     if tag not in fields:
         return None
     if tag in CREDENTIAL_TAGS:
         return "<redacted>"
-    start = fields[tag][:_PRINTED_BYTES].partition(b"=")[0]
+    start = fields[tag][:MAX_ECHO_BYTES].partition(b"=")[0]
     return ascii(start.decode("latin-1"))[1:-1] + ("" if start == fields[tag] else "...")
 
 

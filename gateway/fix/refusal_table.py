@@ -384,7 +384,7 @@ def code_of(text: str) -> str:
     return text.partition(":")[0]
 
 
-ALWAYS_EXPLAINED: Final = frozenset(
+LOGOUT_REQUIRED: Final = frozenset(
     (
         SessionRefusal.MSG_SEQ_NUM_TOO_LOW.name,
         SessionRefusal.RESET_NEEDS_34_1.name,

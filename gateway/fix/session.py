@@ -53,7 +53,7 @@ from gateway.fix.message_rules import (
 )
 from gateway.fix.outbound_frames import FrameParts
 from gateway.fix.receipt import Receipt
-from gateway.fix.refusal_table import ALWAYS_EXPLAINED, SessionRefusal, code_of
+from gateway.fix.refusal_table import LOGOUT_REQUIRED, SessionRefusal, code_of
 from gateway.fix.rendering import OURS, Rendering
 from gateway.fix.resends import GapFill, Resends
 from gateway.fix.routing import routed_back
@@ -281,11 +281,11 @@ class Session:
         """Refuse the Logon with a Logout that carries `text`. Only our own number moves: the Logout takes one.
 
         A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
-        of a missed message. The exceptions are ALWAYS_EXPLAINED and a peer that is resetting its sequence numbers.
+        of a missed message. The exceptions are LOGOUT_REQUIRED and a peer that is resetting its sequence numbers.
         """
         if self._state is not State.LOGON_RECEIVED:
             return
-        if self.lacks_receipt and not self.logon_requests_reset and code_of(text) not in ALWAYS_EXPLAINED:
+        if self.lacks_receipt and not self.logon_requests_reset and code_of(text) not in LOGOUT_REQUIRED:
             self._fail(text)
             return
         self._send(LOGOUT, _text_field(text), now)

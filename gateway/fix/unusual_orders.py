@@ -17,7 +17,7 @@ from gateway.fix.dictionary import (
     ORDER_MASS_CANCEL_REQUEST,
     ORDER_MASS_STATUS_REQUEST,
 )
-from gateway.fix.fields import SOH, Fields
+from gateway.fix.fields import MAX_ECHO_BYTES, SOH, Fields
 from gateway.fix.routing import ROUTING_TAGS
 from gateway.fix.session_events import ApplicationMessage, RoutedMessage, UnusualOrder
 
@@ -162,9 +162,6 @@ JUDGED_BY_VALUE: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, b"43",
 ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
 """Many clients send zero in a numeric field that does not apply."""
 
-VALUE_BYTES: Final = 64
-"""A reject text repeats at most this many bytes of a value."""
-
 
 def application_message(
     msg_seq_num: int, msg_type: bytes, fields: Fields, session_epoch: int, ignored: frozenset[bytes] = frozenset()
@@ -200,7 +197,7 @@ def term_not_offered(msg_type: bytes, fields: Fields) -> bytes | None:
         if not all(item in defaults for item in value.split(b" ")):
             name = b"%b(%b)" % (TAG_NAMES[tag].encode(), tag) if tag in TAG_NAMES else b"tag " + tag
             alternative = b" or send " + b" or ".join(defaults) if defaults else b""
-            return b"%b=%b; omit it%b" % (name, value[:VALUE_BYTES], alternative)
+            return b"%b=%b; omit it%b" % (name, value[:MAX_ECHO_BYTES], alternative)
     return None
 
 

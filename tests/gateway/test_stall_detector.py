@@ -45,10 +45,10 @@ def test_a_lagging_partition_stalls_although_heartbeats_arrive() -> None:
 
 def test_the_status_is_unknown_until_the_first_heartbeat_or_the_timeout() -> None:
     detector = make_detector()
-    assert not detector.has_status(0)
+    assert not detector.is_initialized(0)
     detector.on_heartbeat("sym-1", 7, 7, 100 * MS)
-    assert not detector.has_status(3_000 * MS)
-    assert detector.has_status(3_001 * MS)
+    assert not detector.is_initialized(3_000 * MS)
+    assert detector.is_initialized(3_001 * MS)
     assert detector.stalled_partitions(3_001 * MS) == ["sym-2"]
 
 
