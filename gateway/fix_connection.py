@@ -25,6 +25,7 @@ from gateway.credentials import NotCheckedError, may_come_from
 from gateway.delivery import instant
 from gateway.fix.dictionary import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
 from gateway.fix.fields import printable_value
+from gateway.fix.fields import parse_timestamp
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.refusal_table import LOGOUT_REQUIRED, SessionRefusal, code_of
 from gateway.fix.session_events import (
@@ -413,7 +414,11 @@ class FixConnection(asyncio.Protocol):
             event.msg_type != ORDER_MASS_STATUS_REQUEST
             or owned.mass_requests.being_listed(now.monotonic) < self._acceptor.limits.mass_status_requests
         )
-        stalled = self._stalls(session).stalled_partitions(now.monotonic, self._backlog_since)
+        since = self._backlog_since
+        if event.fields.get(b"43") == b"Y":  # it may have waited in the client's engine during a stall
+            age = parse_timestamp(event.fields[b"52"]) - parse_timestamp(event.fields[b"122"])
+            since = (since or now.monotonic) - age
+        stalled = self._stalls(session).stalled_partitions(now.monotonic, since)
         outcome, too_much = let_through(
             self._acceptor.order_entry, session, event, owned.fix.asked_until, now.monotonic, has_room, stalled
         )

@@ -30,7 +30,7 @@ _PLACEHOLDER = re.compile(r"<([A-Z]+)(?:([+-]\d+))?>")
 _TIMESTAMP = r"\d{8}-\d\d:\d\d:\d\d(?:\.\d{1,9})?"
 _WHOLE_SECONDS = len("YYYYMMDD-HH:MM:SS")
 _FRAMING = ("9", "10")
-_SECRETS = ("554", "925", "96")
+_SECRETS = ("554", "925", "96", "1402", "1404")
 """Password, NewPassword and RawData, which may be one."""
 _RAW_DATA_LENGTH = re.compile(r"95=(\d{1,9})")
 

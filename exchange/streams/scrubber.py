@@ -25,7 +25,10 @@ class Scrubber:
 
     async def run(self) -> None:
         """Scrub, and recheck known damage, until cancelled."""
-        await asyncio.gather(self._scrub(), self._watch())
+        try:
+            await asyncio.gather(self._scrub(), self._watch())
+        except Exception as error:  # trading continues without the scrub
+            log.error("log scrub stopped; restart the process to resume it", exc_info=error)
 
     async def _scrub(self) -> None:
         while True:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.operations.running_demo import RunningVenue, running_demo
+from tests.operations.running_demo import RunningVenue, running_demo, wait_until_healthy
 
 pytestmark = pytest.mark.long
 
@@ -70,11 +70,16 @@ async def test_a_stopped_sequencer_disconnects_the_client_and_its_order_is_rejec
         client = await log_on_and_offer(venue)
         with suspended(venue, "sequencer"):
             await client.order("LATE", "buy 1 ALFA 10")
+            during_stall = utc_now()
             assert values(await client.until_closed(), 150) == []
             await asyncio.sleep(1)  # the stall began slightly before the order arrived
-        reject = (await (await log_on(venue)).until("|11=LATE|"))[-1]
+        wait_until_healthy(venue.port_base + 80)
+        client = await log_on(venue)
+        reject = (await client.until("|11=LATE|"))[-1]
         assert "|150=8|39=8|103=8|" in reject
         assert "|58=LATE_ORDER: " in reject
+        await client.send(client.order_frame("RESENT", "buy 1 ALFA 10", f"43=Y|122={during_stall}|"))
+        assert "|379=RESENT|380=0|58=GATE_CLOSED: " in (await client.until("=RESENT|"))[-1]
 
 
 async def test_an_order_that_waited_in_the_socket_of_a_stopped_gateway_is_rejected(tmp_path: Path) -> None:
