@@ -49,8 +49,9 @@ fuzz: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.fuzzing --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
 
 # Some of it: make bench ONLY=codec,venue
+# Compare with another commit in alternating runs: make bench BASELINE=HEAD~1
 bench: $(INSTALLED_BENCH) bytecode
-	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY))
+	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE))
 
 # A venue starts a dozen processes at once: none of them should compile what the others compile too.
 bytecode: | $(BIN)/pip

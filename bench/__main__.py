@@ -52,20 +52,23 @@ def run(
     only: Annotated[str, typer.Option(help=f"Parts to measure, of {', '.join(PARTS)}.")] = DEFAULT,
     orders: Annotated[int, typer.Option(min=1_000, help="Orders of the end-to-end run.")] = ORDERS,
     out: Annotated[Path, typer.Option(help="Directory of latest.json and, while they run, of the venues' data.")] = OUT,
+    baseline: Annotated[str, typer.Option(help="Compare with this commit instead of measuring parts.")] = "",
 ) -> None:
     """Measure the venue and its peers on this machine, all in this run."""
     names = only.split(",")
     unknown = [name for name in names if name not in PARTS]
     if unknown:
         raise typer.BadParameter(f"no part {unknown[0]}; allowed: {', '.join(PARTS)}")
+    parts = {name: PARTS[name] for name in names}
+    if baseline:
+        parts = {"baseline": Part("bench.baseline", lambda orders, scratch: (baseline, orders // 4, scratch))}
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     console = Console()
     if LOAD_AT_START > BUSY_LOAD:
         console.print(f"others are busy here (load {LOAD_AT_START}): figures will be too low", style="yellow")
     results: dict[str, Any] = {}
-    for name in names:
+    for name, part in parts.items():
         console.print(f"measuring {name} ...", style="dim")
-        part = PARTS[name]
         try:
             module = import_module(part.module)
         except ModuleNotFoundError as error:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
@@ -98,11 +99,14 @@ def running_venue(scratch: Path, config: Path = CONFIG) -> Iterator[VenueProcess
 
 
 @contextmanager
-def venue_on(data: Path, log: Path, config: Path = CONFIG) -> Iterator[VenueProcess]:
-    """Start a venue on a data directory, whatever it holds; it is stopped on leaving and its data stays."""
+def venue_on(data: Path, log: Path, config: Path = CONFIG, tree: Path | None = None) -> Iterator[VenueProcess]:
+    """Start a venue on a data directory, and stop it on exit. `tree` is a source tree to run instead of this one."""
     port_base = free_port_base(PORT_OFFSETS)
-    ordinal = Path(sys.executable).with_name("ordinal")
-    command = [str(ordinal), "run", str(config), "--data", str(data), "--port-base", str(port_base)]
+    ordinal = [str(Path(sys.executable).with_name("ordinal"))]
+    if tree is not None:
+        module, main = tomllib.loads((tree / "pyproject.toml").read_text())["project"]["scripts"]["ordinal"].split(":")
+        ordinal = ["env", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
+    command = [*ordinal, "run", str(config), "--data", str(data), "--port-base", str(port_base)]
     with log.open("ab") as output:
         supervisor = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True

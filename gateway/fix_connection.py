@@ -24,8 +24,7 @@ from exchange.telemetry.reasons import kind_and_reason, place_of, reason_of
 from gateway.credentials import NotCheckedError, may_come_from
 from gateway.delivery import instant
 from gateway.fix.dictionary import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
-from gateway.fix.fields import printable_value
-from gateway.fix.fields import parse_timestamp
+from gateway.fix.fields import parse_timestamp, printable_value
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.refusal_table import LOGOUT_REQUIRED, SessionRefusal, code_of
 from gateway.fix.session_events import (
