@@ -20,6 +20,7 @@ check: $(INSTALLED_TEST)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(BIN)/lint-imports --no-cache --no-logo
 
 # In two lanes; tests/conftest.py says what may run beside each other.
 test: check system-packages bytecode
@@ -38,7 +39,7 @@ golden: $(INSTALLED_TEST)
 
 # The matcher against its slow twin for as long as one likes: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)
-	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/symbol_partition/test_matcher_against_oracle.py
+	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/exchange/symbol_partition/matching/test_matcher_against_oracle.py
 
 # The whole venue in simulated time, on simulated machines that fail: make simulate SEEDS=2000 SEED_START=0
 simulate: $(INSTALLED_TEST)

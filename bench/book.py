@@ -159,7 +159,7 @@ def run_engine(name: str, events: int) -> Outcome:
 
 def run_size(size: int) -> float:
     """Microseconds per operation (cancel, add, add, trade) of our book with so many orders resting."""
-    from exchange.symbol_partition.book import Book, Order
+    from exchange.symbol_partition.book.order_book import Book, Order
 
     book = Book("BNCH")
     choice = random.Random(SEED)
@@ -193,8 +193,8 @@ def _resting_price(choice: random.Random, number: int) -> int:
 
 
 def run_ordinal(program: Program) -> Outcome:
-    """`exchange.symbol_partition.book`, the order numbers mapped to orders as a matcher does."""
-    from exchange.symbol_partition.book import Book, Order
+    """`exchange.symbol_partition.book.order_book`, the order numbers mapped to orders as a matcher does."""
+    from exchange.symbol_partition.book.order_book import Book, Order
 
     book = Book("BNCH")
     bids, asks = book.bids, book.asks

@@ -14,11 +14,11 @@ from multiprocessing import get_context
 
 import uvloop
 
-from exchange.decoding.forked_encoding import encode_in_child
-from exchange.records import reference_data
+from exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from exchange.records.codec import encode
-from exchange.records.order_entry import OrderType, Side, TimeInForce, cancel_order, new_order, order_stream
-from exchange.symbol_partition.matcher import Matcher
+from exchange.records.trading import reference_data
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, cancel_order, new_order, order_stream
+from exchange.symbol_partition.matching.matcher import Matcher
 
 RESTING, ENDED = 100_000, 50_000
 PARTICIPANTS = ("ACME", "BOLT", "CRUX", "DUNE")

@@ -12,9 +12,9 @@ from bench import report_encoders
 from bench.fix_text import VENUE, frame, new_order_body
 from bench.tables import table
 from bench.timing import microseconds_per_call
-from gateway.fix.fields import FieldFault, split_fields
-from gateway.fix.framing import Framing
-from gateway.fix.layouts import Layout, Layouts
+from gateway.fix.codec.fields import FieldFault, split_fields
+from gateway.fix.codec.framing import Framing
+from gateway.fix.codec.layouts import Layout, Layouts
 
 ORDER_BYTES = 171
 MESSAGE_BYTES_LIMIT = 4096

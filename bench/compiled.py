@@ -34,16 +34,16 @@ WARM_UP_ORDERS = 4_000
 # Cores only: a class of asyncio's stays as it is, and so does an enumeration that has a constructor.
 HOT_MODULES = {
     "exchange/records": ("codec",),
-    "exchange/streams": ("access", "appender", "block", "block_reader", "positional_rule", "wire"),
+    "exchange/streams": ("access", "local/appender", "positional_rule"),
+    "exchange/streams/local/protocol": ("block", "block_reader", "wire"),
     "exchange/decoding": ("runner",),
-    "exchange/symbol_partition": (
-        "book", "cl_ord_ids", "instrument", "matcher", "order_rules", "tape_payloads", "targets", "terms",
-        "trading_day", "user_partitioner",
-    ),
-    "gateway": ("order_entry", "reports"),
-    "gateway/fix": (
-        "execution_report", "fields", "framing", "inbound_gap", "layouts", "message_rules", "outbound_frames",
-        "outbound_references", "resends", "session", "session_events", "transitions", "unidentified_connection",
+    "exchange/symbol_partition": ("order_rules", "user_partitioner"),
+    "exchange/symbol_partition/book": ("instrument", "order_attributes", "order_book"),
+    "exchange/symbol_partition/matching": ("cl_ord_ids", "matcher", "order_lookup", "tape_payloads", "trading_day"),
+    "gateway": ("messages/execution_report", "order_entry/converter", "reports/recipients"),
+    "gateway/fix/codec": ("fields", "framing", "layouts", "message_rules", "messages", "outbound_frames"),
+    "gateway/fix/session": (
+        "events", "inbound_gap", "outbound_references", "resends", "session", "transitions", "unidentified_connection",
     ),
 }  # fmt: skip
 _MYPY_CONFIG = "[mypy]\nstrict = True\n[mypy-msgpack.*]\nignore_missing_imports = True\n"

@@ -12,12 +12,12 @@ from fixcore.message.message import Message as FixcoreMessage
 
 from bench.fix_text import HEARTBEAT_SECONDS, VENUE, frame, utc_timestamp
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import OrderType, Side, TimeInForce
-from exchange.records.trade_tape import OrderAccepted
-from exchange.records.user_feed import Fill, Liquidity
-from gateway.fix.execution_report import RENDERERS
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.trade_tape import OrderAccepted
+from exchange.records.trading.user_feed import Fill, Liquidity
 from gateway.fix.instant import Instant
-from gateway.fix.session import Session
+from gateway.fix.session.session import Session
+from gateway.messages.execution_report import RENDERERS
 
 MEMBER = "ACME-1"
 SYMBOL_PARTITION = "sym-1"

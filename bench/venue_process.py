@@ -18,7 +18,7 @@ from typing import Any
 from bench.loopback_ports import HOST, free_port_base
 from bench.network_config import Network
 from bench.venue_config import CONFIG, DROP_COPY_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS
-from exchange.telemetry.facts import Facts, ask_facts
+from exchange.telemetry.status import Facts, ask_facts
 
 OPEN_DEADLINE_S = 60.0
 STOP_DEADLINE_S = 30.0

@@ -3,11 +3,11 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
-from exchange.records import operator_commands, reference_data
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd
-from exchange.records.reference_data import (
+from exchange.records.trading import operator_commands, reference_data
+from exchange.records.trading.reference_data import (
     CopyScopeSet,
     InstrumentAdded,
     LimitSet,
@@ -17,16 +17,16 @@ from exchange.records.reference_data import (
     SessionRemoved,
     Units,
 )
-from exchange.streams.block_reader import BlockReader, ReadGapError, ReadRun
-from exchange.streams.client import StreamClient
 from exchange.streams.levels import SETTLED
-from exchange.symbol_partition.copy_scope import Scope
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.protocol.block_reader import BlockReader, ReadGapError, ReadRun
+from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.reset_schedule import ScheduledResets
-from gateway.session_journal import SCHEDULE, Resets
+from gateway.sessions.journal import SCHEDULE, Resets
+from gateway.sessions.reset_schedule import ScheduledResets
 
 OnSession = Callable[[str], None]
 """Told the session's name."""

@@ -18,31 +18,32 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
-from exchange.records.reference_data import STALL_TIMEOUT_MS
+from exchange.records.trading.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.tls import server_context
-from exchange.telemetry.facts import Facts
 from exchange.telemetry.log import logger
-from gateway.acceptor import Acceptor
-from gateway.cancel_on_disconnect import CancelOnDisconnect
-from gateway.copy_acceptor import TAKEN_TYPES, CopyAcceptor, CopyTaker
-from gateway.credentials import LogonLimits
-from gateway.delivery import Delivery, instant
-from gateway.echo import ECHOED_TYPES
-from gateway.echo_acceptor import EchoAcceptor, EchoTaker
+from exchange.telemetry.status import Facts
+from gateway.clock import instant
+from gateway.drop_copy.acceptor import TAKEN_TYPES, CopyAcceptor, CopyTaker
+from gateway.drop_copy.scope_history import ScopeHistory
+from gateway.echo.acceptor import EchoAcceptor, EchoTaker
+from gateway.echo.replies import ECHOED_TYPES
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
-from gateway.fix.refusal_table import SessionRefusal
-from gateway.fix.throttle import Throttle
-from gateway.fix_connection import STALL_CHECK_MS
+from gateway.fix.reject_reasons import SessionRefusal
 from gateway.operator_reader import OperatorReader, reference_data_known
-from gateway.order_entry import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
-from gateway.passwords import first_password
-from gateway.replay_pacer import ReplayPacer
-from gateway.scope_history import ScopeHistory
-from gateway.served_session import ServedSession
-from gateway.session_journal import Resets
-from gateway.stall_detector import StallDetector
-from gateway.taking_over import Taker
+from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
+from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
+from gateway.reports.dispatcher import Delivery
+from gateway.reports.replay_pacer import ReplayPacer
+from gateway.reports.stall_detector import StallDetector
+from gateway.sessions.acquirer import Taker
+from gateway.sessions.context import ServedSession
+from gateway.sessions.credentials import LogonLimits
+from gateway.sessions.journal import Resets
+from gateway.sessions.passwords import first_password
+from gateway.sessions.throttle import Throttle
+from gateway.transport.acceptor import Acceptor
+from gateway.transport.fix_connection import STALL_CHECK_MS
 
 _LOGOUT_S = 2.0
 _FIRST_HEARTBEAT_POLL_S = 0.01

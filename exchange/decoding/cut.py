@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from exchange.records.checkpoints import Checkpoint, Place
+from exchange.records.platform.checkpoints import Checkpoint, Place
 from exchange.records.positions import End, Nanoseconds, Position
 from exchange.records.record import Destination
 

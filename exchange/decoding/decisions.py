@@ -4,11 +4,11 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from exchange.records.codec import decode
-from exchange.records.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, PositionQuarantined
 from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, PositionQuarantined
 from exchange.records.positions import End
-from exchange.streams.log_reader import RecordLog
+from exchange.streams.local.storage.log_reader import RecordLog
 
 Decision = PositionQuarantined | DecoderActivated | DecoderSuspended
 

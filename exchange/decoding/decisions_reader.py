@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable
 
 from exchange.decoding.decisions import Decision, decode_decision
-from exchange.records.decoder_commands import STREAM
 from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import STREAM
 from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.block_reader import BlockReader, ReadRun
-from exchange.streams.client import StreamClient
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 
 
 class DecisionsReader:

@@ -3,10 +3,10 @@
 import asyncio
 import time
 
-from exchange.records.clock import STREAM, TICK_PAYLOAD
-from exchange.streams.client import StreamClient
+from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
+from exchange.streams.local.client import StreamClient
 from exchange.symbol_partition.clock_pair import TICK_INTERVAL_MS, Clock
-from exchange.telemetry.facts import Facts
+from exchange.telemetry.status import Facts
 
 _HALF_NS = TICK_INTERVAL_MS * 1_000_000 // 2
 

@@ -15,13 +15,13 @@ import uvloop
 
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
-from exchange.streams.client import StreamClient
-from exchange.streams.disk import Disk
 from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.storage.disk import Disk
 from exchange.streams.log_error import LogError
-from exchange.telemetry.facts import Facts, serve_facts
 from exchange.telemetry.log import last_error, logger, set_up_logging
 from exchange.telemetry.reasons import reason_of
+from exchange.telemetry.status import Facts, serve_facts
 
 log = logger()
 

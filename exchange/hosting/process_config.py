@@ -11,11 +11,11 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from exchange.records.reference_data import NO_OPTIONS, SessionOptions
+from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from exchange.streams.access import Access
-from exchange.streams.address import SequencerAddress
+from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.copy_scope import Scope
+from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from exchange.hosting.process import Stop, code_of_log_error, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
-from exchange.streams.disk import DISK, Disk
-from exchange.streams.log_copy import Leader, LogCopy
+from exchange.streams.local.replication.log_follower import Leader, LogCopy
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.scrubber import Scrubber
 from exchange.streams.log_error import LogError
-from exchange.streams.scrubber import Scrubber
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.unix_sockets import listen_unix

@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import Iterable
 from functools import partial
 
+from exchange.decoding.checkpoints.forked_encoding import encode_here, encode_in_child
 from exchange.decoding.decisions import Decision, decisions_about
 from exchange.decoding.decisions_reader import DecisionsReader
-from exchange.decoding.drive import DecoderDriver
-from exchange.decoding.forked_encoding import encode_here, encode_in_child
+from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.clock_driver import ClockDriver
 from exchange.hosting.process import (
@@ -22,12 +22,12 @@ from exchange.hosting.process import (
 )
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.records.partitions import COMMAND
-from exchange.streams.client import StreamClient
 from exchange.streams.levels import SEQUENCED
+from exchange.streams.local.client import StreamClient
 from exchange.symbol_partition.decoders import decoders_with
-from exchange.symbol_partition.matcher import Matcher
-from exchange.telemetry.facts import Facts
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
+from exchange.telemetry.status import Facts
 
 log = logger()
 

@@ -8,23 +8,23 @@ from pathlib import Path
 
 from exchange.hosting.process import Stop, code_of_log_error, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
-from exchange.records import operator_commands, reference_data
-from exchange.records.checkpoints import STREAMS
 from exchange.records.partitions import COMMAND, is_symbol_partition
-from exchange.streams.accepted_loss import find_decision, forget_decision
+from exchange.records.platform.checkpoints import STREAMS
+from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.access import AccessTable
-from exchange.streams.address import SequencerAddress
-from exchange.streams.committer_link import CommitterLink
-from exchange.streams.disk import DISK, Disk
 from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.local.replication.accepted_loss import find_decision, forget_decision
+from exchange.streams.local.replication.committer_link import CommitterLink
+from exchange.streams.local.replication.repair import LogLostError, mark_as_run, repair
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer_peer import HELLO_S, Peer
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.retainer import Retainer
+from exchange.streams.local.storage.retention import Retention
+from exchange.streams.local.storage.scrubber import Scrubber
 from exchange.streams.log_error import LogError
-from exchange.streams.log_reader import log_directory
-from exchange.streams.repair import LogLostError, mark_as_run, repair
-from exchange.streams.retainer import Retainer
-from exchange.streams.retention import Retention
-from exchange.streams.scrubber import Scrubber
-from exchange.streams.sequencer import Sequencer
-from exchange.streams.sequencer_peer import HELLO_S, Peer
 from exchange.streams.tls import streams_context, watch_handshakes
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of

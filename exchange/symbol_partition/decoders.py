@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from exchange.decoding.decoder import Decoder
-from exchange.symbol_partition.matcher import Matcher
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import ProjectionEntry, kind_of_projection, make_projection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 

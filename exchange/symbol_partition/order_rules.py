@@ -11,9 +11,9 @@ from typing import Any, Protocol
 from msgpack import unpackb
 
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import BOOK_SIDES, SIDE_CODES, OrderType, TimeInForce
-from exchange.records.presence import DisconnectCompleted, GatewayAlive, SessionGone, SessionPresent
-from exchange.records.refusals import Refusal
+from exchange.records.trading.connection_state import DisconnectCompleted, GatewayAlive, SessionGone, SessionPresent
+from exchange.records.trading.order_entry import BOOK_SIDES, SIDE_CODES, OrderType, TimeInForce
+from exchange.records.trading.reject_reasons import Refusal
 
 LARGEST_INT = 2**63 - 1
 """No int in a record is larger, except a Notional, so that any reader can keep it in 64 bits, signed."""

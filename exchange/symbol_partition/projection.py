@@ -9,11 +9,10 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from exchange.decoding.snapshot import Part
-from exchange.records import clock, order_entry, trade_tape, user_feed
 from exchange.records.codec import MalformedPayloadError, decode, decode_fields, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import is_symbol_partition
-from exchange.records.projection import (
+from exchange.records.platform.projection import (
     STREAMS,
     not_projected,
     projected,
@@ -22,7 +21,8 @@ from exchange.records.projection import (
     scope_projection_of,
 )
 from exchange.records.record import Destination, Draft, Outputs, Record
-from exchange.symbol_partition.copy_scope import Encoded, Scope
+from exchange.records.trading import clock, order_entry, trade_tape, user_feed
+from exchange.symbol_partition.drop_copy_scope import Encoded, Scope
 
 VERSION = 1
 """Increment when the output or snapshot bytes of any projection change (docs/decoder-versions.md)."""

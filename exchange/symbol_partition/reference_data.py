@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Any, Final
 
 from exchange.records.kinds import Kind
-from exchange.records.reference_data import (
+from exchange.records.trading.reference_data import (
     NO_OPTIONS,
     AccountAdded,
     CopyScopeSet,

@@ -11,12 +11,12 @@ from typing import Any
 from msgpack import unpackb
 
 from exchange.decoding.snapshot import Part
-from exchange.records import heartbeat, reference_data, trade_tape
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.record import Destination, Draft, Outputs, Record
-from exchange.records.reference_data import ParticipantAdded
-from exchange.records.user_feed import EVERYBODY, Liquidity, beacon, not_delivered, user_stream
+from exchange.records.trading import heartbeat, reference_data, trade_tape
+from exchange.records.trading.reference_data import ParticipantAdded
+from exchange.records.trading.user_feed import EVERYBODY, Liquidity, beacon, not_delivered, user_stream
 from exchange.symbol_partition.order_rules import decode_input
 from exchange.symbol_partition.reference_data import decode_reference_data
 
@@ -43,7 +43,7 @@ _FORWARDED = tuple(
 _PARTICIPANT = 4
 _TRADE_FIELDS = len(trade_tape.Trade._fields)
 _HALF_FIELDS = (len(trade_tape.TradeHalf._fields), len(trade_tape.TradeHalf._fields) + 1)
-"""Without and with a route (exchange.records.routes)."""
+"""Without and with a route (exchange.records.trading.routes)."""
 _SNAPSHOT_FORMAT = 2
 _STATE = "state"
 

@@ -5,11 +5,11 @@ from random import Random
 
 from structlog.testing import capture_logs
 
-from gateway.fix.version import Version
+from gateway.fix.dictionary.version import Version
 from tests.fuzzing.frames import Member
 from tests.fuzzing.trial import play, smallest
 from tests.gateway.fix_client import numbers, utc_now, values
-from tests.gateway.venue_of_gateway import on_uvloop, venue
+from tests.gateway.in_process_venue import on_uvloop, venue
 
 
 def test_whatever_a_member_sends_is_read_or_refused_or_closes_by_rule() -> None:

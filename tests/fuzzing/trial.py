@@ -19,30 +19,31 @@ from typing import Final
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.symbol_partition.copy_scope import Scope
-from gateway.application_replay import ask_for_messages
-from gateway.copy_acceptor import TAKEN_TYPES
-from gateway.copy_delivery import AnyReplay
-from gateway.drop_copy import refused
-from gateway.drop_copy_replay import Replay, ask_for_trades
-from gateway.fix.dialect import Dialect
-from gateway.fix.dictionary import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
-from gateway.fix.fields import FieldFault, split_fields
+from exchange.symbol_partition.drop_copy_scope import Scope
+from gateway.drop_copy.acceptor import TAKEN_TYPES
+from gateway.drop_copy.application_replay import ask_for_messages
+from gateway.drop_copy.dispatcher import AnyReplay
+from gateway.drop_copy.encoder import refused
+from gateway.drop_copy.trade_replay import Replay, ask_for_trades
+from gateway.fix.codec.fields import FieldFault, split_fields
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
+from gateway.fix.dictionary.version import Version
+from gateway.fix.dictionary.wire_format import rendering_of
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
-from gateway.fix.refusal_table import CODES, SessionRefusal, code_of
-from gateway.fix.rendering import rendering_of
-from gateway.fix.session import Numbers, Session, UnidentifiedConnection
-from gateway.fix.session_events import ApplicationMessage, Event, ResetReceived
-from gateway.fix.throttle import Throttle
-from gateway.fix.version import Version
-from gateway.gate import let_through
-from gateway.mass_requests import Message
-from gateway.order_entry import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.served_session import ServedSession
+from gateway.fix.reject_reasons import SessionRefusal, code_of
+from gateway.fix.session.events import Event, ResetReceived
+from gateway.fix.session.session import Numbers, Session, UnidentifiedConnection
+from gateway.messages.order_rejects import CODES
+from gateway.order_entry.admission import let_through
+from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.sessions.context import ServedSession
+from gateway.sessions.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.fix.wire import ORDER, Venue, at, from_client, from_venue, stamp, text
-from tests.gateway.test_order_entry import Reference
+from tests.gateway.order_entry.test_converter import Reference
 
 FRAMES: Final = 200
 """Of one trial."""

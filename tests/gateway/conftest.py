@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from gateway.fix.dialect import Dialect
-from gateway.fix.message_table import Port
-from gateway.fix.version import Version
-from operations.quickfix_dictionary import quickfix_dictionaries
+from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.dictionary.message_table import Port
+from gateway.fix.dictionary.version import Version
+from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
 
 Dictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary]
 """For the session and for the application, which are one before FIX 5.0."""

@@ -4,9 +4,9 @@ import argparse
 import sys
 
 from exchange.records.codec import encode
-from exchange.records.order_entry import new_order
-from exchange.records.reference_data import instrument_added, participant_added
-from exchange.symbol_partition.cl_ord_ids import PAGE
+from exchange.records.trading.order_entry import new_order
+from exchange.records.trading.reference_data import instrument_added, participant_added
+from exchange.symbol_partition.matching.cl_ord_ids import PAGE
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, path_of, replay, save
 from tests.laws.programs import SequencedPartition, program, user_program
 

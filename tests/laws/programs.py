@@ -9,10 +9,13 @@ from unittest.mock import patch
 
 from exchange.decoding.decoder import Decoder
 from exchange.records.codec import decode_fields, encode
-from exchange.records.epochs import epoch_began
 from exchange.records.kinds import Kind
-from exchange.records.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed
-from exchange.records.order_entry import (
+from exchange.records.platform.epochs import epoch_began
+from exchange.records.positions import Nanoseconds, Position, StreamPosition
+from exchange.records.record import Draft, Record
+from exchange.records.trading.connection_state import disconnect_completed, gateway_alive, session_gone, session_present
+from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed
+from exchange.records.trading.order_entry import (
     cancel_order,
     mass_cancel,
     mass_status_request,
@@ -24,22 +27,19 @@ from exchange.records.order_entry import (
     unacceptable_order,
     unacceptable_replace,
 )
-from exchange.records.positions import Nanoseconds, Position, StreamPosition
-from exchange.records.presence import disconnect_completed, gateway_alive, session_gone, session_present
-from exchange.records.record import Draft, Record
-from exchange.records.reference_data import (
+from exchange.records.trading.reference_data import (
     day_end_set,
     instrument_added,
     limit_set,
     participant_added,
     session_added,
 )
-from exchange.records.refusals import Refusal
-from exchange.records.routes import split_route, with_route
-from exchange.records.trade_tape import OrderAccepted
-from exchange.symbol_partition import cl_ord_ids
-from exchange.symbol_partition.copy_scope import Scope
-from exchange.symbol_partition.matcher import Matcher
+from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.routes import split_route, with_route
+from exchange.records.trading.trade_tape import OrderAccepted
+from exchange.symbol_partition.drop_copy_scope import Scope
+from exchange.symbol_partition.matching import cl_ord_ids
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import SCOPE, Projection, ProjectionEntry, ScopeProjection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 

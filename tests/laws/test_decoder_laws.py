@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 from exchange.decoding.snapshot import parts_of, whole
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import new_order
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
+from exchange.records.trading.order_entry import new_order
 from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.fix.execution_report import render
-from gateway.mass_requests import MassRequests
-from gateway.reports import TAKEN_IN, recipients
+from gateway.messages.execution_report import render
+from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.sessions.mass_requests import MassRequests
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from exchange.decoding.rederive import rederive
 from exchange.records.codec import encode
-from exchange.records.reference_data import instrument_added, participant_added
-from exchange.streams.log_reader import open_log
-from exchange.symbol_partition.matcher import Matcher
+from exchange.records.trading.reference_data import instrument_added, participant_added
+from exchange.streams.local.storage.log_reader import open_log
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.operations.written_log import Writes, write_log
 

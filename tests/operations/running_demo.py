@@ -20,7 +20,7 @@ from typing import Any
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from exchange.telemetry.facts import ask_facts
+from exchange.telemetry.status import ask_facts
 from tests.operations.venues import DEMO
 
 ROOT = Path(__file__).parents[2]

@@ -10,8 +10,8 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from operations.process_plan import OPERATOR
-from operations.venue import PORT_KEYS
+from operations.config.process_plan import OPERATOR
+from operations.config.venue import PORT_KEYS
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, wait_until_healthy
 from tests.operations.venues import demo_venue
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from operations.cli import run_command
-from operations.config import load_venue
-from operations.failures import ConfigError
+from operations.cli.app import run_command
+from operations.config.loader import load_venue
+from operations.errors import ConfigError
 from tests.operations.running_demo import RunningVenue, ordinal, running_demo
 from tests.operations.venues import DEMO
 from tests.scenarios.test_scenarios import SCENARIOS

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from gateway.fix.version import Version
+from gateway.fix.dictionary.version import Version
 from tests.operations.running_demo import DEADLINE_S, ordinal, running_demo
 from tests.operations.venues import DEMO
 from tests.processes.stock_quickfix import StockClient

@@ -7,13 +7,13 @@ import signal
 from collections import Counter, defaultdict
 from pathlib import Path
 
-from gateway.credentials import hashed_password
+from gateway.sessions.credentials import hashed_password
 from tests.gateway.fix_client import FixClient, numbers, values
+from tests.operations.admin.test_admin import admin
+from tests.operations.config.test_config import faults
 from tests.operations.members import logged_on
 from tests.operations.running_demo import ordinal, running_demo, wait_until_healthy
-from tests.operations.test_admin import admin
-from tests.operations.test_config import faults
-from tests.operations.test_growth import trade
+from tests.operations.supervisor.test_reload import trade
 from tests.operations.venues import write_demo
 from tests.processes.test_drop_copies import until_open
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gateway.credentials import hashed_password
+from gateway.sessions.credentials import hashed_password
 from tests.gateway.fix_client import FixClient, framed, utc_now
 from tests.operations.running_demo import RunningVenue, http, ordinal, running_demo
 from tests.operations.venues import write_demo

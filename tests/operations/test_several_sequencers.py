@@ -9,12 +9,12 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from operations.config import load_venue
+from operations.config.loader import load_venue
+from tests.operations.admin.test_admin import admin, told
+from tests.operations.config.test_config import faults
 from tests.operations.members import logged_on
 from tests.operations.running_demo import ordinal, running_demo, wait_until_healthy
-from tests.operations.test_admin import admin, told
-from tests.operations.test_config import faults
-from tests.operations.test_growth import trade
+from tests.operations.supervisor.test_reload import trade
 from tests.operations.venues import write_demo
 
 SEQUENCER_2 = """

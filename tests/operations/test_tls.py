@@ -13,8 +13,8 @@ import pytest
 import trustme
 
 from exchange.streams.tls import client_context
-from operations.config import load_venue
-from operations.failures import ConfigError
+from operations.config.loader import load_venue
+from operations.errors import ConfigError
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
 from tests.operations.venues import write_demo
 from tests.processes.stock_quickfix import StockClient

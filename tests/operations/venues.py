@@ -3,8 +3,8 @@
 from functools import cache
 from pathlib import Path
 
-from operations.config import load_venue
-from operations.venue import Venue
+from operations.config.loader import load_venue
+from operations.config.venue import Venue
 
 DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 

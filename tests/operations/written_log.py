@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from exchange.streams.access import Access, AccessTable
-from exchange.streams.address import SequencerAddress
-from exchange.streams.client import StreamClient
 from exchange.streams.limits import StreamLimits
-from exchange.streams.repair import open_own_log
-from exchange.streams.sequencer import Sequencer
-from exchange.streams.sequencer_peer import Peer
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.local.replication.repair import open_own_log
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer_peer import Peer
 from tests.operations.venues import demo_venue
 
 Writes = Sequence[tuple[str, str, str | None, list[bytes]]]

@@ -12,10 +12,11 @@ from collections.abc import Mapping, Sequence
 from typing import cast
 
 from bench.fix_text import PASSWORD, VENUE
-from gateway.delivery import instant
-from gateway.fix.fields import timestamp_text
-from gateway.fix.remembering_session import RememberingSession
-from gateway.fix.session_events import ApplicationMessage, Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
+from gateway.clock import instant
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
+from gateway.fix.session.memory_session import RememberingSession
 
 HEART_BT_INT_S = 5
 REPORTS = frozenset((b"8", b"9", b"r", b"j"))

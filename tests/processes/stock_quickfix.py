@@ -9,7 +9,7 @@ from time import monotonic
 
 import quickfix
 
-from gateway.fix.version import Version
+from gateway.fix.dictionary.version import Version
 
 DEADLINE_S = 20.0
 PAGE = (Path(__file__).parents[2] / "docs" / "engines.md").read_text().partition("\n## QuickFIX for")[2]

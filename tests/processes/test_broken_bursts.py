@@ -17,7 +17,7 @@ from bench.order_program import OrderProgram, seeded_program
 from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, venue_on
 from tests.processes.audits import assert_audit_holds
-from tests.processes.sent_again import accepted_ids, order_ids, without_an_answer
+from tests.processes.resends import accepted_ids, order_ids, without_an_answer
 from tests.soak import soak_after
 
 RATE, SECONDS = 4_000, 4

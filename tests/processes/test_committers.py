@@ -13,11 +13,11 @@ from bench.load_client import LoadClient
 from bench.order_program import seeded_program
 from bench.venue_config import COMP_IDS, CONFIG
 from bench.venue_process import VenueError, VenueProcess, venue_on
-from exchange.records import epochs
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
+from exchange.records.platform import epochs
 from exchange.records.record import Record
-from exchange.streams.log_reader import open_log
+from exchange.streams.local.storage.log_reader import open_log
 from tests.processes.audits import assert_audit_holds
 from tests.processes.test_kills import DEADLINE_S, RATE, load_with_kills
 

@@ -14,9 +14,9 @@ import pytest
 from bench.network_config import Network
 from bench.venue_process import VenueProcess, venue_on
 from tests.processes.audits import assert_audit_holds
+from tests.processes.logged_reports import MASS_ANSWERS, copied_of, reports_in, told_to
 from tests.processes.members import Copier, Member, Told, Trader
 from tests.processes.test_kills import running_pid
-from tests.processes.told_by_the_log import MASS_ANSWERS, copied_of, reports_in, told_to
 from tests.soak import soak_after
 
 DEADLINE_S = 60

@@ -18,12 +18,12 @@ import pytest
 from bench.fix_text import PASSWORD
 from bench.network_config import Network
 from bench.venue_process import VenueProcess, venue_on
-from gateway.fix.version import Version
+from gateway.fix.dictionary.version import Version
 from tests.operations.running_demo import ordinal
 from tests.processes.cut_line import Line
 from tests.processes.engines import AsyncFix, Engine, FixCore, QuickFix, Report
+from tests.processes.logged_reports import reports_in, told_to
 from tests.processes.members import Told
-from tests.processes.told_by_the_log import reports_in, told_to
 
 DEADLINE_S = 60
 CUTS = 20

@@ -5,7 +5,7 @@ import select
 import signal
 from pathlib import Path
 
-from operations.child_process import pidfd_open
+from operations.supervisor.child_process import pidfd_open
 from tests.gateway.fix_client import FixClient, framed, numbers, values
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
 from tests.operations.venues import write_demo

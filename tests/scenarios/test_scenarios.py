@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from operations.certify import Certification, play_all
-from tests.gateway.venue_of_gateway import on_uvloop, venue
+from operations.fix_tools.certify import Certification, play_all
+from tests.gateway.in_process_venue import on_uvloop, venue
 
 SCENARIOS = Path(__file__).parent
 NAMES = {"SENDER": "ACME-1", "TARGET": "ORDINAL", "PASSWORD": "demo", "VERSION": "FIX.4.4"}

@@ -15,7 +15,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from random import Random
 
-from exchange.streams.disk import Disk, Worker
+from exchange.streams.local.storage.disk import Disk, Worker
 from tests.simulation.world import MILLISECOND, KilledError, SimulatedProcess
 
 PLENTY = 1 << 40

@@ -9,12 +9,13 @@ import asyncio
 from collections.abc import Mapping
 from typing import cast
 
-from gateway.fix.dictionary import HEARTBEAT, LOGON, RESEND_REQUEST
-from gateway.fix.fields import Fields
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import HEARTBEAT, LOGON, RESEND_REQUEST
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
-from gateway.fix.remembering_session import RememberingSession
-from gateway.fix.session_events import ApplicationMessage, Event, LoggedOn, LoggedOut, ResendRequested
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, ResendRequested
+from gateway.fix.session.memory_session import RememberingSession
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess
 

@@ -6,8 +6,8 @@ absorbs with what is there, and says of a difference what turns health red.
 
 from collections.abc import Iterator
 
-from exchange.streams.appender import Appender, Gap, Stream
-from exchange.streams.block import Run
+from exchange.streams.local.appender import Appender, Gap, Stream
+from exchange.streams.local.protocol.block import Run
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

@@ -14,33 +14,34 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, cast
 
-import gateway.acceptor
-import gateway.cancel_on_disconnect
-import gateway.credentials
-import gateway.delivery
-import gateway.fix_connection
+import gateway.clock
+import gateway.order_entry.cancel_on_disconnect
+import gateway.reports.dispatcher
 import gateway.run_gateway
-from exchange.decoding import drive
-from exchange.decoding.drive import DecoderDriver
-from exchange.decoding.forked_encoding import ChildFailedError, encode_in_child
+import gateway.sessions.credentials
+import gateway.transport.acceptor
+import gateway.transport.fix_connection
+from exchange.decoding import driver
+from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.snapshot import Part
-from exchange.decoding.stored_snapshot import EncodedPart, encode_part
 from exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig, Role
-from exchange.streams.address import SequencerAddress
-from exchange.streams.client import StreamClient
-from exchange.streams.disk import Disk
-from exchange.symbol_partition import presences
-from operations import operator_peer
-from operations.config_tables import AccountTable
-from operations.process_plan import OBSERVER, peer_config, plan_processes
-from operations.venue import Process, Venue
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.local.storage.disk import Disk
+from exchange.symbol_partition.matching import connection_tracker
+from operations.admin import operator_peer
+from operations.config.process_plan import OBSERVER, peer_config, plan_processes
+from operations.config.tables import AccountTable
+from operations.config.venue import Process, Venue
+from tests.exchange.symbol_partition.matching import oracle
 from tests.operations.venues import demo_venue
 from tests.simulation.machines import Machine
 from tests.simulation.network import Listener
 from tests.simulation.world import MILLISECOND, Loop, SimulatedProcess, World
-from tests.symbol_partition import oracle
 
 DATA = Path("/simulated")
 PASSWORD = b"demo"
@@ -159,18 +160,19 @@ def _replaced(world: World) -> list[tuple[ModuleType, str, Any]]:
         return password == PASSWORD
 
     timed = (
-        drive, clock_driver, gateway.acceptor, gateway.delivery, gateway.fix_connection, gateway.cancel_on_disconnect,
+        driver, clock_driver, gateway.clock, gateway.transport.acceptor, gateway.reports.dispatcher,
+        gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect,
     )  # fmt: skip
     hosts = (run_sequencer, run_committer, run_decoders, gateway.run_gateway)
     return [
-        *((module, "GATEWAY_LAPSE_TICKS", GATEWAY_LAPSE_TICKS) for module in (presences, oracle)),
-        (gateway.cancel_on_disconnect, "_RENEWAL_S", 0.25),
+        *((module, "GATEWAY_LAPSE_TICKS", GATEWAY_LAPSE_TICKS) for module in (connection_tracker, oracle)),
+        (gateway.order_entry.cancel_on_disconnect, "_RENEWAL_S", 0.25),
         (run_committer, "Path", _SocketPath),
         (process, "StreamClient", client),
         (process, "handle_hangup", lambda _: None),
         (run_decoders, "DecoderDriver", Driver),
         (gateway.run_gateway, "Gateway", SimulatedGateway),
-        (gateway.credentials, "_verify", verify),
+        (gateway.sessions.credentials, "_verify", verify),
         (operator_peer, "peer_config", lambda venue, data_dir, peer: reached(peer_config(venue, data_dir, peer))),
         *((module, "time", _Time(world)) for module in timed),
         *((module, "serve", serve) for module in hosts),

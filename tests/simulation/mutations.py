@@ -8,16 +8,17 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from exchange.decoding.checkpointer import Checkpointer
-from exchange.decoding.drive import DecoderDriver
+from exchange.decoding.checkpoints.checkpointer import Checkpointer
+from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import Runner
 from exchange.records.positions import End, Position
-from exchange.streams import appender, client, log
 from exchange.streams.levels import SEQUENCED
-from exchange.streams.log_reader import LoadedLog
-from exchange.streams.sequencer import Sequencer
-from exchange.streams.stream_writer import StreamWriter
-from exchange.symbol_partition.matcher import Matcher
+from exchange.streams.local import appender, client
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.storage import log
+from exchange.streams.local.storage.log_reader import LoadedLog
+from exchange.streams.local.stream_writer import StreamWriter
+from exchange.symbol_partition.matching.matcher import Matcher
 from tests.simulation.hosting import Replacement
 from tests.simulation.session_mutations import SESSION_MUTATIONS
 from tests.simulation.world import World

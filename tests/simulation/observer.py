@@ -6,7 +6,7 @@ What it was given once it must be given again, whoever has died meanwhile.
 from exchange.hosting.process import Stop, stream_clients
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.block_reader import BlockReader, ReadRun
+from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from tests.simulation.checkers.evidence import Noted
 
 Settled = dict[str, dict[int, Noted]]

@@ -5,19 +5,19 @@ from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import Occasion
 from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
-from exchange.records.session_journal import Occasion
-from exchange.streams import client
-from exchange.streams.appender import Appender
-from exchange.streams.stream_writer import OwnedWriter
-from gateway import fix_connection
-from gateway.catching_up import CatchingUp
-from gateway.delivery import Delivery
-from gateway.presence import SessionPresence
-from gateway.read_back import ReadBack
-from gateway.served_session import Ownership
-from gateway.session_journal import SessionJournal, Standing
-from gateway.taking_over import Taker
+from exchange.streams.local import client
+from exchange.streams.local.appender import Appender
+from exchange.streams.local.stream_writer import OwnedWriter
+from gateway.reports.dispatcher import Delivery
+from gateway.reports.history_reader import ReadBack
+from gateway.reports.replayer import CatchingUp
+from gateway.sessions.acquirer import Taker
+from gateway.sessions.connection_state import SessionPresence
+from gateway.sessions.context import Ownership
+from gateway.sessions.journal import SessionJournal, Standing
+from gateway.transport import fix_connection
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

@@ -12,23 +12,23 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from exchange.streams.block import DamagedBlockError
+from exchange.streams.local.protocol.block import DamagedBlockError
+from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
 from exchange.streams.log_error import LogError
-from exchange.streams.log_reader import LogReader, load_log, log_directory
 from exchange.telemetry.log import structlog
 from tests.simulation.checkers import (
     books,
     causes,
     checkpoints,
     consequences,
-    copies,
     derivation,
     mass_requests,
     positions,
+    replicas,
     reports,
     requests,
-    twins,
 )
+from tests.simulation.checkers import drop_copies as copies
 from tests.simulation.checkers.evidence import Evidence, read_evidence
 from tests.simulation.faults import Faults, Hits
 from tests.simulation.flipped_bits import FlippedBits
@@ -56,7 +56,7 @@ CHECKERS = (
     mass_requests,
     copies,
     checkpoints,
-    twins,
+    replicas,
     books,
 )
 

@@ -10,21 +10,22 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from exchange.decoding.drive import DecoderDriver
+from exchange.decoding.driver import DecoderDriver
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig
-from exchange.records import decoder_commands, operator_commands
 from exchange.records.codec import encode
-from exchange.records.operator_commands import session_reset
 from exchange.records.partitions import COMMAND
+from exchange.records.platform import decoder_commands
 from exchange.records.positions import End
-from exchange.records.reference_data import CONFIG
-from exchange.streams.disk import Disk
+from exchange.records.trading import operator_commands
+from exchange.records.trading.operator_commands import session_reset
+from exchange.records.trading.reference_data import CONFIG
+from exchange.streams.local.storage.disk import Disk
 from exchange.symbol_partition.decoders import DECODERS
-from operations.failures import CheckFailedError, UnreachableError
-from operations.operator_peer import operator_peer
-from operations.reference_data import publish_reference_data
-from tests.simulation.copy_clients import CopyClient
+from operations.admin.operator_peer import operator_peer
+from operations.admin.reference_data import publish_reference_data
+from operations.errors import CheckFailedError, UnreachableError
+from tests.simulation.drop_copy_clients import CopyClient
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import DATA, planned, simulated_venue
 from tests.simulation.machines import Machine

@@ -25,7 +25,7 @@ def decoder_files() -> list[Path]:
 
 def test_there_are_decoders_to_look_at() -> None:
     names = {path.relative_to(ROOT).as_posix() for path in decoder_files()}
-    assert {"exchange/symbol_partition/matcher.py", "exchange/symbol_partition/user_partitioner.py"} <= names
+    assert {"exchange/symbol_partition/matching/matcher.py", "exchange/symbol_partition/user_partitioner.py"} <= names
 
 
 @pytest.mark.parametrize("path", decoder_files(), ids=lambda path: path.stem)

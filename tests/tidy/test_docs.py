@@ -5,8 +5,9 @@ from dataclasses import fields
 
 import pytest
 
-from operations.cli import app
-from operations.config_tables import (
+from operations.cli.app import app
+from operations.config.limits import DEFAULTS
+from operations.config.tables import (
     CredentialsTables,
     DurabilityTable,
     InstrumentTable,
@@ -18,7 +19,6 @@ from operations.config_tables import (
     TlsTable,
     VenueTable,
 )
-from operations.limits import DEFAULTS
 from tests.tidy.sources import PACKAGES, ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])

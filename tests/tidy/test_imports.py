@@ -1,4 +1,4 @@
-"""The direction of imports: operations imports gateway imports exchange; drivers do I/O, cores do not."""
+"""Import rules beyond the layer contracts, which import-linter checks from pyproject.toml."""
 
 import subprocess
 import sys
@@ -7,55 +7,6 @@ import pytest
 
 from tests.tidy.sources import imports, modules, within
 
-MAY_NOT_IMPORT = {
-    "exchange": ("gateway", "operations"),
-    "gateway": ("operations",),
-    # What a record is depends on nothing; what a stream is does not depend on what flows in it.
-    "exchange.records": (
-        "exchange.streams",
-        "exchange.decoding",
-        "exchange.hosting",
-        "exchange.symbol_partition",
-        "exchange.telemetry",
-    ),
-    "exchange.telemetry": ("exchange.records", "exchange.streams", "exchange.decoding", "exchange.hosting"),
-    "exchange.decoding": ("exchange.hosting", "exchange.symbol_partition"),
-    "exchange.streams": (
-        "exchange.decoding",
-        "exchange.hosting",
-        "exchange.symbol_partition",
-        "exchange.records.order_entry",
-        "exchange.records.trade_tape",
-        "exchange.records.user_feed",
-        "exchange.records.reference_data",
-        "exchange.records.clock",
-    ),
-    "exchange.symbol_partition": ("exchange.streams", "exchange.hosting", "exchange.telemetry"),
-    # Bytes and now in, events and bytes out.
-    "gateway.fix": (
-        "asyncio",
-        "socket",
-        "time",
-        "uvloop",
-        "exchange.hosting",
-        "exchange.streams",
-        "exchange.telemetry",
-    ),
-}
-
-
-@pytest.mark.parametrize("package", MAY_NOT_IMPORT)
-def test_imports_go_one_way(package: str) -> None:
-    wrong = [
-        f"{name} imports {imported}"
-        for name, path in modules().items()
-        if within(name, package)
-        for imported in sorted(imports(path))
-        if within(imported, *MAY_NOT_IMPORT[package])
-    ]
-    assert wrong == []
-
-
 CORES = (
     "exchange.records",
     "exchange.symbol_partition",
@@ -63,14 +14,14 @@ CORES = (
     "exchange.decoding.runner",
     "exchange.decoding.rederive",
     "exchange.streams.positional_rule",
-    "exchange.streams.block",
-    "exchange.streams.block_reader",
-    "exchange.streams.stream_writer",
-    "exchange.streams.appender",
+    "exchange.streams.local.protocol.block",
+    "exchange.streams.local.protocol.block_reader",
+    "exchange.streams.local.stream_writer",
+    "exchange.streams.local.appender",
     "gateway.fix",
-    "operations.health",
-    "operations.metrics",
-    "operations.restarts",
+    "operations.monitoring.health",
+    "operations.monitoring.metrics",
+    "operations.supervisor.restarts",
 )
 
 
@@ -98,7 +49,9 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
     assert banned & packages_loaded_by(entry) == set()
 
 
-@pytest.mark.parametrize("entry", ["gateway.run_gateway", "operations.run_monitor", "operations.run_auditor"])
+@pytest.mark.parametrize(
+    "entry", ["gateway.run_gateway", "operations.monitoring.run_monitor", "operations.audit.run_auditor"]
+)
 def test_no_process_imports_what_reads_a_config(entry: str) -> None:
     assert WHAT_READS_A_CONFIG & packages_loaded_by(entry) == set()
 
@@ -109,11 +62,11 @@ def test_structlog_comes_through_the_one_module_that_keeps_rich_out() -> None:
 
 
 ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoders", "gateway.run_gateway"} | {
-    "gateway.messages_page",
-    "gateway.refusals_page",
-    "operations.run_auditor",
-    "operations.run_monitor",
-    "operations.console_script",
+    "operations.fix_tools.messages_page",
+    "operations.fix_tools.rejects_page",
+    "operations.audit.run_auditor",
+    "operations.monitoring.run_monitor",
+    "operations.cli.console_script",
     "exchange.hosting.run_committer",
 }
 

@@ -9,19 +9,20 @@ WORLD = ("world", "network", "disk", "machines")
 """Time, connections, disks and clocks: all that is simulated."""
 READ_A_CLOCK = {
     # Given the simulated time in place of the module, by tests/simulation/hosting.py.
-    "exchange.decoding.drive",
+    "exchange.decoding.driver",
     "exchange.hosting.clock_driver",
-    "gateway.acceptor",
-    "gateway.delivery",
-    "gateway.fix_connection",
-    "gateway.cancel_on_disconnect",
+    "gateway.clock",
+    "gateway.transport.acceptor",
+    "gateway.reports.dispatcher",
+    "gateway.transport.fix_connection",
+    "gateway.order_entry.cancel_on_disconnect",
     # Take their clock as an argument.
     "exchange.hosting.run_sequencer",
-    "exchange.streams.client",
-    "exchange.streams.disk",
-    "exchange.streams.sequencer",
+    "exchange.streams.local.client",
+    "exchange.streams.local.storage.disk",
+    "exchange.streams.local.sequencer",
     # Not run in the simulator.
-    "exchange.telemetry.facts",
+    "exchange.telemetry.status",
 }
 
 
@@ -30,7 +31,14 @@ def classes(text: ast.Module) -> set[str]:
 
 
 def test_what_is_simulated_knows_no_record_block_or_frame() -> None:
-    formats = ("msgpack", "struct", "zlib", "exchange.records", "exchange.streams.block", "exchange.streams.wire")
+    formats = (
+        "msgpack",
+        "struct",
+        "zlib",
+        "exchange.records",
+        "exchange.streams.local.protocol.block",
+        "exchange.streams.local.protocol.wire",
+    )
     wrong = [
         f"{name} imports {imported}"
         for name in WORLD

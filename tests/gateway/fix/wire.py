@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from gateway.fix.instant import Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.remembering_session import RememberingSession
-from gateway.fix.session import Numbers, UnidentifiedConnection
-from gateway.fix.session_events import Event, LoggedOn
+from gateway.fix.session.events import Event, LoggedOn
+from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.session.session import Numbers, UnidentifiedConnection
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
 """2026-01-05 09:00:00 UTC in nanoseconds."""

@@ -10,9 +10,16 @@ ways back, which the members look for in their reports.
 from typing import Any
 
 from exchange.records.codec import decode_fields, encode
-from exchange.records.epochs import STREAM as EPOCHS
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import (
+from exchange.records.platform.epochs import STREAM as EPOCHS
+from exchange.records.trading.connection_state import (
+    GATEWAY_STREAMS,
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionGone,
+    SessionPresent,
+)
+from exchange.records.trading.order_entry import (
     CancelOrder,
     MassCancel,
     MassStatusRequest,
@@ -23,19 +30,12 @@ from exchange.records.order_entry import (
     UnacceptableOrder,
     UnacceptableReplace,
 )
-from exchange.records.presence import (
-    GATEWAY_STREAMS,
-    DisconnectCompleted,
-    GatewayAlive,
-    SessionGone,
-    SessionPresent,
-)
-from exchange.records.reference_data import STREAM as REFERENCE_DATA
-from exchange.records.routes import split_route
-from exchange.symbol_partition.matcher import Matcher
+from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from exchange.records.trading.routes import split_route
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.reference_data import decode_reference_data
+from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
-from tests.symbol_partition.oracle import SlowMatcher
 
 _CLASSES: dict[int, Any] = {
     Kind.SENT_AGAIN: SentAgain,

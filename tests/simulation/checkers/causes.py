@@ -1,6 +1,6 @@
 """No effect without its cause: every record of a tape names an input before it in the same partition."""
 
-from exchange.records.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import STREAM as TAPE
 from tests.simulation.checkers.evidence import Evidence
 
 

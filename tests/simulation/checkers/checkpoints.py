@@ -6,9 +6,9 @@ checkpoint names must lie below what was on disk then.
 Does not check that the state in a checkpoint is right: whoever starts from it goes on from there, and is derived again.
 """
 
-from exchange.records.checkpoints import STREAMS, Checkpoint
 from exchange.records.codec import decode
 from exchange.records.partitions import COMMAND, STATE
+from exchange.records.platform.checkpoints import STREAMS, Checkpoint
 from tests.simulation.checkers.evidence import Evidence
 
 

@@ -12,9 +12,9 @@ from typing import Any
 
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import MassScope, is_request
-from exchange.records.trade_tape import MassAnswer
-from gateway.reports import recipients
+from exchange.records.trading.order_entry import MassScope, is_request
+from exchange.records.trading.trade_tape import MassAnswer
+from gateway.reports.recipients import recipients
 from tests.simulation.checkers.evidence import Evidence
 
 _FILL_NUMBER = -1

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.rederive import rederive
-from exchange.records.heartbeat import STREAM as HEARTBEAT
-from exchange.records.presence import GATEWAY_STREAMS
-from exchange.records.trade_tape import STREAM as TAPE
-from exchange.symbol_partition.matcher import Matcher
+from exchange.records.trading.connection_state import GATEWAY_STREAMS
+from exchange.records.trading.heartbeat import STREAM as HEARTBEAT
+from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.simulation.checkers.evidence import Evidence
 

@@ -8,13 +8,13 @@ from typing import Any
 from exchange.decoding.decoder import Decoder
 from exchange.records.codec import decode_fields
 from exchange.records.record import Record
-from exchange.records.routes import split_route
-from exchange.records.trade_tape import STREAM as TAPE
-from exchange.streams.log_reader import LogReader
-from exchange.streams.segment import read_blocks
-from gateway.fix.execution_report import render
-from gateway.reports import TAKEN_IN, recipients
-from tests.simulation.copy_clients import CopyClient
+from exchange.records.trading.routes import split_route
+from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.segment import read_blocks
+from gateway.messages.execution_report import render
+from gateway.reports.recipients import TAKEN_IN, recipients
+from tests.simulation.drop_copy_clients import CopyClient
 from tests.simulation.fix_client import Told, body_of
 from tests.simulation.members import Member
 

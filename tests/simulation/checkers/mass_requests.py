@@ -10,10 +10,10 @@ Does not check the reports of the single orders: those are like any others.
 
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import MassScope, is_request
-from exchange.records.presence import SessionPresent
-from exchange.records.trade_tape import STREAM as TAPE
-from exchange.records.trade_tape import MassAnswer, PresenceTold
+from exchange.records.trading.connection_state import SessionPresent
+from exchange.records.trading.order_entry import MassScope, is_request
+from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import MassAnswer, PresenceTold
 from tests.simulation.checkers.evidence import Evidence
 
 

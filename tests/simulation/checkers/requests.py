@@ -7,8 +7,8 @@ with a Reject: those stand there once or never.
 
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.records.order_entry import MassRequest, is_request
-from exchange.records.routes import split_route
+from exchange.records.trading.order_entry import MassRequest, is_request
+from exchange.records.trading.routes import split_route
 from tests.simulation.checkers.evidence import Evidence
 
 _REQUEST_ID = 3

@@ -1,0 +1,1 @@
+"""Writes decoder checkpoints and restores from them."""

@@ -1,0 +1,1 @@
+"""Records of the platform: streams, epochs, checkpoints and session journals."""

@@ -1,0 +1,1 @@
+"""Records of orders, trades and reference data."""

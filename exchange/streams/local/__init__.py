@@ -1,0 +1,1 @@
+"""The local stream engine: a sequencer process and its clients."""

@@ -1,0 +1,1 @@
+"""The block format and the socket protocol of the local engine."""

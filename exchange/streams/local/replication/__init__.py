@@ -1,0 +1,1 @@
+"""Replication of the log to other disks, and recovery from them."""

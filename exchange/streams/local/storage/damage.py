@@ -1,0 +1,114 @@
+"""Damaged ranges of log segments: finding them, reading past them and accepting their loss (decision 35)."""
+
+import contextlib
+import errno
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from exchange.streams.local.protocol.block import MAGIC, BlockHeader, DamagedBlockError
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.segment import (
+    SEGMENT_HEADER_SIZE,
+    Segment,
+    SegmentBytes,
+    read_blocks,
+    segment_header,
+)
+from exchange.streams.log_error import HistoryRemovedError, LogError
+from exchange.telemetry.reasons import reason_of
+
+_SEARCH_BYTES = 64 * 1024
+_MARKER = re.compile(r"\.lost-(\d+)-(\d+)")
+_READ_ERRORS = (DamagedBlockError, LogError, OSError)
+_TRANSIENT = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+
+LoggedBlock = tuple[int, BlockHeader, bytes]
+"""Log offset, header and bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """The log offsets [offset, end) of a segment are unreadable. The range is empty for the file's header."""
+
+    segment: Segment
+    offset: int
+    end: int
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.segment.path}: damaged at log offset {self.offset}: {self.reason}"
+
+    def accept(self, disk: Disk) -> None:
+        """Durably mark the range as lost, with an empty file beside the segment. Raises OSError."""
+        write_file(disk, self.segment.path.with_suffix(f".lost-{self.offset}-{self.end}"), b"")
+        disk.sync_directory(self.segment.path.parent)
+
+    def is_accepted(self, disk: Disk) -> bool:
+        """Return whether the operator has accepted the loss of the whole range."""
+        path = self.segment.path
+        markers = (_MARKER.fullmatch(file.suffix) for file in disk.files(path.parent, f"{path.stem}.lost-*"))
+        return any(marker and int(marker[1]) <= self.offset < self.end <= int(marker[2]) for marker in markers)
+
+
+def salvage_blocks(disk: Disk, segment: Segment, offset: int, stop: int) -> Iterator[LoggedBlock | Damage]:
+    """Yield the intact blocks and the damaged ranges between two log offsets, in order.
+
+    Raises HistoryRemovedError where retention has removed blocks, and OSError when out of descriptors or memory.
+    """
+    while offset < stop:
+        reason = "the file is truncated"
+        try:
+            for block in read_blocks(disk, segment, offset, stop):
+                yield block
+                offset += len(block[2])
+        except _READ_ERRORS as error:
+            if not _is_damage(error):
+                raise
+            reason = reason_of(error)
+        if offset < stop:
+            damage = Damage(segment, offset, _find_next_block(disk, segment, offset, stop), reason)
+            yield damage
+            offset = damage.end
+
+
+def verify_segment(disk: Disk, segment: Segment, offset: int, stop: int) -> Iterator[LoggedBlock | Damage]:
+    """Like `salvage_blocks`, but also check the file's header, and skip ranges that retention has removed."""
+    try:
+        if SegmentBytes(disk, segment.path).read(0, SEGMENT_HEADER_SIZE) != segment_header(
+            segment.number, segment.base
+        ):
+            yield Damage(segment, segment.base, segment.base, "the segment header is invalid")
+    except _READ_ERRORS as error:
+        if not _is_damage(error):
+            raise
+        yield Damage(segment, segment.base, segment.base, reason_of(error))
+    while offset < stop:
+        try:
+            for found in salvage_blocks(disk, segment, offset, stop):
+                yield found
+                offset = found.end if isinstance(found, Damage) else offset + len(found[2])
+        except HistoryRemovedError:
+            offset = _find_next_block(disk, segment, offset, stop)
+
+
+def _is_damage(error: Exception) -> bool:
+    return error.errno not in _TRANSIENT if isinstance(error, OSError) else not isinstance(error, HistoryRemovedError)
+
+
+def _find_next_block(disk: Disk, segment: Segment, offset: int, stop: int) -> int:
+    """Return the log offset of the first intact block after `offset`, or `stop` if there is none."""
+    file, in_file = SegmentBytes(disk, segment.path), SEGMENT_HEADER_SIZE - segment.base
+    # Windows are aligned with an archive's chunks, so an unreadable chunk hides nothing of the next one.
+    for start in range(offset - (in_file + offset) % _SEARCH_BYTES, stop, _SEARCH_BYTES):
+        try:
+            window = file.read(in_file + start, _SEARCH_BYTES + len(MAGIC) - 1)
+        except _READ_ERRORS:
+            continue
+        for match in re.finditer(re.escape(MAGIC), window):
+            candidate = start + match.start()
+            with contextlib.suppress(*_READ_ERRORS):
+                if offset < candidate < stop and any(read_blocks(disk, segment, candidate, candidate + 1)):
+                    return candidate
+    return stop

@@ -1,0 +1,72 @@
+"""Background verification of a log's sealed segments (decision 35)."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from itertools import pairwise
+
+from exchange.streams.local.storage.damage import Damage, verify_segment
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.segment import Segment
+from exchange.telemetry.log import logger
+
+_STEP_BYTES = 8 * 1024
+"""Bytes verified between pauses. The scrub shares its loop with the order path."""
+_INTERVAL_S = 1.0
+log = logger()
+
+
+class Scrubber:
+    """Keeps `LogReader.damage` current. `reader` is a callable because truncating a log replaces its reader."""
+
+    def __init__(self, reader: Callable[[], LogReader], bytes_per_s: int) -> None:
+        self._reader = reader
+        self._bytes_per_s = bytes_per_s
+
+    async def run(self) -> None:
+        """Scrub, and recheck known damage, until cancelled."""
+        try:
+            await asyncio.gather(self._scrub(), self._watch())
+        except Exception as error:  # trading continues without the scrub
+            log.error("log scrub stopped; restart the process to resume it", exc_info=error)
+
+    async def _scrub(self) -> None:
+        while True:
+            reader = self._reader()
+            # Newest first: sessions and decoders are most likely to need those.
+            for segment, following in reversed(list(pairwise(reader.segments))):
+                if following.base <= reader.end:
+                    with contextlib.suppress(OSError):  # out of descriptors: left to the next pass
+                        await self._scrub_segment(reader, segment, following.base)
+            await asyncio.sleep(_INTERVAL_S)
+
+    async def _scrub_segment(self, reader: LogReader, segment: Segment, stop: int) -> None:
+        verified = 0
+        for found in verify_segment(reader.disk, segment, segment.base, stop):
+            if isinstance(found, Damage):
+                reader.report_damage(found)
+            verified += _STEP_BYTES if isinstance(found, Damage) else len(found[2])
+            if verified >= _STEP_BYTES:
+                await asyncio.sleep(verified / self._bytes_per_s)
+                verified = 0
+        await asyncio.sleep(_STEP_BYTES / self._bytes_per_s)
+
+    async def _watch(self) -> None:
+        logged: set[Segment] = set()
+        while True:
+            await asyncio.sleep(_INTERVAL_S)
+            reader = self._reader()
+            for segment, damage in list(reader.damage.items()):
+                if segment not in logged:
+                    log.error("log segment damaged", reason=str(damage))
+                with contextlib.suppress(OSError):  # out of descriptors: left to the next round
+                    _recheck(reader, damage)
+            logged = set(reader.damage)
+
+
+def _recheck(reader: LogReader, damage: Damage) -> None:
+    """Clear damage that was accepted or whose first block is readable again."""
+    found = verify_segment(reader.disk, damage.segment, damage.offset, damage.offset + 1)
+    if not any(isinstance(each, Damage) and not each.is_accepted(reader.disk) for each in found):
+        del reader.damage[damage.segment]
+        log.info("log segment damage cleared", segment=str(damage.segment.path))

@@ -1,0 +1,1 @@
+"""The matcher: validates requests, matches orders and writes the trade tape."""

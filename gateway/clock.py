@@ -1,0 +1,10 @@
+"""Reads the system clocks for the sans-I/O components, which take the time as an argument."""
+
+import time
+
+from gateway.fix.instant import Instant
+
+
+def instant() -> Instant:
+    """Now, on both clocks."""
+    return Instant(time.monotonic_ns(), time.time_ns())

@@ -1,0 +1,1 @@
+"""The echo venue, for testing FIX engines."""

@@ -1,0 +1,1 @@
+"""Parses, validates and encodes FIX messages."""

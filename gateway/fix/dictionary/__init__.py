@@ -1,0 +1,1 @@
+"""FIX versions, tags, messages and repeating groups."""

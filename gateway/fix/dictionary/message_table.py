@@ -1,0 +1,357 @@
+"""The messages that a session may exchange with the venue, with their tags and what these may say, as one table.
+
+It has what the venue reads and writes, and no more: the stock dictionary of each version has all of this too. The
+extended dialect adds tags and messages of FIX 5.0 SP2 to FIX 4.4 (docs/drop-copy.md).
+
+What is not in every version says in which it is: `~2` in FIX 4.2, `~4` in FIX 4.4, `~5` in FIX 5.0 SP2 with FIXT.1.1.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.dictionary.version import Version
+
+
+class Field(NamedTuple):
+    """A tag. `values` has the name of each value that it may have; empty: it may have any of its type.
+
+    `other` is what is said in place of a value that the version does not have; None: the tag is left out. What is in
+    `ours` only the venue says.
+    """
+
+    number: int
+    name: str
+    type: str
+    values: Mapping[str, str]
+    other: str | None = None
+    ours: frozenset[str] = frozenset()
+
+
+class Part(NamedTuple):
+    """A tag's place in a message or a group. `parts` are those of an entry, if the tag counts a group's entries."""
+
+    tag: int
+    required: bool
+    parts: "tuple[Part, ...]" = ()
+
+
+class Message(NamedTuple):
+    """A MsgType(35). `is_admin` says that it is the session's own."""
+
+    msg_type: str
+    name: str
+    is_admin: bool
+    parts: tuple[Part, ...]
+
+
+class Port(StrEnum):
+    """The port that a message is sent or taken at."""
+
+    ORDER_ENTRY = "order_entry"
+    DROP_COPY = "drop_copy"
+
+
+class Derived(NamedTuple):
+    """A tag that a version or a dialect has and FIX 4.4 has not, or says otherwise: it follows from tag `source`.
+
+    `values` maps what `source` says to what `tag` says, with `*` for anything else; empty: the same. With `only`, `tag`
+    has a value in FIX 4.4, which is replaced if it is one of these.
+    """
+
+    tag: str
+    source: str
+    values: Mapping[str, str]
+    only: frozenset[str]
+
+
+_FIELDS: Final = """
+1 Account STRING
+6 AvgPx PRICE
+7 BeginSeqNo SEQNUM
+8 BeginString STRING
+9 BodyLength LENGTH
+10 CheckSum STRING
+11 ClOrdID STRING
+14 CumQty QTY
+16 EndSeqNo SEQNUM
+17 ExecID STRING
+20 ExecTransType CHAR 0=NEW 3=STATUS
+31 LastPx PRICE
+32 LastQty QTY
+33 NoLinesOfText NUMINGROUP
+34 MsgSeqNum SEQNUM
+35 MsgType STRING
+36 NewSeqNo SEQNUM
+37 OrderID STRING
+38 OrderQty QTY
+39 OrdStatus CHAR 0=NEW 1=PARTIALLY_FILLED 2=FILLED 4=CANCELED 8=REJECTED C=EXPIRED
+40 OrdType CHAR 1=MARKET 2=LIMIT
+41 OrigClOrdID STRING
+43 PossDupFlag BOOLEAN
+44 Price PRICE
+45 RefSeqNum SEQNUM
+49 SenderCompID STRING
+50 SenderSubID STRING
+52 SendingTime UTCTIMESTAMP
+54 Side CHAR 1=BUY 2=SELL 3!=BUY_MINUS 4!=SELL_PLUS 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7?!=UNDISCLOSED 8!=CROSS
+  9!=CROSS_SHORT A~45!=CROSS_SHORT_EXEMPT B~45!=AS_DEFINED C~45!=OPPOSITE D~45!=SUBSCRIBE E~45!=REDEEM F~45!=LEND
+  G~45!=BORROW
+55 Symbol STRING
+56 TargetCompID STRING
+57 TargetSubID STRING
+58 Text STRING
+59 TimeInForce CHAR 0=DAY 1=GOOD_TILL_CANCEL 3=IMMEDIATE_OR_CANCEL 4=FILL_OR_KILL
+60 TransactTime UTCTIMESTAMP
+75 TradeDate LOCALMKTDATE
+97 PossResend BOOLEAN
+98 EncryptMethod INT 0=NONE
+102 CxlRejReason INT 0=TOO_LATE_TO_CANCEL 1=UNKNOWN_ORDER 2~2?=BROKER_OPTION 6~45=DUPLICATE_CLORDID 99~45=OTHER
+103 OrdRejReason INT 0~2?=BROKER_OPTION 1=UNKNOWN_SYMBOL 2=EXCHANGE_CLOSED 3=ORDER_EXCEEDS_LIMIT 5=UNKNOWN_ORDER
+  6=DUPLICATE_ORDER 8=STALE_ORDER 11~45=UNSUPPORTED_ORDER 13~45=INCORRECT_QUANTITY 15~45=UNKNOWN_ACCOUNT 99~45=OTHER
+108 HeartBtInt INT
+112 TestReqID STRING
+115 OnBehalfOfCompID STRING
+116 OnBehalfOfSubID STRING
+122 OrigSendingTime UTCTIMESTAMP
+123 GapFillFlag BOOLEAN
+128 DeliverToCompID STRING
+129 DeliverToSubID STRING
+141 ResetSeqNumFlag BOOLEAN
+142 SenderLocationID STRING
+143 TargetLocationID STRING
+144 OnBehalfOfLocationID STRING
+145 DeliverToLocationID STRING
+148 Headline STRING
+150 ExecType CHAR 0=NEW 1~2=PARTIAL_FILL 2~2=FILL 4=CANCELED 5=REPLACED 8=REJECTED C=EXPIRED D=RESTATED
+  F~45=TRADE I~45=ORDER_STATUS
+151 LeavesQty QTY
+263 SubscriptionRequestType CHAR 0=SNAPSHOT
+369 LastMsgSeqNumProcessed SEQNUM
+371 RefTagID INT
+372 RefMsgType STRING
+373 SessionRejectReason INT 0=INVALID_TAG_NUMBER 1=REQUIRED_TAG_MISSING 2=TAG_NOT_DEFINED_FOR_THIS_MESSAGE_TYPE
+  4=TAG_SPECIFIED_WITHOUT_A_VALUE 5=VALUE_IS_INCORRECT 6=INCORRECT_DATA_FORMAT 9=COMPID_PROBLEM
+  10=SENDINGTIME_ACCURACY_PROBLEM 11=INVALID_MSGTYPE 13~45=TAG_APPEARS_MORE_THAN_ONCE
+  14~45=TAG_SPECIFIED_OUT_OF_REQUIRED_ORDER 15~45=REPEATING_GROUP_FIELDS_OUT_OF_ORDER
+  16~45=INCORRECT_NUMINGROUP_COUNT 18~5=INVALID_UNSUPPORTED_APPLICATION_VERSION 99~45=OTHER
+378 ExecRestatementReason INT 1=GT_RENEWAL 8~45=MARKET_OPTION 99~45=OTHER
+379 BusinessRejectRefID STRING
+380 BusinessRejectReason INT 0?=OTHER 3=UNSUPPORTED_MESSAGE_TYPE 6~45=NOT_AUTHORIZED
+383 MaxMessageSize LENGTH
+434 CxlRejResponseTo CHAR 1=ORDER_CANCEL_REQUEST 2=ORDER_CANCEL_REPLACE_REQUEST
+464 TestMessageIndicator BOOLEAN
+487 TradeReportTransType INT 0=NEW
+527 SecondaryExecID STRING
+530 MassCancelRequestType CHAR 1=SECURITY 2!=UNDERLYING 3!=PRODUCT 4!=CFI_CODE 5!=SECURITY_TYPE 6!=TRADING_SESSION
+  7=ALL_ORDERS 8~5!=MARKET 9~5!=MARKET_SEGMENT A~5!=SECURITY_GROUP B~5!=ISSUER C~5!=UNDERLYING_ISSUER
+531 MassCancelResponse CHAR 0=REJECTED 1=SECURITY 7=ALL_ORDERS
+532 MassCancelRejectReason INT 0=NOT_SUPPORTED 1=UNKNOWN_SECURITY 99=OTHER
+533 TotalAffectedOrders INT
+552 NoSides NUMINGROUP
+553 Username STRING
+554 Password STRING
+568 TradeRequestID STRING
+569 TradeRequestType INT
+570 PreviouslyReported BOOLEAN
+571 TradeReportID STRING
+580 NoDates NUMINGROUP
+584 MassStatusReqID STRING
+585 MassStatusReqType INT 1=SECURITY 7=ALL_ORDERS
+627 NoHops NUMINGROUP
+628 HopCompID STRING
+630 HopRefID SEQNUM
+638 PriorityIndicator INT 0=PRIORITY_UNCHANGED 1=LOST_PRIORITY
+748 TotNumTradeReports INT
+749 TradeRequestResult INT
+750 TradeRequestStatus INT 0=ACCEPTED 1=COMPLETED 2=REJECTED
+789 NextExpectedMsgSeqNum SEQNUM
+790 OrdStatusReqID STRING
+797 CopyMsgIndicator BOOLEAN
+851 LastLiquidityInd INT 1=ADDED_LIQUIDITY 2=REMOVED_LIQUIDITY
+880 TrdMatchID STRING
+911 TotNumReports INT
+912 LastRptRequested BOOLEAN
+925 NewPassword STRING
+1003 TradeID STRING
+1057 AggressorIndicator BOOLEAN
+1128 ApplVerID STRING 9=FIX50SP2
+1137 DefaultApplVerID STRING 9=FIX50SP2
+1180 ApplID STRING
+1181 ApplSeqNum SEQNUM
+1182 ApplBegSeqNum SEQNUM
+1183 ApplEndSeqNum SEQNUM
+1346 ApplReqID STRING
+1347 ApplReqType INT
+1348 ApplResponseType INT 0=PROCESSED 1=NO_SUCH_APPLICATION 2=NOT_AVAILABLE
+1349 ApplTotalMessageCount INT
+1351 NoApplIDs NUMINGROUP
+1352 ApplResendFlag BOOLEAN
+1353 ApplResponseID STRING
+1354 ApplResponseError INT 0=NO_SUCH_APPLICATION 1=NOT_AVAILABLE
+1355 RefApplID STRING
+1356 ApplReportID STRING
+1357 RefApplLastSeqNum SEQNUM
+1369 MassActionReportID STRING
+1426 ApplReportType INT 2=STILL_ALIVE 3=RESEND_COMPLETED
+8013 CancelOnDisconnect BOOLEAN
+"""
+"""Number, name and type of each tag, then its values, if only some are used. An indented line goes on.
+
+`?` marks the value that stands for those that a version does not have, `!` one that only the venue says, such as
+an unsupported value that a reject repeats.
+"""
+
+HEADER: Final = "8* 9* 35* 1128~5 49* 56* 34* 52* 43 97 122 50 142 57 143 115 116 144 128 129 145 369 627~45(628* 630)"
+TRAILER: Final = "10*"
+
+_SESSION: Final = """
+0 Heartbeat 112
+1 TestRequest 112*
+2 ResendRequest 7* 16*
+3 Reject 45* 371 372 373 58
+4 SequenceReset 123 36*
+5 Logout 58
+A Logon 98* 108* 141 383 464 553 554 925 789~45 8013 1137~5*
+"""
+"""What both ends send, to keep the session."""
+_TAKEN: Final = """
+D NewOrderSingle 11* 1 54* 55* 60* 38 40* 44 59
+F OrderCancelRequest 41 37 11* 1 55* 54* 60* 38
+G OrderCancelReplaceRequest 41 37 11* 1 55* 54* 60* 38 40* 44 59
+H OrderStatusRequest 37 11* 790 1 55* 54*
+q~45 OrderMassCancelRequest 11* 530* 55 54 60*
+AD~45 TradeCaptureReportRequest 568* 569* 263 17 880 55 580(75 60)
+AF~45 OrderMassStatusRequest 584* 585* 55 54
+"""
+_SENT: Final = """
+8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 38 44 32 31
+  851~45 151* 14* 6* 638~45 60 378 58 797~45
+9 OrderCancelReject 37* 11* 41* 39* 1 434* 102 60 58
+B News 148* 33*(58*)
+j BusinessMessageReject 45 372* 379 380* 58
+r~45 OrderMassCancelReport 37* 1369~5* 11 530* 531* 532 533 55 54 60 58
+AE~45 TradeCaptureReport 571* 487 568 150 748 912 880 17 39~4 527 570* 55* 38~4 32* 31* 75* 6 60*
+  552*(54* 37* 11 1 40 58) 797
+AQ~45 TradeCaptureReportRequestAck 568* 569* 748 749* 750* 58
+"""
+_TAKEN_EXTENDED: Final = """
+BW~45 ApplicationMessageRequest 1346* 1347* 1351(1355* 1182 1183)
+"""
+_SENT_EXTENDED: Final = """
+BX~45 ApplicationMessageRequestAck 1353* 1346 1347 1348 1349 1351(1355* 1182 1183 1357 1354) 58
+BY~45 ApplicationMessageReport 1356* 1346 1426 1351(1355* 1357) 58
+"""
+_EXTENDED_PARTS: Final = {
+    "8": " 880~45 1003~45 1057~45 1180~45 1181~45 1352~45",
+    "9": " 1180~45 1181~45 1352~45",
+    "r": " 1180~45 1181~45 1352~45",
+    "AE": " 1180~45 1181~45 1352~45",
+    "B": " 1180~45 1181~45 1352~45",
+}
+"""What the extended dialect adds to messages of both, by MsgType: ApplID and ApplSeqNum come on drop copies."""
+
+APPLICATION_MESSAGES: Final = {
+    Port.ORDER_ENTRY: frozenset(["8", "9", "r", "j", "B", "D", "F", "G", "H", "q", "AF"]),
+    Port.DROP_COPY: frozenset(["8", "9", "r", "j", "H", "AF", "B", "AD", "AE", "AQ", "BW", "BX", "BY"]),
+}
+"""Those that are sent or taken at a port."""
+
+_DERIVED: Final = """
+2 8 20 150 I=3 *=0
+2 8 150:F,I 39
+5 r 1369 37
+5 A 1137 98 *=9
+extended45 8 880 527
+extended45 8 1003 527
+extended45 8 1057 851 1=N 2=Y
+"""
+"""In which version or dialect, in which message, which tag follows from which other, and how."""
+
+_DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
+_PART = re.compile(r"(\d+)(?:~(\d+))?(\*?)(?:\(([^)]*)\))?")
+_VALUE = re.compile(r"([^~?!=]+)(?:~(\d+))?([?!]*)=(\w+)")
+
+
+def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
+    """The tags of a version in a dialect, by number."""
+    used = {tag for message in messages(version, dialect) for tag in _tags(message.parts)}
+    used |= set(_tags((*parts(HEADER, version), *parts(TRAILER, version))))
+    for line in _lines(_FIELDS):
+        number, name, type_, *texts = line.split()
+        if int(number) in used:
+            yield Field(int(number), name, type_, *_values(texts, version))
+
+
+def _values(texts: Iterable[str], version: Version) -> tuple[dict[str, str], str | None, frozenset[str]]:
+    values, other, ours = {}, None, set()
+    for text in texts:
+        match = _VALUE.fullmatch(text)
+        assert match is not None, text
+        value, limits, mark, name = match.groups()
+        if _is_in(limits, version):
+            values[value] = name
+            other = value if "?" in mark else other
+            ours |= {value} if "!" in mark else set()
+    return values, other, frozenset(ours)
+
+
+def _is_in(limits: str | None, version: Version) -> bool:
+    return limits is None or _DIGITS[version] in limits
+
+
+def messages(version: Version, dialect: Dialect) -> Iterator[Message]:
+    """The messages of a version in a dialect."""
+    yield from taken_messages(version, dialect)
+    extra = _EXTENDED_PARTS if dialect is Dialect.EXTENDED else {}
+    for line in _lines(_SENT):
+        yield from _messages((line + extra.get(re.split("[ ~]", line, maxsplit=1)[0], ""),), version)
+    if dialect is Dialect.EXTENDED:
+        yield from _messages(_lines(_SENT_EXTENDED), version)
+
+
+def taken_messages(version: Version, dialect: Dialect) -> Iterator[Message]:
+    """Those that the venue takes."""
+    yield from _messages(_lines(_SESSION), version, is_admin=True)
+    yield from _messages(_lines(_TAKEN), version)
+    if dialect is Dialect.EXTENDED:
+        yield from _messages(_lines(_TAKEN_EXTENDED), version)
+
+
+def derived(version: Version, dialect: Dialect) -> Iterator[tuple[str, Derived]]:
+    """What a version in a dialect has otherwise than FIX 4.4, each with its MsgType."""
+    for line in _lines(_DERIVED):
+        where, msg_type, target, source, *values = line.split()
+        if _DIGITS[version] in where and (where.isdigit() or where.startswith(dialect)):
+            tag, _, only = target.partition(":")
+            mapping = dict(value.split("=") for value in values)
+            yield msg_type, Derived(tag, source, mapping, frozenset(only.split(",")) if only else frozenset())
+
+
+def _lines(table: str) -> list[str]:
+    return table.replace("\n  ", " ").strip().splitlines()
+
+
+def _messages(lines: Iterable[str], version: Version, is_admin: bool = False) -> Iterator[Message]:
+    for line in lines:
+        head, name, rest = line.split(" ", 2)
+        msg_type, _, limits = head.partition("~")
+        if _is_in(limits or None, version):
+            yield Message(msg_type, name, is_admin, parts(rest, version))
+
+
+def parts(text: str, version: Version) -> tuple[Part, ...]:
+    """The places that a text names: a tag each, with * when it is required and the parts of a group in brackets."""
+    return tuple(
+        Part(int(tag), bool(star), parts(inner or "", version))
+        for tag, limits, star, inner in _PART.findall(text)
+        if _is_in(limits or None, version)
+    )
+
+
+def _tags(places: tuple[Part, ...]) -> Iterator[int]:
+    for place in places:
+        yield place.tag
+        yield from _tags(place.parts)

@@ -1,0 +1,154 @@
+"""Tags that members may send beside those that the venue reads, as far as FIX 4.2 and FIX 4.4 have them.
+
+Their formats and values are checked at the session level; a tag or value of one version is valid in all of them.
+gateway.fix.codec.order_tags then decides whether the tag is informational or causes a business-level reject. Members of
+repeating groups are listed in gateway.fix.dictionary.group_table, and only their order is checked.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+_TAGS: Final = """
+* 22 48 54 55 65 106 107 167 200-202 206 207 223-228 231 239 240 255 348-351 454 460 461 470-472 541 543 667 691 762
+  864 873-876 947
+D 1 11-13 15 18 21 23 38 40 44 47 58-60 63 64 70 75-78 81 99 100 109-111 114 117 120 121 126 140 152 168 192 193 203-205
+  210 211 218 220-222 229 232 235 236 354 355 376 377 386 388 389 423 427 432 439 440 453 468 469 479-481 494 497 513
+  516 522 526 528 529 544 581-583 589-591 635 640 660 662 663 696-699 701 711 761 768 775 788 797 835-838 840-844
+  846-849 854 898 913-919
+F 1 11 37 38 41 58 60 66 76 100 109 152 205 354 355 376 377 453 468 469 516 526 581 583 586 660 711 788 898 913-919
+G 1 11-13 15 18 21 37 38 40 41 44 47 58-60 63 64 66 70 75-78 99 100 109-111 114 120 121 126 152 168 192 193 203-205 210
+  211 218 220-222 229 232 235 236 354 355 376 377 386 388 389 423 427 432 439 440 453 468 469 479-481 494 497 513 516
+  522 526 528 529 544 581-583 586 589-591 635 640 660 662 663 696-699 701 711 761 768 775 788 835-838 840-844 846-849
+  854 898 913-919
+H 1 11 37 76 109 205 453 526 583 660 711 788 790 898 913-919
+q 1 11 58 60 241-247 256 305-313 315-318 336 354 355 362-365 435 436 453 457 462 463 526 530 542 592-595 625 763 810
+  877-879 882-887 941
+AF 1 241-247 256 305-313 315-318 336 362-365 435 436 453 457 462 463 542 584 585 592-595 625 660 763 810 877-879
+  882-887 941
+AD 11 17 37 58 150 263 336 354 355 442 453 527 555 568 569 571 573 578-580 625 668 711 715 725 726 788 818 820 828-830
+  855 869 870 880 898 913-919 943
+BW 58 354 355 453
+A 384
+"""
+"""MsgType, then its tags; `*` stands for every MsgType here except A and BW, which name no instrument."""
+
+_TYPES: Final = """
+BOOLEAN 114 121 377
+CHAR 13 21 40 47 54 59 77 81 150 206 263 317 388 442 468 480 481 497 528 530 544 573 589-591
+DAYOFMONTH 205
+FLOAT 12 38 44 99 110 111 140 152 192 202 210 211 218 223 227 228 231 236 245 246 316 389 435 436 469 516 640 662 697
+  810 849 869 879 882-886 898
+INT 201 203 204 226 244 315 423 427 460 462 569 581 582 585 660 663 668 698 725 775 788 828 829 835-838 840-844 846
+  847 854 855 875 919
+LENGTH 348 350 354 362 364
+LOCALMKTDATE 64 75 193 224 225 229 240-242 247 432 541 542 696 701 715 873 874 915-917
+MONTHYEAR 200 313 667
+MULTIPLEVALUESTRING 18 529
+NUMINGROUP 78 232 386 453 454 457 555 580 711 864 870 887
+UTCTIMESTAMP 60 126 168 586
+"""
+"""Data type, then the tags that have it; FLOAT stands for every type of decimal number. All others may say anything."""
+
+_VALUES: Final = """
+13 1 2 3 4 5 6 7 8
+18 0 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M N O P Q R S T U V W X Y Z a b c d e f g h i j k l m n o p q r s t u v
+  w x y z
+21 1 2 3
+22 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M N P Q R S T U V W X Y
+40 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M P Q R S
+47 A B C D E F H I J K L M N O P R S T U W X Y Z
+54 1 2 3 4 5 6 7 8 9 A B C D E F G H
+59 0 1 2 3 4 5 6 7 8 9 A B C
+77 C D F N O R
+81 0 1 2 3 4 5 6
+150 0 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M N
+167 ? AN BA BN CB CD CL CN CP CS DN DR FN GN GO MF MN MT PN PS RP SL TB TD ABS BAB BDN BOX CAN CAP CDS CFD CMB CMO CPP
+  CTB ETC ETF ETN FAC FHA FHL FLR FOR FRA FRN FUT FWD IET IRS JCD LQN MBS MIO MMF MPO MPP MPT MTN NCD NCP OOC OOF OOP
+  OPT PEF RAN RCD REV SFP SOV STN TAN TBA TDR TMB TRS UST WAR XCN YCD ZOO BNST CAMM CASH CLCP CLLR CMBS COFO COFP CORP
+  CPIB DINP DUAL EUCD EUCP EUTD FADN FXBN FXDN GOVT LOFC MLEG MUNI NONE PROV PZFJ REPO RVLV RVRP SLQN TAXA TCAL TECP
+  TERM TFRN TINT TIPS TLQN TMCP TPRN TRAN USTB VRDN VRDO YANK BRADY EQFWD EUFRN EUMTN EUNCP EUSOV FXFWD FXNDF FXNDS
+  INDEX MCPIB ONITE Other PFAND SPCLA SPCLO SPCLT SUPRA SWING TBILL TBOND TNOTE BDBSKT BRIDGE DVPLDG EQBSKT EUCORP
+  EXOTIC FXSPOT FXSWAP PRCORP STRUCT XLINKD AMENDED BUYSELL DEFLTED DIGITAL EUSTLQN EUSUPRA FORWARD FUTSWAP FWDSWAP
+  MATURED REPLACD RETIRED RVLVTRM SECLOAN SPOTFWD VARSWAP WITHDRN COLLBSKT MRGNLOAN RTRNSWAP SECDERIV SWAPTION
+  XMISSION CMDTYSWAP CRLTNSWAP DIMSUMSOV DVDNDSWAP LOANLEASE SECPLEDGE SPREADBET DIMSUMCORP FWDFRTAGMT PRTFLIOSWAP
+201 0 1 2 3
+203 0 1
+204 0 1
+235 PUT BOOK CALL MARK TRUE CLOSE GROSS WORST ANNUAL CHANGE SIMPLE TENDER ATISSUE CURRENT OPENAVG AFTERTAX COMPOUND
+  LASTYEAR MATURITY PROCEEDS TAXEQUIV GOVTEQUIV INFLATION LASTCLOSE LASTMONTH PREVCLOSE VALUE1/32 VALUE1_32 NEXTREFUND
+  SEMIANNUAL AVGMATURITY LASTQUARTER LONGAVGLIFE SHORTAVGLIFE INVERSEFLOATER
+263 0 1 2
+388 0 1 2 3 4 5 6 7
+423 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25
+427 0 1 2
+442 1 2 3
+460 1 2 3 4 5 6 7 8 9 10 11 12 13
+468 0 1 2
+480 M N O Y
+481 1 2 3 N Y
+528 A G I M P R W
+529 1 2 3 4 5 6 7 8 9 A B C D E F G H I
+530 1 2 3 4 5 6 7 8 9 A B C
+544 1 2 3
+569 0 1 2 3 4
+573 0 1 2 3
+581 1 2 3 4 6 7 8 9 10 11 12 13
+582 1 2 3 4 5
+585 1 2 3 4 5 6 7 8 9 10
+589 0 1 2
+590 0 1 2
+591 0 1
+635 1 2 3 4 5 9 B C E F H I L M
+660 1 2 3 4 5 6 99
+668 1 2
+725 0 1
+775 0 1 2
+788 1 2 3 4
+828 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41
+  42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66
+835 0 1
+836 0 1 2 3 4
+837 0 1 2
+838 1 2
+840 1 2 3 4
+841 0 1
+842 0 1 2 3
+843 0 1 2
+844 1 2
+846 1 2 3 4
+847 1 2 3
+854 0 1 2
+875 1 2 3 4 5 6 7 8 99
+919 0 1 2 3 4
+"""
+"""Tag, then all that it may say."""
+
+
+def tags_by_type() -> dict[str, frozenset[int]]:
+    """The tags that messages may have, by MsgType."""
+    found = {msg_type: frozenset(expand_ranges(texts)) for msg_type, *texts in split_rows(_TAGS)}
+    common = found.pop("*")
+    return {msg_type: tags if msg_type in ("A", "BW") else tags | common for msg_type, tags in found.items()}
+
+
+def data_types() -> dict[int, str]:
+    """The data type of each tag whose format is checked."""
+    return {tag: type_ for type_, *texts in split_rows(_TYPES) for tag in expand_ranges(texts)}
+
+
+def values() -> dict[int, tuple[str, ...]]:
+    """All that a tag may say, of those that may not say anything of their type."""
+    return {int(tag): tuple(allowed) for tag, *allowed in split_rows(_VALUES)}
+
+
+def split_rows(table: str) -> Iterator[list[str]]:
+    """Split a table into rows of words. An indented line continues the previous row."""
+    for line in table.replace("\n  ", " ").strip().splitlines():
+        yield line.split()
+
+
+def expand_ranges(texts: list[str]) -> Iterator[int]:
+    """Expand tag numbers and inclusive ranges such as `200-202`."""
+    for text in texts:
+        first, _, last = text.partition("-")
+        yield from range(int(first), int(last or first) + 1)

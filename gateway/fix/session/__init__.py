@@ -1,0 +1,1 @@
+"""The FIX session protocol: Logon, sequence numbers, heartbeats and resends."""

@@ -1,0 +1,1 @@
+"""Builds the venue's FIX application messages."""

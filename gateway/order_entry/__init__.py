@@ -1,0 +1,1 @@
+"""Admits orders and converts them to records."""

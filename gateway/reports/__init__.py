@@ -1,0 +1,1 @@
+"""Delivers reports from user partitions to sessions, live or by replay."""

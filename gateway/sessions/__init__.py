@@ -1,0 +1,1 @@
+"""The state of a FIX session in the venue: ownership, journal and credentials."""

@@ -1,0 +1,1 @@
+"""Accepts TCP and TLS connections and drives their FIX sessions."""

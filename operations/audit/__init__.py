@@ -1,0 +1,1 @@
+"""Verifies published records by replaying their input."""

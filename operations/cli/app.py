@@ -1,0 +1,414 @@
+"""The command line: `ordinal`. Parses, calls one piece of operations, and turns its outcome into an exit code.
+
+Exit codes: 0 done, 1 the check failed, 2 wrong use or bad config, 3 could not reach the venue.
+"""
+
+import errno
+import json
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict
+from importlib.metadata import version
+from pathlib import Path
+from typing import Annotated
+
+import typer
+import uvloop
+from rich.console import Console
+from rich.progress import Progress as ProgressBars
+from rich.progress import TaskID
+
+from exchange.records.positions import End
+from exchange.records.record import Record
+from exchange.streams.log_error import LogError
+from exchange.telemetry.log import set_up_logging
+from exchange.telemetry.reasons import system_reason_of
+from gateway.sessions.credentials import hashed_password
+from operations.admin.activation import activate_installed
+from operations.admin.reference_data import publish_reference_data
+from operations.audit.continuous_audit import follow_audit
+from operations.audit.replay import AuditedStream, DifferenceError, Progress, UnprovedRange, audit_venue, audited_line
+from operations.cli import completion
+from operations.cli.admin_commands import admin_app
+from operations.cli.fix_commands import certify, client, dictionary
+from operations.cli.parameters import Config, Data, console, read_password
+from operations.config.loader import load_venue
+from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
+from operations.config.venue import Venue
+from operations.errors import CommandError, NotProvedError, WrongUseError
+from operations.history.record_text import printable, record_to_json, record_to_line
+from operations.history.venue_log import settled_ends
+from operations.inspection.book import print_book, view_book
+from operations.inspection.status import print_status, venue_status
+from operations.inspection.tail import Wanted, tail_partition
+from operations.inspection.trace import print_trace, trace_order
+from operations.supervisor.child_process import command_line
+from operations.supervisor.node import NODE, run_venue, write_process_config
+from operations.supervisor.supervision import pid_of
+
+_WRONG_USE: type[Exception] = typer.BadParameter.__mro__[2]
+"""What the command-line parser raises for wrong use; typer gives the class no name of its own."""
+
+PortBase = Annotated[int | None, typer.Option("--port-base", help="Moves every port: 9100 makes 9001 into 9101.")]
+Host = Annotated[str | None, typer.Option("--host", help="Address that ports listen on, instead of the config's.")]
+PlainTcp = Annotated[
+    bool, typer.Option("--plain-tcp", help="Let ports without TLS listen on any address, not on loopback alone.")
+]
+
+Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
+
+app = typer.Typer(
+    name="ordinal",
+    no_args_is_help=True,
+    pretty_exceptions_enable=False,
+)
+app.add_typer(admin_app, name="admin")
+
+
+def _print_version(wanted: bool) -> None:
+    if wanted:
+        print(f"ordinal {version('ordinal-exchange')}")
+        raise typer.Exit
+
+
+@app.callback()
+def ordinal(
+    show_version: Annotated[
+        bool, typer.Option("--version", help="Show the version.", callback=_print_version, is_eager=True)
+    ] = False,
+) -> None:
+    """An exchange built from sequenced streams, spoken to in FIX."""
+
+
+@app.command()
+def run(
+    config: Config,
+    data: Data = None,
+    port_base: PortBase = None,
+    host: Host = None,
+    plain_tcp: PlainTcp = False,
+    echo: Annotated[
+        bool, typer.Option("--echo", help="Send orders back instead of entering them, to anybody.")
+    ] = False,
+) -> None:
+    """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
+
+    A second start continues from the data, book and all.
+
+    Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
+    """
+    data_dir = data or default_data_dir(config)
+    try:
+        venue = load_venue(config, port_base, host, plain_tcp)
+        _check_echo(venue, echo)
+        set_up_logging(NODE)
+        uvloop.run(run_venue(venue, data_dir, lambda venue: _announce(venue, data_dir)))
+    except CommandError as error:
+        if sys.stdout.isatty() and not sys.stderr.isatty():  # the log goes to a file, and somebody waits here
+            print("\n".join(map(printable, error.lines)))
+        raise
+
+
+def _check_echo(venue: Venue, echo: bool) -> None:
+    """Whoever starts a venue without passwords says so, and where something can be traded there is none."""
+    if echo and not venue.echoes:
+        what = "asks nobody for a password, and this venue trades; allowed: without instruments and decoders"
+        raise WrongUseError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
+    if venue.echoes and not echo:
+        raise WrongUseError(f"{venue.file}: has no instruments and no decoders; allowed: with --echo")
+
+
+def _announce(venue: Venue, data_dir: Path) -> None:
+    """Print every endpoint and where the data lies, once the venue is open."""
+    lines = [
+        f"  FIX order entry  {venue.host}:{gateway.order_entry_port}  (TargetCompID {venue.comp_id})"
+        for gateway in venue.of_family("gateway")
+    ]
+    lines += [
+        f"  FIX drop copy    {venue.host}:{gateway.drop_copy_port}"
+        for gateway in venue.of_family("gateway")
+        if gateway.drop_copy_port is not None
+    ]
+    lines = list(dict.fromkeys(lines))  # gateways share ports
+    for monitor in venue.of_family("monitor"):
+        address = f"{'http' if venue.tls is None else 'https'}://{venue.host}:{monitor.http_port}"
+        lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
+        lines += [f"  console          {address}/"]
+    lines += [f"  data             {data_dir.resolve()}"]
+    try:
+        print("\n".join([f"{venue.name} is open", *lines, "Ctrl-C stops it"]), flush=True)
+    except OSError as error:
+        if error.errno != errno.EIO:  # EIO: the terminal was closed during the start
+            raise
+        _discard_stdout()
+
+
+def _discard_stdout() -> None:
+    """Redirect stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+
+
+@app.command()
+def process(
+    config: Config,
+    name: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME", help="A process of the config, or `operator`.", autocompletion=completion.processes
+        ),
+    ],
+    data: Data = None,
+    port_base: PortBase = None,
+    host: Host = None,
+    plain_tcp: PlainTcp = False,
+) -> None:
+    """Start one process of the venue, in the place of this command (for containers).
+
+    The name `operator` publishes the reference data that the config has and the venue lacks, activates the installed
+    decoders, and ends.
+
+    Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
+    """
+    venue = load_venue(config, port_base, host, plain_tcp)
+    data_dir = data or default_data_dir(config)
+    if name == OPERATOR:
+        set_up_logging(OPERATOR)
+        uvloop.run(publish_reference_data(venue, data_dir))
+        uvloop.run(activate_installed(venue, data_dir))
+        return
+    if name not in venue.processes:
+        raise WrongUseError(f"{config}: no process {name}; allowed: {', '.join((*venue.processes, OPERATOR))}")
+    running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
+    if running is not None:
+        raise WrongUseError(f"{config}: {name} runs already, with pid {running}; allowed: one of each process")
+    told = write_process_config(plan_processes(venue, data_dir)[name])
+    command = command_line(entry_module(venue.processes[name]), told)
+    os.execv(command[0], command)
+
+
+@app.command()
+def status(config: Config, data: Data = None, port_base: PortBase = None, as_json: Json = False) -> None:
+    """Show processes, partitions with their levels, decoders with their lag, sessions, refused logons and health.
+
+    Exits with 1 if health is failed, which includes a stopped venue.
+
+    Example: ordinal status config/demo.toml --json
+    """
+    venue = load_venue(config, port_base)
+    found = uvloop.run(venue_status(venue, data or default_data_dir(config)))
+    if as_json:
+        print(json.dumps(found))
+    else:
+        print_status(found, console())
+    if found["health"]["status"] == "failed":
+        raise typer.Exit(1)
+
+
+@app.command()
+def tail(
+    config: Config,
+    partition: Annotated[
+        str, typer.Argument(metavar="PARTITION", help="Such as sym-1.", autocompletion=completion.partitions)
+    ],
+    first: Annotated[int, typer.Option("--from", min=0, help="The first position shown.")] = 0,
+    end: Annotated[int | None, typer.Option("--to", min=0, help="The position to stop before.")] = None,
+    last: Annotated[int | None, typer.Option(min=1, metavar="N", help="Only the latest N of them.")] = None,
+    stream: Annotated[
+        str | None, typer.Option(help="Show this stream only, such as tape.", autocompletion=completion.streams)
+    ] = None,
+    level: Annotated[str, typer.Option(help="sequenced, or committed:K: what K committers have.")] = "committed:1",
+    follow: Annotated[bool, typer.Option(help="Go on with what is sequenced from now on.")] = False,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Show the records of a partition, decoded: all from position 0, or the latest with --last.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal tail config/demo.toml sym-1 --stream tape --last 20 --follow
+    """
+    venue = load_venue(config, port_base)
+    wanted = Wanted(partition, first, end, stream, level, follow, last)
+
+    def show(record: Record) -> None:
+        print(json.dumps(record_to_json(record)) if as_json else record_to_line(record), flush=follow)
+
+    set_up_logging("tail", "error")
+    try:
+        uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show))
+    except KeyboardInterrupt:
+        if not follow:  # Ctrl-C is how following ends
+            raise
+
+
+@app.command()
+def book(
+    config: Config,
+    symbol: Annotated[
+        str, typer.Argument(metavar="SYMBOL", help="An instrument, such as ALFA.", autocompletion=completion.symbols)
+    ],
+    as_of: Annotated[
+        int | None,
+        typer.Option(min=0, help="The book after the records below this position of its partition. Default: now."),
+    ] = None,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Show the order book of an instrument, now or as it stood at any position of its partition.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal book config/demo.toml ALFA
+    """
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    settled = uvloop.run(settled_ends(venue, data_dir))
+    with _progress_bars() as progress:
+        view = view_book(venue, data_dir, settled, symbol, as_of, progress)
+    if as_json:
+        print(json.dumps(view.to_json()))
+    else:
+        print_book(view, console())
+
+
+@app.command()
+def trace(
+    config: Config,
+    order_id: Annotated[str, typer.Argument(metavar="ORDER_ID", help="OrderID(37), such as sym-1-1234.")],
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Show everything that one order caused: requests, acceptance, trades, and what its participant was told.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal trace config/demo.toml sym-1-1234
+    """
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    settled = uvloop.run(settled_ends(venue, data_dir))
+    with _progress_bars() as progress:
+        traced, units = trace_order(venue, data_dir, settled, order_id, progress)
+    if as_json:
+        print("\n".join(json.dumps(entry.to_json()) for entry in traced))
+    else:
+        print_trace(traced, units, console())
+
+
+@app.command()
+def audit(
+    config: Config,
+    partition: Annotated[
+        str | None, typer.Argument(metavar="[PARTITION]", help="Only this one.", autocompletion=completion.partitions)
+    ] = None,
+    from_checkpoint: Annotated[
+        bool, typer.Option(help="A quick look: derive only what follows the latest checkpoints.")
+    ] = False,
+    follow: Annotated[
+        bool, typer.Option(help="From the latest checkpoints on, and go on with what is settled from now on.")
+    ] = False,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Derive the tape and every participant's stream again and compare them with the log, byte for byte.
+
+    Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
+    code does not reproduce was written by another decoder version.
+
+    Example: ordinal audit config/demo.toml
+    """
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    proved: dict[str, End] = {}
+    unproved: list[UnprovedRange] = []
+    try:
+        with _progress_bars("following, no difference so far; Ctrl-C ends" if follow else "") as progress:
+            if follow:
+                audited, proved = follow_audit(venue, data_dir, partition, progress)
+            else:
+                audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint)
+    except DifferenceError as error:
+        if as_json:
+            print(json.dumps(error.to_json()))
+        raise
+    if as_json:
+        streams = [asdict(entry) for entry in audited]
+        not_proved = [entry._asdict() for entry in unproved]
+        print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved}))
+    else:
+        _print_audited(audited, from_checkpoint or follow)
+        for name, end in proved.items():
+            print(f"{name}: no difference below position {end}")
+    if unproved:
+        raise NotProvedError(map(str, unproved))
+
+
+def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
+    for entry in audited:
+        print(audited_line(entry))
+    begun = ", from the latest checkpoints on; what lies before them was not looked at" if quick else ""
+    print(f"no difference in {sum(entry.equal for entry in audited)} records{begun}")
+
+
+for command in (client, certify, dictionary):
+    app.command()(command)
+
+
+@app.command("hash-password")
+def hash_password() -> None:
+    """Read a password, and print its argon2 hash for the credentials file.
+
+    Example: ordinal hash-password
+    """
+    print(hashed_password(read_password("hash-password", "Password")))
+
+
+@contextmanager
+def _progress_bars(goes_on: str = "") -> Iterator[Progress]:
+    """A bar for each partition that is read, on a terminal; in a pipe nothing.
+
+    `goes_on` is said once a bar is full, of what does not end there.
+    """
+    with ProgressBars(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
+        tasks: dict[str, TaskID] = {}
+
+        def progress(name: str, done: int, total: int) -> None:
+            nonlocal goes_on
+            if name not in tasks:
+                tasks[name] = bars.add_task(name, total=total)
+            bars.update(tasks[name], completed=done, total=total)
+            if done == total and goes_on and not bars.disable:
+                bars.print(goes_on)
+                goes_on = ""
+
+        yield progress
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `ordinal` with these arguments; the exit code. A user's mistake is told in lines, never in a traceback."""
+    try:
+        # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
+        return 1 if app(arguments, standalone_mode=False) else 0
+    except CommandError as error:
+        for line in error.lines:
+            print(printable(line), file=sys.stderr)
+        return error.exit_code
+    except LogError as error:  # met while reading: damage, or history that was removed
+        print(error, file=sys.stderr)
+        return 1
+    except _WRONG_USE as error:
+        # Without a command it has shown the help already, and there is nothing to add.
+        if message := error.format_message():  # type: ignore[attr-defined]
+            print(f"ordinal: {message}", file=sys.stderr)
+        return 2
+    except (KeyboardInterrupt, typer.Abort):
+        return 1
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            raise
+        print(f"ordinal: not everything could be written: {system_reason_of(error)}", file=sys.stderr)
+        _discard_stdout()
+        return 1

@@ -1,0 +1,63 @@
+"""What the shell may complete: the names that a config has. A config that cannot be read completes nothing."""
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+import typer
+
+from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
+from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.user_feed import user_stream
+from operations.config.loader import load_venue
+from operations.config.process_plan import OPERATOR
+from operations.config.venue import Venue
+from operations.errors import ConfigError
+
+Complete = Callable[[typer.Context, str], list[str]]
+
+
+def _from_config(names: Callable[[Venue, str], Iterable[str]]) -> Complete:
+    """Completes with what `names` gives of the config on the line and the partition behind it, if there is one."""
+
+    def complete(ctx: typer.Context, incomplete: str) -> list[str]:
+        # Behind an option that still lacks its value nothing has been parsed, and the words are left over as they are.
+        given = _given(ctx)
+        words = [str(given[name]) for name in ("config", "partition") if given.get(name)] or ctx.args
+        try:
+            venue = load_venue(Path(words[0]))
+        except (ConfigError, IndexError):
+            return []
+        return [name for name in names(venue, "".join(words[1:2])) if name.startswith(incomplete)]
+
+    return complete
+
+
+def _given(ctx: typer.Context) -> dict[str, Any]:
+    """The parameters of a command and of those in front of it: `admin` has the config, `halt` the symbol."""
+    given, front = ctx.params, ctx.parent
+    while front is not None:
+        given, front = front.params | given, front.parent
+    return given
+
+
+def _streams(venue: Venue, partition: str) -> list[str]:
+    if partition in venue.symbol_partitions:
+        orders = [order_stream(session.participant, session.comp_id) for session in venue.sessions]
+        return [
+            trade_tape.STREAM,
+            clock.STREAM,
+            heartbeat.STREAM,
+            reference_data.STREAM,
+            operator_commands.STREAM,
+            *orders,
+        ]
+    told = [participant.name for participant in venue.participants if participant.user_partition == partition]
+    return [user_stream(source, participant) for source in venue.symbol_partitions for participant in told]
+
+
+partitions = _from_config(lambda venue, _: venue.partitions)
+processes = _from_config(lambda venue, _: (*venue.processes, OPERATOR))
+streams = _from_config(_streams)
+sessions = _from_config(lambda venue, _: [session.comp_id for session in venue.sessions])
+symbols = _from_config(lambda venue, _: [instrument.symbol for instrument in venue.instruments])

@@ -1,0 +1,148 @@
+"""The commands of `ordinal` for whoever speaks FIX to a venue: they need no config, and no data."""
+
+import getpass
+import ssl
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+import uvloop
+from rich.console import RenderableType
+
+from exchange.streams.tls import client_context
+from exchange.telemetry.reasons import system_reason_of
+from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.dictionary.message_table import Port
+from gateway.fix.dictionary.version import Version
+from operations.cli.parameters import console
+from operations.errors import CheckFailedError, WrongUseError
+from operations.fix_tools.certify import Certification, Played, play_all, record_of
+from operations.fix_tools.fix_terminal import LogonAs, run_terminal
+from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
+from operations.history.record_text import printable
+
+Authorities = Annotated[
+    Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")
+]
+Certificate = Annotated[
+    Path | None, typer.Option("--certificate", metavar="FILE", help="With --tls: our certificate and its key.")
+]
+
+
+def client(
+    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The venue's order-entry port.")],
+    session: Annotated[str, typer.Option(help="SenderCompID of the session, such as ACME-1.")],
+    password: Annotated[str | None, typer.Option(help="Password; asked for when left out.")] = None,
+    target: Annotated[str, typer.Option(help="TargetCompID: the venue.")] = "ORDINAL",
+    tls: Authorities = None,
+    certificate: Certificate = None,
+) -> None:
+    """Trade from a terminal: log on, buy, sell, replace, cancel, and watch the reports.
+
+    Example: ordinal client 127.0.0.1:9001 --session ACME-1 --password demo
+    """
+    host, port = _host_and_port(address)
+    if password is None:
+        password = getpass.getpass(f"Password of {session}: ")
+    logon = LogonAs(host, port, session, target, password, _tls(tls, certificate))
+    out = console()
+
+    def say(what: RenderableType) -> None:
+        out.print(what, highlight=False, markup=False, soft_wrap=True)
+
+    uvloop.run(run_terminal(logon, say))
+
+
+def certify(
+    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="Whom to connect to; with --listen: our own.")],
+    script: Annotated[Path, typer.Option(help="A transcript, or a directory with *.fix or *.def.")],
+    session: Annotated[str, typer.Option(help="Our SenderCompID, such as ACME-1.")],
+    target: Annotated[str, typer.Option(help="Our TargetCompID.")] = "ORDINAL",
+    password: Annotated[str, typer.Option(help="What <PASSWORD> stands for; without, such a tag is left out.")] = "",
+    symbol: Annotated[str, typer.Option(help="What <SYMBOL> stands for.")] = "ALFA",
+    begin_string: Annotated[str, typer.Option(help="What <VERSION> stands for.")] = "FIX.4.4",
+    listen: Annotated[bool, typer.Option("--listen", help="Wait for an initiator instead of connecting.")] = False,
+    any_text: Annotated[bool, typer.Option("--any-text", help="Let Text(58) say anything.")] = False,
+    wait: Annotated[float, typer.Option(help="Seconds that anything expected may take.")] = 10.0,
+    record: Annotated[Path | None, typer.Option(help="Write down what held, as JSON.")] = None,
+    check_orders: Annotated[bool, typer.Option(help="Play nothing if a session has open orders.")] = True,
+    tls: Authorities = None,
+    certificate: Certificate = None,
+) -> None:
+    """Play FIX transcripts against an acceptor or an initiator, and say which hold.
+
+    Example: ordinal certify 127.0.0.1:9001 --script config/conformance/order-entry --session ACME-1 --password demo
+    """
+    host, port = _host_and_port(address)
+    if listen and tls is not None:
+        raise WrongUseError(f"--tls {tls}: allowed without --listen")
+    names = {
+        "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
+    }  # fmt: skip
+    tried = Certification(host, port, names, listen, any_text, wait, _tls(tls, certificate), check_orders)
+    began = time.time_ns()
+    outcomes = uvloop.run(_print_outcomes(tried, script))
+    if record is not None:
+        _write(record, record_of(tried, outcomes, began, time.time_ns()), "--record")
+    failed = sum(bool(outcome.failure) for outcome in outcomes)
+    if failed:
+        raise CheckFailedError(f"{failed} of {len(outcomes)} transcripts do not hold")
+
+
+def _write(file: Path, text: str, option: str) -> None:
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    except OSError as error:
+        raise WrongUseError(f"{option} {file}: {system_reason_of(error)}; allowed: a file to write") from error
+
+
+async def _print_outcomes(certification: Certification, script: Path) -> list[Played]:
+    outcomes = []
+    async for outcome in play_all(certification, script):
+        outcomes.append(outcome)
+        print(f"{outcome.name}: {printable(outcome.failure) or 'holds'}", flush=True)
+    return outcomes
+
+
+def dictionary(
+    version: Annotated[Version, typer.Option(help="What the session speaks.")] = Version.FIX_4_4,
+    dialect: Annotated[Dialect, typer.Option(help="As in the session's config.")] = Dialect.STRICT,
+    gateway: Annotated[Port, typer.Option(help="The port that the session uses.")] = Port.ORDER_ENTRY,
+    directory: Annotated[Path | None, typer.Option(help="Write there, under the usual names.")] = None,
+) -> None:
+    """Print the messages that the venue sends and takes, as a data dictionary for QuickFIX.
+
+    FIX.5.0SP2 has two, FIXT11.xml and FIX50SP2.xml, which are written with --directory.
+
+    Example: ordinal dictionary --version FIX.4.4 --gateway drop_copy > ORDINAL44.xml
+    """
+    dictionaries = quickfix_dictionaries(version, dialect, gateway)
+    if directory is None and len(dictionaries) > 1:
+        raise WrongUseError(f"--version {version}: allowed with --directory, as it has {' and '.join(dictionaries)}")
+    for name, text in dictionaries.items():
+        if directory is None:
+            print(text, end="")
+        else:
+            _write(directory / name, text, "--directory")
+
+
+def _host_and_port(address: str) -> tuple[str, int]:
+    host, _, port = address.rpartition(":")
+    if not (host and port.isdecimal() and 1 <= int(port) <= 65535):
+        raise WrongUseError(f"{address} is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001")
+    return host, int(port)
+
+
+def _tls(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext | None:
+    """What a connection by TLS goes by; None: plain TCP. Raises WrongUseError."""
+    if authorities is None:
+        if certificate is not None:
+            raise WrongUseError(f"--certificate {certificate}: allowed with --tls")
+        return None
+    try:
+        return client_context(authorities, certificate)
+    except OSError as error:
+        allowed = "PEM files, that of --certificate with its key"
+        raise WrongUseError(f"--tls: {system_reason_of(error)}; allowed: {allowed}") from error

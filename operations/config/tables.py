@@ -1,0 +1,259 @@
+"""The tables of a venue's config, one class each. A field's description is what its key allows, as an error says it."""
+
+import re
+from collections.abc import Mapping
+from ipaddress import ip_network
+from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+
+from exchange.records.decimal_text import decimal_text
+from exchange.records.trading.reference_data import SessionOptions, Units
+from exchange.symbol_partition.drop_copy_scope import Scope
+from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
+from gateway.fix.dictionary.version import Version
+from gateway.sessions.reset_schedule import ALLOWED
+
+_DECIMAL = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")
+_PERCENT = re.compile(r"(0|[1-9][0-9]{0,3})(\.[0-9]{1,2})?")
+_TIME_OF_DAY = re.compile(r"([01][0-9]|2[0-3]):[0-5][0-9]")
+
+Name = Annotated[
+    str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,31}$", description="1 to 32 of A-Z a-z 0-9 _ . - in quotes")
+]
+Network = Annotated[str, AfterValidator(lambda text: str(ip_network(text)))]
+Port = Annotated[int, Field(ge=1, le=65535, description="a port, 1 to 65535")]
+SymbolPartitionName = Annotated[str, Field(description="the name of a symbol partition of this file")]
+DecimalText = Annotated[
+    str, Field(pattern=f"^{_DECIMAL.pattern}$", description='decimal text in quotes such as "0.01" (never a number)')
+]
+
+
+class Table(BaseModel):
+    """Strict, frozen, and closed: no key beside those of the class."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+
+class VenueTable(Table):
+    """`[venue]`."""
+
+    name: Name
+    comp_id: Name
+    credentials: str = Field(default="", description="the path of the credentials file, relative to this one")
+    host: str = Field(default="127.0.0.1", min_length=1, description="the address that ports listen on, in quotes")
+    port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000: what --port-base replaces")
+    day_end: str | None = Field(
+        default=None, pattern=f"^{_TIME_OF_DAY.pattern}$", description='a time of day in UTC, in quotes such as "22:00"'
+    )
+
+    session_reset: str = Field(default="", description=ALLOWED)
+    plain_tcp: bool = Field(default=False, description="true or false")
+
+    @property
+    def day_end_s(self) -> int | None:
+        """The day's end in seconds after midnight UTC, as records carry it."""
+        if self.day_end is None:
+            return None
+        hours, minutes = self.day_end.split(":")
+        return int(hours) * 3600 + int(minutes) * 60
+
+
+class TlsTable(Table):
+    """`[tls]`."""
+
+    certificate: str = Field(min_length=1, description="the path of a PEM certificate, relative to this file")
+    key: str = Field(min_length=1, description="the path of its key, in PEM without a password")
+    client_authorities: str | None = Field(
+        default=None, min_length=1, description="the path of PEM certificates, one of which has signed each client's"
+    )
+    operator_authorities: str | None = Field(
+        default=None, min_length=1, description="the path of PEM certificates, one of which has signed each operator's"
+    )
+
+
+class PartitionTable(Table):
+    """`[partition.NAME]`."""
+
+    home: str = Field(description="the name of the process that runs the sequencer")
+
+
+class ProcessTable(Table):
+    """`[process.NAME]`."""
+
+    runs: list[str] = Field(min_length=1, description='roles such as "sequencer" or "matcher:sym-1:a"')
+    order_entry_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a gateway only")
+    drop_copy_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a gateway only")
+    http_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a monitor only")
+    streams_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a sequencer only")
+    directory: str | None = Field(
+        default=None, min_length=1, description="a path in quotes, on a disk of its own; of a committer only"
+    )
+    copies: str | None = Field(default=None, description="the name of a sequencer process; of a committer only")
+    reach_sequencer: Literal["unix", "tcp"] = Field(default="unix", description='"unix" (same node) or "tcp"')
+
+
+class InstrumentTable(Table):
+    """`[[instrument]]`."""
+
+    # Unlike a Name, a symbol is never part of a stream name, a role or a path, so it may contain their separators.
+    symbol: str = Field(
+        pattern=r"^[A-Za-z0-9][A-Za-z0-9_./:+=&-]{0,31}$",
+        description="1 to 32 of A-Z a-z 0-9 _ . - / : + = & in quotes, starting with a letter or digit",
+    )
+    partition: SymbolPartitionName
+    tick: DecimalText
+    lot: DecimalText
+    largest_order: int = Field(ge=1, le=10**18, description="lots, 1 to 10^18")
+    price_band: str | None = Field(
+        default=None,
+        pattern=f"^{_PERCENT.pattern}$",
+        description='percent in quotes such as "10" or "2.5", below 10000, with two decimals at most',
+    )
+
+    @property
+    def units(self) -> Units:
+        """The tick and the lot as the integers that records carry."""
+        return mantissa_and_decimals(self.tick) + mantissa_and_decimals(self.lot)
+
+    @property
+    def band(self) -> int | None:
+        """The price band as records carry it, in hundredths of a percent."""
+        if self.price_band is None:
+            return None
+        mantissa, decimals = mantissa_and_decimals(self.price_band)
+        return int(mantissa * 10 ** (2 - decimals))
+
+
+class ParticipantTable(Table):
+    """`[[participant]]`."""
+
+    name: Name
+    user_partition: str = Field(description="the name of a user partition of this file")
+
+
+class AccountTable(Table):
+    """`[[account]]`."""
+
+    name: Name
+    participant: str = Field(description="the name of a participant of this file")
+
+
+class SessionTable(Table):
+    """`[[session]]`."""
+
+    comp_id: Name
+    participant: str = Field(description="the name of a participant of this file")
+    purpose: Literal["order_entry", "drop_copy"] = Field(description='"order_entry" or "drop_copy"')
+    home_partition: SymbolPartitionName
+    committed: int | None = Field(default=None, ge=1, le=3, description="settle_level to the number of committers")
+    cancel_on_disconnect: bool = Field(default=False, description="true or false")
+    disconnect_grace_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400")
+    cancel_good_till_cancel: bool = Field(default=False, description="true or false")
+    cancel_on_logout: bool = Field(default=False, description="true or false")
+    mass_cancel: Literal["session", "participant"] = Field(default="session", description='"session" or "participant"')
+    throttle: bool = Field(default=False, description="true or false")
+    default_account: str | None = Field(default=None, description="an account of this file, of the same participant")
+    stale_after_s: int = Field(default=30, ge=0, le=86_400, description="seconds, 0 to 86400; 0: never")
+    orders_at_logon: bool = Field(default=False, description="true or false")
+    copies_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
+    copies_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
+    copies_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
+    copies_projections: list[str] = Field(
+        default=[], description="projections of this file that have a scope, in brackets"
+    )
+    beacon_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no beacon")
+    dialect: Literal["strict", "extended"] = Field(default="strict", description='"strict" or "extended"')
+    addresses: list[Network] = Field(
+        default=[], description='networks or addresses in brackets and quotes, such as ["10.1.0.0/16", "::1"]'
+    )
+    versions: list[Version] = Field(
+        default=[], description='"FIX.4.2", "FIX.4.4" and "FIX.5.0SP2" in brackets, or some of them; none: all'
+    )
+    time_decimals: Literal[0, 3, 6] | None = Field(default=None, description="0, 3 or 6; without: 3 in FIX.4.2, else 6")
+    ignored_tags: list[int] = Field(default=[], description="tags in brackets, such as [5001, 9303]")
+    sequence_reset: bool = Field(default=True, description="true or false")
+    reset_notice_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")
+
+    reset_on_logon: bool = Field(default=False, description="true or false")
+    password_change: bool = Field(default=False, description="true or false")
+
+    @property
+    def options(self) -> SessionOptions:
+        """The optional keys as records and gateways carry them: a drop copy without a scope copies its participant."""
+        given = {name: getattr(self, name) for name in SessionOptions._fields}
+        lists: dict[str, Any] = {name: tuple(value) for name, value in given.items() if isinstance(value, list)}
+        copied = [value for name, value in lists.items() if name.startswith("copies_")]
+        if self.purpose == "drop_copy" and not any(copied):
+            lists["copies_participants"] = (self.participant,)
+        return SessionOptions(**given | lists)
+
+
+class ProjectionTable(Table):
+    """`[projection.NAME]`."""
+
+    partition: str = Field(description="the name of a symbol or user partition of this file")
+    into: str | None = Field(
+        default=None, description="the same partition, or of a symbol partition a user partition of this file"
+    )
+    instrument: str | None = Field(default=None, description="a symbol in quotes")
+    fills_of: str | None = Field(default=None, description="the name of a participant")
+    account: str | None = Field(default=None, description="an account in quotes")
+    records: str | None = Field(default=None, description='the name of a kind of record, such as "trade"')
+    copies_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
+    copies_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
+    copies_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
+
+    @property
+    def filters(self) -> dict[str, str]:
+        """The filter that it must have one of, by its key; the keys of a scope are one together."""
+        given = {key: getattr(self, key) for key in ("instrument", "fills_of", "account", "records")}
+        has_scope = self.copies_participants or self.copies_accounts or self.copies_sessions
+        return {key: value for key, value in given.items() if value is not None} | ({SCOPE: ""} if has_scope else {})
+
+    def entry(self, accounts: Mapping[str, str], sessions: Mapping[str, str]) -> ProjectionEntry:
+        """What its decoder is told; `accounts` and `sessions` by name to their participants."""
+        ((key, value),) = self.filters.items()
+        owned = (
+            [(name, owners.get(name, "")) for name in names]
+            for names, owners in ((self.copies_accounts, accounts), (self.copies_sessions, sessions))
+        )
+        scope = Scope.of(self.copies_participants, *owned)
+        into = self.into or self.partition
+        return ProjectionEntry(self.partition, into, key, scope.encoded() if key == SCOPE else value)
+
+
+class DurabilityTable(Table):
+    """`[durability]`."""
+
+    settle_level: int = Field(default=1, ge=1, description="1 to the number of committers, the sequencer included")
+    history: Literal["keep", "archive", "remove"] = Field(default="keep", description='"keep", "archive" or "remove"')
+
+
+class CredentialsTables(Table):
+    """The credentials file."""
+
+    passwords: dict[str, str] = Field(description='session = "argon2 hash" (ordinal hash-password makes one)')
+    secrets: dict[str, str] = Field(default={}, description='process = "shared secret of its streams_port"')
+
+
+def mantissa_and_decimals(text: str) -> tuple[int, int]:
+    """`"0.05"` as (5, 2). The decimals written are the decimals shown, so `"0.10"` is (10, 2)."""
+    whole, _, fraction = text.partition(".")
+    return int(whole + fraction), len(fraction)
+
+
+def shown(value: object) -> str:
+    """A value of a config as an error line shows it."""
+    text = repr(value).replace("'", '"') if isinstance(value, str) else repr(value)
+    return text if len(text) <= 60 else text[:57] + "..."
+
+
+def percent_text(hundredths: int) -> str:
+    """`1050` as `10.5`."""
+    return decimal_text(hundredths, 2).decode().rstrip("0").rstrip(".")
+
+
+def time_of_day_text(seconds: int) -> str:
+    """`79200` as `22:00`."""
+    return f"{seconds // 3600:02}:{seconds // 60 % 60:02}"

@@ -1,0 +1,1 @@
+"""FIX client tools and generated FIX reference pages."""

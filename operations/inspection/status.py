@@ -1,0 +1,149 @@
+"""`ordinal status`: what the venue's processes say of themselves, gathered once."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from exchange.telemetry.status import Facts
+from operations.config.process_plan import run_dir
+from operations.config.venue import Venue
+from operations.errors import UnreachableError
+from operations.history.record_text import printable, time_text
+from operations.history.venue_log import VenueLog, read_log
+from operations.monitoring.health import NODE
+from operations.monitoring.rejected_logons import grouped
+from operations.monitoring.status_poller import FactsPoller, Polled
+
+Status = dict[str, Any]
+
+
+async def venue_status(venue: Venue, data_dir: Path) -> Status:
+    """The status document. Of a stopped venue it has what the log says. UnreachableError when there is neither."""
+    poller = FactsPoller(run_dir(data_dir), (*venue.processes, NODE))
+    await poller.poll_once()
+    answered = {name: polled.facts for name, polled in poller.latest.items() if polled.facts is not None}
+    partitions = [_partition(entry) for facts in answered.values() for entry in facts.get("partitions", [])]
+    copies = [entry for facts in answered.values() for entry in facts.get("decoders", [])]
+    return {
+        "processes": _processes(venue, poller.latest),
+        "partitions": partitions or _partitions_of_log(_log(data_dir, bool(answered))),
+        "decoders": [_decoder(entry) for entry in copies if entry["kind"] != "clock"],
+        "installed_versions": {kind: decoder("").version for kind, decoder in venue.decoders.items()},
+        "clocks": [_clock(entry) for entry in copies if entry["kind"] == "clock"],
+        "sessions": [_session(name, entry) for name, facts in answered.items() for entry in facts.get("sessions", [])],
+        "halted": _halted(answered),
+        "history": [
+            {"sequencer": name} | facts["retention"] for name, facts in answered.items() if "retention" in facts
+        ],
+        "refused_logons": [entry for facts in answered.values() for entry in facts.get("refused_logons", [])],
+        "health": _health(answered),
+    }
+
+
+def _log(data_dir: Path, something_runs: bool) -> VenueLog | None:
+    try:
+        return read_log(data_dir)
+    except UnreachableError:
+        if something_runs:
+            return None
+        raise
+
+
+def _processes(venue: Venue, latest: Mapping[str, Polled]) -> list[Facts]:
+    node = latest[NODE].facts
+    if node is not None:
+        return list(node["processes"])
+    return [_unsupervised(name, latest[name]) for name in venue.processes]
+
+
+def _unsupervised(name: str, polled: Polled) -> Facts:
+    if polled.facts is None:
+        return {"name": name, "pid": None, "state": "stopped"}
+    return {"name": name, "pid": polled.facts["pid"], "state": "running" if polled.facts.get("ready") else "starting"}
+
+
+def _partition(entry: Facts) -> Facts:
+    return {key: entry[key] for key in ("name", "epoch", "levels", "streams", "last_append")}
+
+
+def _partitions_of_log(log: VenueLog | None) -> list[Facts]:
+    if log is None:
+        return []
+    return [
+        {"name": name, "epoch": table.epochs[-1][0], "levels": {"sequenced": table.end, "committed:1": table.end}}
+        for name, table in log.partitions.items()
+    ]
+
+
+def _decoder(entry: Facts) -> Facts:
+    return {key: entry[key] for key in ("name", "tag", "partition", "position", "input_end", "rewinds", "version")}
+
+
+def _clock(entry: Facts) -> Facts:
+    """A clock reads no partition: its end is that of its own stream, and no lag can be made of it."""
+    return {"tag": entry["tag"], "partition": entry["partition"], "ticks": entry["position"]}
+
+
+def _session(gateway: str, entry: Facts) -> Facts:
+    return {"gateway": gateway} | {
+        key: entry[key] for key in ("name", "participant", "connected", "next_in", "next_out", "in_flight")
+    }
+
+
+def _halted(answered: Mapping[str, Facts]) -> list[Facts]:
+    """Halted instruments, each once: both copies of a matcher say so."""
+    halted = [(entry["partition"], entry["symbol"]) for facts in answered.values() for entry in facts.get("halted", [])]
+    return [{"symbol": symbol, "partition": partition} for partition, symbol in sorted(set(halted))]
+
+
+def _health(answered: Mapping[str, Facts]) -> Facts:
+    """The monitor's verdict: it alone watches positions move, which one look cannot tell."""
+    for facts in answered.values():
+        if "health" in facts:
+            health: Facts = facts["health"]
+            return health
+    why = "the monitor does not run" if answered else "the venue does not run"
+    return {"status": "failed", "checks": [], "reason": why}
+
+
+def print_status(status: Status, console: Console) -> None:
+    """The status for a human."""
+    health = status["health"]
+    reason = f", {health['reason']}" if "reason" in health else ""
+    console.print(f"health: {health['status']}{reason}", highlight=False)
+    for check in health["checks"]:
+        if check["reason"]:
+            console.print(f"  {check['name']}: {printable(check['reason'])}", highlight=False, markup=False)
+    levels = status["partitions"][0]["levels"] if status["partitions"] else ()
+    partitions = [entry | entry["levels"] for entry in status["partitions"]]
+    decoders = [entry | {"behind": max(0, entry["input_end"] - entry["position"])} for entry in status["decoders"]]
+    versions = [{"decoder": kind, "version": version} for kind, version in status["installed_versions"].items()]
+    refused = [entry | {"last": time_text(entry["time"])} for entry in grouped(status["refused_logons"])]
+    for title, rows, columns in (
+        ("processes", status["processes"], ("name", "pid", "state", "deaths", "last_death")),
+        ("partitions", partitions, ("name", "epoch", *levels)),
+        ("decoders", decoders, ("name", "partition", "tag", "position", "behind", "version")),
+        ("installed versions", versions, ("decoder", "version")),
+        ("clocks", status["clocks"], ("partition", "tag", "ticks")),
+        ("sessions", status["sessions"], ("name", "gateway", "connected", "next_in", "next_out", "in_flight")),
+        ("old history", status["history"], ("sequencer", "history", "segments")),
+        ("halted instruments", status["halted"], ("symbol", "partition")),
+        ("refused logons", refused, ("last", "times", "session", "reason")),
+    ):
+        if rows:
+            console.print(title, style="italic")  # as a table's own title it would wrap at the table's width
+            console.print(_table(columns, rows))
+
+
+def _table(columns: tuple[str, ...], rows: list[Facts]) -> Table:
+    table = Table(box=None, pad_edge=False)
+    for column in columns:
+        table.add_column(column.replace("_", " "))
+    for row in rows:
+        # Text, because a member's words are no markup.
+        table.add_row(*(Text("-" if row.get(column) is None else printable(str(row[column]))) for column in columns))
+    return table

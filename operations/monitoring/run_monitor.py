@@ -1,0 +1,52 @@
+"""The monitor process: `python -m operations.monitoring.run_monitor CONFIG.json`."""
+
+import asyncio
+import ssl
+from dataclasses import replace
+
+from aiohttp import web
+
+from exchange.hosting.process import Stop, run_process, serve
+from exchange.hosting.process_config import MonitorEntry, ProcessConfig
+from exchange.streams.tls import server_context, watch_handshakes
+from exchange.telemetry.log import logger
+from operations.monitoring.monitor import Monitor
+
+log = logger()
+
+
+async def run_monitor(config: ProcessConfig, stop: Stop) -> int:
+    """Watch the venue and answer HTTP until told to stop. 1 when the port cannot be had."""
+    assert config.monitor is not None
+    monitor = Monitor(config)
+    await monitor.first_round()
+    runner = web.AppRunner(monitor.application(), access_log=None, handle_signals=False)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, config.monitor.host, config.monitor.port, ssl_context=_tls(config.monitor)).start()
+    except OSError as error:
+        log.error("port cannot be used", port=config.monitor.port, reason=error.strerror)
+        return 1
+    watching: asyncio.Future[None] = asyncio.ensure_future(monitor.watch())
+    facts_server = await serve(config, monitor.facts, stop, monitor.grow)
+    try:
+        await stop.wait((watching,))
+    finally:
+        facts_server.close()
+        watching.cancel()
+        await runner.cleanup()
+    return 0
+
+
+def _tls(entry: MonitorEntry) -> ssl.SSLContext | None:
+    """Whoever looks at a monitor is an operator, where operators have authorities of their own."""
+    if entry.tls is None:
+        return None
+    authorities = entry.tls.operator_authorities or entry.tls.client_authorities
+    context = server_context(replace(entry.tls, client_authorities=authorities))
+    watch_handshakes(context, lambda why: log.warning("TLS handshake failed", reason=why))
+    return context
+
+
+if __name__ == "__main__":
+    run_process(run_monitor)

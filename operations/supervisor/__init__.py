@@ -1,0 +1,1 @@
+"""Starts, restarts, reloads and stops the processes of a node."""

@@ -1,0 +1,54 @@
+"""Detection of hung child processes. The rules are explained in docs/operations.md, "Hung processes"."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+from exchange.telemetry.status import ask_facts
+
+_CHECKS = 5
+"""Checks per timeout. Each status request costs the process a millisecond or more."""
+
+
+async def wait_until_hung(pid: int, facts_path: Path, timeout_s: float, is_starting: Callable[[], bool]) -> None:
+    """Return when a process has been unresponsive for `timeout_s` seconds.
+
+    Counts consecutive failed checks rather than elapsed time, so a pause of the supervisor or of the machine costs at
+    most one check. A status request stays open across checks, so a slow reply also resets the count.
+    """
+    failed_checks = previous_cpu_ticks = 0
+    request = asyncio.ensure_future(_request_fails(facts_path))
+    try:
+        while failed_checks < _CHECKS:
+            if request.done():
+                request = asyncio.ensure_future(_request_fails(facts_path))
+            await asyncio.sleep(timeout_s / _CHECKS)
+            unanswered = not request.done() or request.result()
+            suspended, cpu_ticks = _read_process_state(pid)
+            idle = cpu_ticks == previous_cpu_ticks
+            restoring = is_starting() and not idle  # restoring a snapshot blocks the event loop
+            failed = (suspended and idle) or (unanswered and not restoring)
+            failed_checks = failed_checks + 1 if failed else 0
+            previous_cpu_ticks = cpu_ticks
+    finally:
+        request.cancel()
+
+
+async def _request_fails(facts_path: Path) -> bool:
+    try:
+        await ask_facts(facts_path, timeout_s=None)
+    except (FileNotFoundError, ConnectionRefusedError, ValueError):
+        return False  # a sequencer does not listen while it repairs its log or waits for committers
+    except OSError:
+        return True  # the listen backlog is full
+    return False
+
+
+def _read_process_state(pid: int) -> tuple[bool, int]:
+    """Return whether a signal or debugger has suspended the process, and its CPU time in clock ticks (proc(5))."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:  # the process has just exited
+        return False, 0
+    state, user_ticks, system_ticks = fields[0], fields[11], fields[12]
+    return state in (b"T", b"t"), int(user_ticks) + int(system_ticks)

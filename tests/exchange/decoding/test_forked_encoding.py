@@ -1,0 +1,25 @@
+"""The child that encodes a snapshot."""
+
+from pathlib import Path
+
+from exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from exchange.decoding.checkpoints.stored_snapshot import decompress
+from exchange.decoding.snapshot import Part
+
+
+def open_files() -> bytes:
+    """What this process has open beside its standard streams, but for the directory that is being read here."""
+    found = [
+        str(file.readlink()) for file in Path("/proc/self/fd").iterdir() if int(file.name) > 2 and file.is_symlink()
+    ]
+    return "\n".join(name.split(":")[0] for name in found if not name.startswith("/proc/")).encode()
+
+
+async def test_the_child_holds_nothing_of_its_parent_that_would_outlive_it_but_the_pipe_it_writes_to(
+    tmp_path: Path,
+) -> None:
+    with (tmp_path / "held by the parent").open("wb"):
+        assert b"held by the parent" in open_files()
+        (part,) = await encode_in_child([Part("files", False, open_files)], ())
+    assert part.data is not None
+    assert decompress(part.data) == b"pipe"

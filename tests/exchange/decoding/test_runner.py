@@ -1,0 +1,88 @@
+"""The runner core and re-derivation, with a decoder small enough to see through."""
+
+import pytest
+
+from exchange.decoding.rederive import Derived, rederive
+from exchange.decoding.runner import DecoderCrashedError, Output, Runner
+from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
+from exchange.records.record import Record
+from exchange.streams.local.protocol.block_reader import ReadRun
+from tests.exchange.decoding.echo import Echo
+
+
+def run(position: int, first: int, *payloads: bytes) -> ReadRun:
+    return ReadRun("in", Position(position), StreamPosition(first), Nanoseconds(1), Nanoseconds(2), list(payloads))
+
+
+def test_an_output_position_counts_what_was_emitted_to_that_stream() -> None:
+    runner = Runner(Echo)
+    runner.receive(run(0, 0, b"a", b"b", b"quiet", b"d"))
+    assert runner.to_publish() == [
+        Output("user-1", "even", StreamPosition(0), [b"1 a"]),
+        Output("user-1", "odd", StreamPosition(0), [b"2 b", b"4 d"]),
+    ]
+    assert runner.to_publish() == []
+    runner.receive(run(9, 4, b"e"))
+    assert runner.to_publish() == [Output("user-1", "odd", StreamPosition(2), [b"5 e"])]
+
+
+def test_output_positions_do_not_depend_on_how_input_was_cut_into_runs() -> None:
+    payloads = [b"%d" % place for place in range(20)]
+    whole = Runner(Echo)
+    whole.receive(run(0, 0, *payloads))
+    expected = placed(whole)
+    for size in (1, 3, 7):
+        runner = Runner(Echo)
+        outputs: dict[tuple[str, int], bytes] = {}
+        for start in range(0, 20, size):
+            runner.receive(run(start, start, *payloads[start : start + size]))
+            outputs |= placed(runner)
+        assert outputs == expected
+
+
+def placed(runner: Runner) -> dict[tuple[str, int], bytes]:
+    return {
+        (output.stream, output.first + offset): payload
+        for output in runner.to_publish()
+        for offset, payload in enumerate(output.payloads)
+    }
+
+
+def test_a_runner_that_goes_back_to_a_cut_emits_the_same_again_from_there() -> None:
+    runner = Runner(Echo)
+    runner.receive(run(0, 0, b"a", b"b"))
+    cut = runner.cut_at(Position(2))
+    parts = {part.name: part.encode() for part in runner.decoder.snapshot()}
+    runner.receive(run(2, 2, b"c", b"d"))
+    runner.passed(End(4))
+    assert cut == (2, {("user-1", "even"): 1, ("user-1", "odd"): 1})
+    runner.resume(cut, parts)
+    assert (runner.applied, runner.to_publish()) == (2, [])
+    runner.receive(run(2, 2, b"c", b"d"))
+    assert runner.to_publish() == [
+        Output("user-1", "even", StreamPosition(1), [b"3 c"]),
+        Output("user-1", "odd", StreamPosition(1), [b"4 d"]),
+    ]
+
+
+def test_a_crash_names_its_record_and_what_came_before_it_is_still_published() -> None:
+    runner = Runner(Echo)
+    with pytest.raises(DecoderCrashedError, match="ValueError: cannot") as crash:
+        runner.receive(run(4, 0, b"a", b"b", b"crash", b"d"))
+    assert (crash.value.position, crash.value.stream) == (6, "in")
+    assert runner.to_publish() == [
+        Output("user-1", "even", StreamPosition(0), [b"1 a"]),
+        Output("user-1", "odd", StreamPosition(0), [b"2 b"]),
+    ]
+
+
+def test_rederivation_skips_what_the_decoder_does_not_read_and_names_the_cause() -> None:
+    def record(position: int, stream: str, payload: bytes) -> Record:
+        return Record(Position(position), stream, StreamPosition(0), Nanoseconds(1), Nanoseconds(2), payload)
+
+    records = [record(0, "in", b"a"), record(1, "out", b"x"), record(2, "in", b"c"), record(3, "in", b"d")]
+    assert list(rederive(Echo, records)) == [
+        Derived("user-1", "even", StreamPosition(0), b"1 a", Position(0)),
+        Derived("user-1", "even", StreamPosition(1), b"2 c", Position(2)),
+        Derived("user-1", "odd", StreamPosition(0), b"3 d", Position(3)),
+    ]

@@ -1,0 +1,91 @@
+"""A partition begins while its sequencer runs: who is connected stays so, and it is there after every start."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from exchange.records.codec import decode
+from exchange.records.platform.epochs import epoch_began
+from exchange.records.positions import Position
+from exchange.streams.access import Access, AccessTable
+from exchange.streams.levels import COMMITTED_1
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.protocol.block_reader import BlockReader
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.storage.log_reader import open_log
+from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until
+
+GROWN = AccessTable(
+    (*ACCESS, Access("writer", "sym-2", ("*",), ("*",)), Access("writer", "command", ("*",), ("*",)))
+)  # fmt: skip
+
+
+async def write(writer: StreamClient, partition: str, *payloads: bytes) -> None:
+    stream = writer.writer(partition, "tape", None)
+    await writer.opened(stream)
+    writer.stage(stream, list(payloads))
+    await writer.settled(stream)
+
+
+def told(data_dir: Path, partition: str) -> list[tuple[int, str, bytes]]:
+    return [(record.position, record.stream, record.payload) for record in open_log(data_dir).records(partition)]
+
+
+@pytest.mark.parametrize("committers", [(), ("committer-2",)])
+async def test_a_partition_that_begins_takes_records_over_connections_that_were_there(
+    tmp_path: Path, committers: tuple[str, ...]
+) -> None:
+    data_dir, level = tmp_path / "data", 1 + len(committers)
+    data_dir.mkdir()
+    async with committer(data_dir, "committer-2") as copy:
+        async with (
+            sequencer(data_dir, committers=committers, settle_level=level) as running,
+            client(data_dir, "writer") as writer,
+        ):
+            await write(writer, "sym-1", b"1")
+            early = writer.writer("sym-2", "early", None)
+            await running.begin(("sym-1", "sym-2"), GROWN)
+            await write(writer, "sym-1", b"2")
+            await write(writer, "sym-2", b"a", b"b")
+            await writer.opened(early)
+            recorder = Recorder(COMMITTED_1)
+            recorder.block_reader = BlockReader("sym-2", Position(0))
+            writer.subscribe(recorder)
+            assert [payload for *_, payload in await recorder.until(4)][-2:] == [b"a", b"b"]
+            assert writer.connections == 1
+            epochs = {name: appender.epoch for name, appender in running.appenders.items()}
+            assert epochs == {"sym-1": 1, "sym-2": 1}
+        if committers:
+            await until(lambda: copy.log.end == running.log.end)
+            copied = b"".join(path.read_bytes() for path in sorted(copy.log.directory.glob("*.log")))
+            assert copied == b"".join(path.read_bytes() for path in sorted((data_dir / "log").glob("*.log")))
+    assert told(data_dir, "sym-2")[-2:] == [(2, "tape", b"a"), (3, "tape", b"b")]
+    async with (
+        committer(data_dir, "committer-2"),
+        sequencer(data_dir, committers=committers, settle_level=level) as again,
+    ):
+        assert again.log.reader.partitions["sym-2"].end == 4  # whoever starts it with one partition loses no other
+
+
+async def test_the_command_partition_says_where_a_partition_has_begun(tmp_path: Path) -> None:
+    async with sequencer(tmp_path) as running:
+        await running.begin(("command",), GROWN)
+        await running.begin(("command", "sym-2"), GROWN)
+        assert running.appenders["sym-2"].epoch == 1
+    records = [decode(payload) for _, stream, payload in told(tmp_path, "command") if stream == "epochs"]
+    assert records == [
+        tuple(epoch_began("command", 1, 0, ((("streams", 0)),))),
+        tuple(epoch_began("sym-2", 1, 0, ((("streams", 0)),))),
+    ]
+
+
+async def test_a_start_of_the_sequencer_has_one_epoch_for_all_partitions(tmp_path: Path) -> None:
+    async def starts(running: Sequencer) -> int:
+        await running.begin(("sym-2",), GROWN)
+        return len(running.log.reader.table.starts)
+
+    for number in (1, 2):
+        async with sequencer(tmp_path) as running:
+            assert await starts(running) == number
+            await asyncio.sleep(0)

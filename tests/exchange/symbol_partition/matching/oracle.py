@@ -1,0 +1,864 @@
+"""The matcher as slow and as obvious as it can be written, from docs/rules.md: all orders ever in one list.
+
+Nothing is kept that can be found out by looking at every order again. It shares no code with the matcher but the record
+classes and the enumerations, and assumes well-formed input.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Any
+
+from exchange.records.codec import decode
+from exchange.records.kinds import Kind
+from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.connection_state import DisconnectCompleted, SessionGone, SessionPresent
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    ReplaceOrder,
+    ScopedQuestion,
+    SentAgain,
+    StatusRequest,
+    UnacceptableCancel,
+    UnacceptableOrder,
+    UnacceptableReplace,
+    status_request,
+)
+from exchange.records.trading.reference_data import (
+    AccountAdded,
+    DayEndSet,
+    InstrumentAdded,
+    LimitSet,
+    ParticipantAdded,
+    Units,
+)
+from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.trade_tape import (
+    CancelRefused,
+    CommandRefused,
+    InstrumentStateChanged,
+    MassCanceled,
+    MassStatusTold,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderListed,
+    OrderRefused,
+    OrderReplaced,
+    OrderRestated,
+    OrderStatus,
+    PresenceTold,
+    ReplaceRefused,
+    StatusUnknown,
+    Trade,
+    TradeHalf,
+)
+
+BUY, SELL = 1, 2
+MARKET, LIMIT = 1, 2
+DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = 0, 1, 3, 4
+NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
+SECOND = 1_000_000_000
+NOBODY = (None, None, None, None)
+FILL_OR_KILL_LEVELS = 1_000
+GATEWAY_LAPSE_TICKS = 30
+PRESENCES_REMEMBERED = 16
+AT_THE_GATE = (Refusal.THROTTLED, Refusal.NOT_ENTITLED, Refusal.GATE_CLOSED)
+
+REQUESTS: dict[int, Any] = {
+    Kind.NEW_ORDER: NewOrder,
+    Kind.UNACCEPTABLE_ORDER: UnacceptableOrder,
+    Kind.REPLACE_ORDER: ReplaceOrder,
+    Kind.UNACCEPTABLE_REPLACE: UnacceptableReplace,
+}
+"""What may be sent again."""
+
+Request = CancelOrder | ReplaceOrder | UnacceptableCancel | UnacceptableReplace
+
+
+@dataclass
+class SlowInstrument:
+    symbol: str
+    units: Units
+    largest_order: int
+    price_band: int | None
+    halted: bool = False
+    last_price: int | None = None
+
+    def is_outside_band(self, price: int) -> bool:
+        if self.price_band is None or self.last_price is None:
+            return False
+        return abs(price - self.last_price) > max(1, self.last_price * self.price_band // 10_000)
+
+
+@dataclass
+class SlowOrder:
+    """One order and all its fills. `place` is the position of the input that gave it its place in the book."""
+
+    participant: str
+    session: str
+    position: int
+    cl_ord_id: str
+    account: str | None
+    symbol: str
+    side: int
+    order_type: int
+    time_in_force: int
+    quantity: int
+    price: int | None
+    place: int
+    fills: list[tuple[int, int]] = field(default_factory=list)
+    ended_as: int | None = None
+    cancel_id: str | None = None
+
+    @property
+    def cumulative(self) -> int:
+        return sum(lots for _, lots in self.fills)
+
+    @property
+    def notional(self) -> int | str:
+        total = sum(price * lots for price, lots in self.fills)
+        return total if total < 2**64 else str(total)
+
+    @property
+    def leaves(self) -> int:
+        return self.quantity - self.cumulative if self.ended_as is None else 0
+
+    @property
+    def state(self) -> int:
+        if self.ended_as is not None:
+            return self.ended_as
+        if self.leaves == 0:
+            return FILLED
+        return PARTLY_FILLED if self.fills else NEW
+
+    def takes(self, price: int) -> bool:
+        """Whether it may trade at a price."""
+        if self.price is None:
+            return True
+        return price <= self.price if self.side == BUY else price >= self.price
+
+    def half(self) -> TradeHalf:
+        return TradeHalf(
+            self.participant, self.session, self.position, self.cl_ord_id, self.account, self.side, self.order_type,
+            self.time_in_force, self.quantity, self.price, self.cumulative, self.leaves, self.notional,
+        )  # fmt: skip
+
+
+@dataclass
+class SlowPresence:
+    """One presence of a session. `began` and `said_gone` count ticks."""
+
+    participant: str
+    session: str
+    position: int
+    began: int
+    record: SessionPresent
+    said_gone: int | None = None
+    is_over: bool = False
+
+
+@dataclass
+class UsedIds:
+    """A participant's remembered ids, each with the position of the order that had it, if any."""
+
+    older: list[tuple[str, int | None]] = field(default_factory=list)
+    younger: list[tuple[str, int | None]] = field(default_factory=list)
+
+    def all(self) -> list[tuple[str, int | None]]:
+        return self.older + self.younger
+
+
+class SlowMatcher:
+    """One symbol partition, one input at a time."""
+
+    def __init__(self) -> None:
+        self.instruments: dict[str, SlowInstrument] = {}
+        self.used: dict[str, UsedIds] = {}
+        self.orders: list[SlowOrder] = []
+        self.remembered_orders = 100_000
+        self.day_end: int | None = None
+        self.days_ended_until = 0
+        self.day_is_over = False
+        self.position = self.event_time = self.now = 0
+        self.stall_timeout_ms: int | None = None
+        self.ticks = self.ticks_before_epoch = 0
+        self.sessions: list[tuple[str, str]] = []
+        """(Participant, session) in the order in which gateways first spoke of them."""
+        self.accounts: list[tuple[str, str]] = []
+        """Each with its participant."""
+        self.presences: list[SlowPresence] = []
+        self.heard: list[tuple[str, int, int]] = []
+        """Gateway, life and tick count of all that gateways said in their latest life of then."""
+        self.canceled_for: dict[tuple[str, str], tuple[int, bool]] = {}
+        self.canceled_at: list[tuple[str, str, int]] = []
+        """Participant, session and time of each disconnect that has canceled."""
+
+    def take(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
+        """The whole tape that one input causes."""
+        self.position, self.event_time, self.now = position, event_time, now
+        if stream == "refdata":
+            self.take_reference_data(request)
+            return []
+        if stream == "clock":
+            return numbered(self.tick() + self.cancel_disconnected())
+        if stream == "operator":
+            return self.obey(request)
+        if stream == "epochs":
+            self.ticks_before_epoch = self.ticks
+            return []
+        if stream.startswith("gateways/"):
+            self.hear(stream.split("/")[1], request.life)
+            return []
+        _, participant, session = stream.split("/")
+        match request:
+            case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
+                detail = f"delay {(now - event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
+                reject = self.refuse_order if isinstance(request, NewOrder) else self.refuse_request
+                return [reject(participant, session, request, Refusal.LATE_ORDER, detail)]
+            case NewOrder():
+                return numbered(self.enter(participant, session, request))
+            case CancelOrder():
+                return self.cancel(participant, session, request)
+            case ReplaceOrder():
+                return numbered(self.replace(participant, session, request))
+            case StatusRequest():
+                return [self.tell_status(participant, session, request)]
+            case MassCancel() | MassStatusRequest():
+                return numbered(self.answer_mass_request(participant, session, request))
+            case ScopedQuestion():
+                return self.answer_in_scope(participant, stream, request)
+            case SentAgain():
+                return self.take_again(participant, session, stream, request)
+            case SessionPresent() | SessionGone() | DisconnectCompleted():
+                return numbered(self.take_presence(participant, session, request))
+            case UnacceptableOrder():
+                refusal, detail = self.refusal_of_unacceptable(participant, request)
+                return [self.refuse_order(participant, session, request, refusal, detail)]
+            case UnacceptableCancel() | UnacceptableReplace():
+                refusal, detail = self.refusal_of_unacceptable(participant, request)
+                return [self.refuse_request(participant, session, request, refusal, detail)]
+        raise AssertionError(request)
+
+    def is_late(self, participant: str, request: Any) -> bool:
+        if self.stall_timeout_ms is None or not isinstance(request, NewOrder | ReplaceOrder):
+            return False
+        is_new = participant in self.used and not self.is_duplicate(participant, request.cl_ord_id)
+        return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
+
+    def head(self, kind: Kind) -> tuple[Kind, int, int, int]:
+        """What every record of the tape begins with; `numbered` gives the ordinals."""
+        return kind, self.position, 0, self.now
+
+    # Reference data, ticks, the operator
+
+    def take_reference_data(self, added: Any) -> None:
+        match added:
+            case InstrumentAdded() if added.symbol not in self.instruments:
+                self.instruments[added.symbol] = SlowInstrument(*added[1:5])
+            case ParticipantAdded() if added.participant not in self.used:
+                self.used[added.participant] = UsedIds()
+            case AccountAdded() if all(account != added.account for account, _ in self.accounts):
+                self.accounts.append((added.account, added.participant))
+            case LimitSet(name="remembered_orders"):
+                self.remembered_orders = added.value
+            case LimitSet(name="stall_timeout_ms"):
+                self.stall_timeout_ms = added.value
+            case DayEndSet():
+                self.day_is_over = self.is_day_over()  # by the former day end: changing it takes back no day's end
+                self.day_end, self.days_ended_until = added.time_of_day, self.now
+
+    def is_day_over(self) -> bool:
+        """Whether a day's end has passed since the last that ended orders, or since `day_end` was set."""
+        if self.day_is_over or self.day_end is None:
+            return self.day_is_over
+        today = self.now - self.now % (86_400 * SECOND) + self.day_end * SECOND
+        latest = today if today <= self.now else today - 86_400 * SECOND
+        return latest > self.days_ended_until
+
+    def tick(self) -> list[Any]:
+        if not self.is_day_over():
+            return []
+        self.day_is_over, self.days_ended_until = False, self.now
+        tape = []
+        for symbol in self.instruments:
+            for side in (BUY, SELL):
+                for order in self.queue(symbol, side):
+                    if order.time_in_force == DAY:
+                        order.ended_as = EXPIRED
+                        self.use(order.participant, order.cl_ord_id, order.position)
+                        tape.append(
+                            OrderExpired(
+                                *self.head(Kind.ORDER_EXPIRED), order.participant, order.session, order.position,
+                                order.cl_ord_id, order.account, symbol, self.instruments[symbol].units, order.side,
+                                order.order_type, order.time_in_force, order.quantity, order.price, order.cumulative,
+                                order.notional,
+                            )
+                        )  # fmt: skip
+        lives_on = [order for symbol in self.instruments for side in (BUY, SELL) for order in self.queue(symbol, side)]
+        return tape + [self.restated(order) for order in lives_on]
+
+    def restated(self, order: SlowOrder) -> OrderRestated:
+        return OrderRestated(
+            *self.head(Kind.ORDER_RESTATED), order.participant, order.session, order.position, order.cl_ord_id,
+            order.account, order.symbol, self.instruments[order.symbol].units, order.side, order.order_type,
+            order.time_in_force, order.quantity, order.price, order.cumulative, order.leaves, order.notional,
+        )  # fmt: skip
+
+    def obey(self, command: Any) -> list[Any]:
+        match command:
+            case InstrumentHalted() | InstrumentResumed():
+                instrument = self.instruments.get(command.symbol)
+                halted = isinstance(command, InstrumentHalted)
+                if instrument is None:
+                    return [self.refuse_command(Refusal.UNKNOWN_SYMBOL, command.symbol)]
+                if instrument.halted == halted:
+                    state = "is halted already" if halted else "is not halted"
+                    return [self.refuse_command(Refusal.NOTHING_TO_DO, f"{command.symbol} {state}")]
+                instrument.halted = halted
+                if not halted:
+                    instrument.last_price = None
+                head = self.head(Kind.INSTRUMENT_STATE_CHANGED)
+                return [InstrumentStateChanged(*head, command.symbol, halted)]
+            case CancelOnBehalf():
+                named = [order for order in self.orders if order.position == command.order_position]
+                if not named or not self.is_remembered(named[0]):
+                    return [self.refuse_command(Refusal.UNKNOWN_ORDER, str(command.order_position))]
+                if named[0].leaves == 0:
+                    return [self.refuse_command(Refusal.ORDER_ENDED, str(command.order_position))]
+                return [self.end_canceled(named[0], NOBODY, EndReason.OPERATOR)]
+        return []  # a session's reset is for gateways
+
+    def refuse_command(self, refusal: Refusal, detail: str) -> CommandRefused:
+        return CommandRefused(*self.head(Kind.COMMAND_REFUSED), refusal, detail)
+
+    # Ids and names
+
+    def use(self, participant: str, cl_ord_id: str, order_position: int | None = None) -> None:
+        """Remember an id. Whenever N have come together, those remembered before them are forgotten."""
+        used = self.used[participant]
+        used.younger.append((cl_ord_id, order_position))
+        if len(used.younger) >= self.remembered_orders:
+            used.older, used.younger = used.younger, []
+
+    def is_remembered(self, order: SlowOrder) -> bool:
+        return order.leaves > 0 or (order.cl_ord_id, order.position) in self.used[order.participant].all()
+
+    def is_duplicate(self, participant: str, cl_ord_id: str) -> bool:
+        live = [order.cl_ord_id for order in self.orders if order.participant == participant and order.leaves > 0]
+        return cl_ord_id in live or cl_ord_id in [used for used, _ in self.used[participant].all()]
+
+    def named(self, participant: str, cl_ord_id: str, order_position: int | None) -> SlowOrder | None:
+        """The order that a request names, if it lives or is remembered: by its position, its id or a former id."""
+        if participant not in self.used:
+            return None
+        known = [order for order in self.orders if order.participant == participant and self.is_remembered(order)]
+        if order_position is None:
+            for order in known:
+                if order.cl_ord_id == cl_ord_id:
+                    return order
+            order_position = dict(self.used[participant].all()).get(cl_ord_id)
+        return next((order for order in known if order.position == order_position), None)
+
+    # Orders
+
+    def queue(self, symbol: str, side: int) -> list[SlowOrder]:
+        """Live orders in the order in which they trade: best price first, then by place."""
+        resting = [order for order in self.orders if book_of(order) == (symbol, side) and order.leaves > 0]
+        return sorted(resting, key=lambda order: (sign(side) * (order.price or 0), order.place))
+
+    def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
+        refusal = next(self.refusals_of_order(participant, request), None)
+        if refusal is not None:
+            return [
+                self.refuse_order(participant, session, request, refusal, self.detail(participant, request, refusal))
+            ]
+        price = None if request.order_type == MARKET else request.price
+        order = SlowOrder(participant, session, self.position, *request[3:10], price, place=self.position)
+        instrument = self.instruments[order.symbol]
+        tape: list[Any] = [
+            OrderAccepted(
+                *self.head(Kind.ORDER_ACCEPTED), participant, session, request.session_epoch, request.msg_seq_num,
+                order.position, order.cl_ord_id, order.account, order.symbol, instrument.units, order.side,
+                order.order_type, order.time_in_force, order.quantity, order.price,
+            )
+        ]  # fmt: skip
+        makers = self.queue(order.symbol, SELL if order.side == BUY else BUY)
+        near = list(dict.fromkeys(maker.price for maker in makers))[:FILL_OR_KILL_LEVELS]
+        available = sum(maker.leaves for maker in makers if maker.price in near and order.takes(maker.price or 0))
+        if order.time_in_force != FILL_OR_KILL or available >= order.quantity:
+            tape += self.trade(order)
+        self.orders.append(order)
+        if order.leaves == 0:
+            self.use(participant, order.cl_ord_id, order.position)
+        elif order.time_in_force == FILL_OR_KILL:
+            tape.append(self.end_canceled(order, NOBODY, EndReason.FILL_OR_KILL))
+        elif order.order_type == MARKET:
+            tape.append(self.end_canceled(order, NOBODY, EndReason.MARKET_REMAINDER))
+        elif order.time_in_force == IMMEDIATE_OR_CANCEL:
+            tape.append(self.end_canceled(order, NOBODY, EndReason.IMMEDIATE_REMAINDER))
+        return tape
+
+    def trade(self, taker: SlowOrder) -> list[Any]:
+        """Trade lot by lot's worth with whoever is first on the other side, until nobody is or nothing is left."""
+        instrument = self.instruments[taker.symbol]
+        tape: list[Any] = []
+        while taker.leaves > 0:
+            makers = self.queue(taker.symbol, SELL if taker.side == BUY else BUY)
+            if not makers or not taker.takes(makers[0].price or 0):
+                break
+            maker = makers[0]
+            price = maker.price or 0
+            lots = min(maker.leaves, taker.leaves)
+            maker.fills.append((price, lots))
+            taker.fills.append((price, lots))
+            instrument.last_price = price
+            if maker.leaves == 0:
+                self.use(maker.participant, maker.cl_ord_id, maker.position)
+            tape.append(
+                Trade(
+                    *self.head(Kind.TRADE), len(tape) + 1, taker.symbol, instrument.units, price, lots, maker.half(),
+                    taker.half(),
+                )
+            )  # fmt: skip
+        return tape
+
+    def end_canceled(self, order: SlowOrder, asked: tuple[Any, ...], reason: EndReason) -> OrderCanceled:
+        order.ended_as = CANCELED
+        self.use(order.participant, order.cl_ord_id, order.position)
+        return OrderCanceled(
+            *self.head(Kind.ORDER_CANCELED), order.participant, order.session, *asked, order.position, order.cl_ord_id,
+            order.account, order.symbol, self.instruments[order.symbol].units, order.side, order.order_type,
+            order.time_in_force, order.quantity, order.price, order.cumulative, order.notional, reason,
+        )  # fmt: skip
+
+    # Requests on an order
+
+    def cancel(self, participant: str, session: str, request: CancelOrder) -> list[Any]:
+        refusal = next(self.refusals_of_request(participant, request), None)
+        if refusal is not None:
+            return [
+                self.refuse_request(participant, session, request, refusal, self.detail(participant, request, refusal))
+            ]
+        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        assert order is not None
+        self.use(participant, request.cl_ord_id, order.position)
+        order.cancel_id = request.cl_ord_id
+        asked = (session, request.session_epoch, request.msg_seq_num, request.cl_ord_id)
+        return [self.end_canceled(order, asked, EndReason.REQUESTED)]
+
+    def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
+        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        as_sent = request
+        if order is not None and order.leaves and order.symbol == request.symbol:
+            omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
+            request = request._replace(**{name: getattr(order, name) for name in omitted})
+        refusal = next(self.refusals_of_request(participant, request), None)
+        if refusal is not None:
+            return [
+                self.refuse_request(participant, session, request, refusal, self.detail(participant, as_sent, refusal))
+            ]
+        assert order is not None
+        loses_place = self.loses_place(order, request)
+        former_id = order.cl_ord_id
+        self.use(participant, former_id, order.position)
+        order.cl_ord_id = request.cl_ord_id
+        order.quantity = max(request.quantity, order.cumulative)
+        order.price = request.price
+        order.side = request.side
+        if request.time_in_force is not None:
+            order.time_in_force = request.time_in_force
+        tape: list[Any] = [
+            OrderReplaced(
+                *self.head(Kind.ORDER_REPLACED), participant, order.session, session, request.session_epoch,
+                request.msg_seq_num, order.cl_ord_id, former_id, order.position, order.account, order.symbol,
+                self.instruments[order.symbol].units, order.side, order.order_type, order.time_in_force, order.quantity,
+                order.price, order.cumulative, order.leaves, order.notional, not loses_place,
+            )
+        ]  # fmt: skip
+        if loses_place:
+            order.place = self.position
+            tape += self.trade(order)
+        if order.leaves == 0:
+            self.use(participant, order.cl_ord_id, order.position)
+        return tape
+
+    def loses_place(self, order: SlowOrder, request: ReplaceOrder) -> bool:
+        if request.quantity <= order.cumulative:
+            return False
+        return request.price != order.price or request.quantity > order.quantity
+
+    def tell_status(self, participant: str, session: str, request: StatusRequest) -> OrderStatus | StatusUnknown:
+        order = self.named(participant, request.cl_ord_id, request.order_position)
+        by_order_id = request.order_position is not None
+        if participant not in self.used:
+            refusal = Refusal.UNKNOWN_PARTICIPANT
+        elif request.symbol not in self.instruments and not by_order_id:
+            refusal = Refusal.UNKNOWN_SYMBOL
+        elif order is None:
+            refusal = Refusal.UNKNOWN_ORDER
+        elif book_of(order) != book_of(request) and not by_order_id:
+            refusal = Refusal.ORDER_MISMATCH
+        else:
+            asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
+            status = self.status_of(order, participant, asked)
+            return status._replace(cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
+        return StatusUnknown(
+            *self.head(Kind.STATUS_UNKNOWN), participant, session, request.session_epoch, request.msg_seq_num,
+            request.request_id, request.cl_ord_id, request.symbol, request.side, refusal,
+        )  # fmt: skip
+
+    def answer_in_scope(self, participant: str, stream: str, request: ScopedQuestion) -> list[Any]:
+        """Forget the participant's other orders for as long as the question is answered."""
+        fields = decode(request.question)
+        asked = (StatusRequest if fields[0] == Kind.STATUS_REQUEST else MassStatusRequest)(*fields)
+        all_orders = self.orders
+        self.orders = [
+            order
+            for order in all_orders
+            if order.participant != participant
+            or order.session in request.sessions
+            or order.account in request.accounts
+        ]
+        answer = self.take(self.position, self.event_time, self.now, stream, asked)
+        self.orders = all_orders
+        return answer
+
+    # What is sent again
+
+    def take_again(self, participant: str, session: str, stream: str, again: SentAgain) -> list[Any]:
+        request = REQUESTS[again.request[0]](*again.request)
+        is_order = isinstance(request, NewOrder | UnacceptableOrder)
+        is_known = participant in self.used and self.is_duplicate(participant, request.cl_ord_id)
+        if is_order and again.may_be_known and self.named(participant, request.cl_ord_id, None) is not None:
+            named = (request.cl_ord_id, None, request.symbol, request.side)
+            asked = status_request(request.session_epoch, request.msg_seq_num, None, *named)
+            return [self.tell_status(participant, session, asked)]
+        is_held_back = getattr(request, "refusal", None) in AT_THE_GATE
+        if is_held_back or participant not in self.used or is_known or self.is_late(participant, request):
+            return self.take(self.position, self.event_time, self.now, stream, request)
+        if self.is_stale(participant, session, again):
+            if is_order:
+                return [self.refuse_order(participant, session, request, Refusal.STALE_ORDER, "")]
+            return [self.refuse_request(participant, session, request, Refusal.STALE_ORDER, "")]
+        return self.take(self.position, self.event_time, self.now, stream, request)
+
+    def is_stale(self, participant: str, session: str, again: SentAgain) -> bool:
+        if again.first_sent is None:
+            return False
+        age = again.sent_again - again.first_sent
+        by_our_clock = again.first_sent if again.sent_again <= self.now else self.now - age
+        canceled = [at for *of, at in self.canceled_at if of == [participant, session]]
+        return 0 < again.stale_after < age or any(by_our_clock <= at for at in canceled[-1:])
+
+    def status_of(self, order: SlowOrder, participant: str, asked: tuple[Any, ...]) -> OrderStatus:
+        return OrderStatus(
+            *self.head(Kind.ORDER_STATUS), participant, *asked, order.position, order.cl_ord_id, order.account,
+            order.symbol, self.instruments[order.symbol].units, order.side, order.order_type, order.time_in_force,
+            order.quantity, order.price, order.cumulative, order.leaves, order.notional, order.state,
+        )  # fmt: skip
+
+    # Many orders at once
+
+    def live_in_order(self) -> list[SlowOrder]:
+        """By instrument, bids before asks, best price first, and at one price by the order's own position."""
+        return [
+            order
+            for symbol in self.instruments
+            for side in (BUY, SELL)
+            for order in sorted(
+                self.queue(symbol, side), key=lambda order: (sign(side) * (order.price or 0), order.position)
+            )
+        ]
+
+    def answer_mass_request(self, participant: str, session: str, request: MassCancel | MassStatusRequest) -> list[Any]:
+        refusal, detail = next(self.refusals_of_mass_request(participant, request), (None, ""))
+        cancels = isinstance(request, MassCancel)
+        if cancels:
+            self.use_for_refused(participant, request.request_id, refusal)
+        asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
+        tape: list[Any] = []
+        for order in self.live_in_order() if refusal is None else []:
+            if (
+                order.participant == participant
+                and (request.whole_participant or order.session == session)
+                and request.symbol in (None, order.symbol)
+                and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
+            ):
+                if cancels:
+                    tape.append(self.end_canceled(order, asked, EndReason.MASS_CANCEL))
+                else:
+                    status = self.status_of(order, participant, asked)
+                    tape.append(OrderListed(*status)._replace(kind=Kind.ORDER_LISTED))
+        answer = (participant, session, *request[1:9], len(tape), refusal, detail)
+        if cancels:
+            return [*tape, MassCanceled(*self.head(Kind.MASS_CANCELED), *answer)]
+        return [*tape, MassStatusTold(*self.head(Kind.MASS_STATUS_TOLD), *answer)]
+
+    def refusals_of_mass_request(
+        self, participant: str, request: MassCancel | MassStatusRequest
+    ) -> Iterator[tuple[Refusal, str]]:
+        found = None if request.refusal is None else Refusal(request.refusal)
+        if found in AT_THE_GATE:
+            yield found, request.detail
+        if participant not in self.used:
+            yield Refusal.UNKNOWN_PARTICIPANT, ""
+        if isinstance(request, MassCancel) and self.is_duplicate(participant, request.request_id):
+            yield Refusal.DUPLICATE_CL_ORD_ID, ""
+        if found is not None:
+            yield found, request.detail
+        if request.symbol is not None and request.symbol not in self.instruments:
+            yield Refusal.UNKNOWN_SYMBOL, request.symbol
+
+    # Sessions that are disconnected
+
+    def hear(self, gateway: str, life: int) -> None:
+        if all(life >= former for name, former, _ in self.heard if name == gateway):
+            self.heard.append((gateway, life, self.ticks))
+
+    def latest(self, participant: str, session: str) -> SlowPresence | None:
+        own = [
+            presence
+            for presence in self.presences
+            if (presence.participant, presence.session) == (participant, session)
+        ]
+        return own[-1] if own else None
+
+    def take_presence(
+        self, participant: str, session: str, record: SessionPresent | SessionGone | DisconnectCompleted
+    ) -> list[Any]:
+        if (participant, session) not in self.sessions:
+            self.sessions.append((participant, session))
+        latest = self.latest(participant, session)
+        incarnation = 0 if latest is None else latest.record.incarnation
+        canceled_for = self.canceled_for.get((participant, session), (0, False))[0]
+        match record:
+            case SessionPresent():
+                self.hear(record.gateway, record.life)
+                if record.incarnation > max(incarnation, canceled_for):
+                    self.presences.append(SlowPresence(participant, session, self.position, self.ticks, record))
+            case SessionGone() if latest is not None and record.incarnation == incarnation:
+                if not record.cancels:
+                    latest.is_over = True
+                elif latest.said_gone is None:
+                    latest.said_gone = self.ticks
+            case DisconnectCompleted() if record.incarnation > canceled_for:
+                disconnect = participant, session, record.incarnation, record.good_till_cancel
+                return self.cancel_for([disconnect], min(self.event_time, self.now))
+        return [self.tell_presence(participant, session)]
+
+    def gone_since(self, presence: SlowPresence) -> int | None:
+        """The tick count at a disconnect, however it is known."""
+        gateway, life = presence.record.gateway, presence.record.life
+        since = [max(ticks, presence.began) for name, other, ticks in self.heard if name == gateway and other > life]
+        since += [] if presence.said_gone is None else [presence.said_gone]
+        if since:
+            return min(since)
+        last_heard = max(ticks for name, _, ticks in self.heard if name == gateway)
+        lapsed = max(last_heard, self.ticks_before_epoch) + GATEWAY_LAPSE_TICKS
+        return lapsed if self.ticks > lapsed else None
+
+    def cancel_disconnected(self) -> list[Any]:
+        self.ticks += 1
+        due = []
+        for participant, session in self.sessions:
+            presence = self.latest(participant, session)
+            if presence is None:
+                continue
+            _, _, _, incarnation, _, _, cancels, grace, good_till_cancel = presence.record
+            since = self.gone_since(presence)
+            if not cancels or presence.is_over or since is None:
+                continue
+            if self.ticks - max(since, self.ticks_before_epoch) > grace:
+                due.append((participant, session, incarnation, good_till_cancel))
+        return self.cancel_for(due, self.now)
+
+    def cancel_for(self, disconnects: list[tuple[str, str, int, bool]], asked_at: int) -> list[Any]:
+        """Cancel what sessions entered before the first presence after an incarnation, and say so for each."""
+        tape: list[Any] = []
+        for order in self.live_in_order():
+            for participant, session, incarnation, good_till_cancel in disconnects:
+                later = [
+                    presence.position
+                    for presence in self.presences
+                    if (presence.participant, presence.session) == (participant, session)
+                    and presence.record.incarnation > incarnation
+                ]
+                if (
+                    (order.participant, order.session) == (participant, session)
+                    and len(later) <= PRESENCES_REMEMBERED
+                    and all(order.position < position for position in later)
+                    and (good_till_cancel or order.time_in_force != GOOD_TILL_CANCEL)
+                ):
+                    tape.append(self.end_canceled(order, NOBODY, EndReason.CANCEL_ON_DISCONNECT))
+        for participant, session, incarnation, good_till_cancel in disconnects:
+            self.canceled_at.append((participant, session, asked_at))
+            self.canceled_for[participant, session] = incarnation, good_till_cancel
+            latest = self.latest(participant, session)
+            if latest is not None and latest.record.incarnation <= incarnation:
+                latest.is_over = True
+            tape.append(self.tell_presence(participant, session))
+        return tape
+
+    def tell_presence(self, participant: str, session: str) -> PresenceTold:
+        latest = self.latest(participant, session)
+        return PresenceTold(
+            *self.head(Kind.PRESENCE_TOLD), participant, session, latest.record.incarnation if latest else 0,
+            *self.canceled_for.get((participant, session), (0, False)),
+        )  # fmt: skip
+
+    # Refusals, each list in the order of docs/rules.md, "Which refusal"
+
+    def refusals_of_any(self, participant: str, cl_ord_id: str) -> Iterator[Refusal]:
+        if participant not in self.used:
+            yield Refusal.UNKNOWN_PARTICIPANT
+        if self.is_duplicate(participant, cl_ord_id):
+            yield Refusal.DUPLICATE_CL_ORD_ID
+
+    def refusals_of_price_and_quantity(
+        self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int | None
+    ) -> Iterator[Refusal]:
+        if order_type == LIMIT and price is not None and not 0 < price < 2**63:
+            yield Refusal.PRICE_MALFORMED
+        if quantity is not None and quantity < 1:
+            yield Refusal.QUANTITY_MALFORMED
+        if quantity is not None and quantity > instrument.largest_order:
+            yield Refusal.QUANTITY_TOO_LARGE
+
+    def refusals_of_order(self, participant: str, order: NewOrder) -> Iterator[Refusal]:
+        yield from self.refusals_of_any(participant, order.cl_ord_id)
+        if order.symbol not in self.instruments:
+            yield Refusal.UNKNOWN_SYMBOL
+        if order.order_type not in (MARKET, LIMIT):
+            yield Refusal.UNSUPPORTED_ORDER_TYPE
+        if order.time_in_force not in (DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL):
+            yield Refusal.UNSUPPORTED_TIME_IN_FORCE
+        instrument = self.instruments[order.symbol]
+        if order.order_type == LIMIT and order.price is None:
+            yield Refusal.PRICE_MISSING
+        yield from self.refusals_of_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
+        if self.is_account_unknown(participant, order.account):
+            yield Refusal.UNKNOWN_ACCOUNT
+        if instrument.halted:
+            yield Refusal.INSTRUMENT_HALTED
+        if order.order_type == LIMIT and instrument.is_outside_band(order.price or 0):
+            yield Refusal.PRICE_OUTSIDE_BAND
+
+    def is_account_unknown(self, participant: str, account: str | None) -> bool:
+        owners = [owner for name, owner in self.accounts if name == account]
+        if account is None or participant in owners:
+            return False
+        return bool(owners) or participant in [owner for _, owner in self.accounts]
+
+    def refusals_of_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[Refusal]:
+        yield from self.refusals_of_any(participant, request.cl_ord_id)
+        if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
+            instrument = self.instruments[request.symbol]
+            if request.order_type != LIMIT:
+                yield Refusal.UNSUPPORTED_ORDER_TYPE
+            if request.time_in_force not in (None, DAY, GOOD_TILL_CANCEL):
+                yield Refusal.UNSUPPORTED_TIME_IN_FORCE
+            yield from self.refusals_of_price_and_quantity(instrument, LIMIT, request.price, request.quantity)
+        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        if order is None:
+            yield Refusal.UNKNOWN_ORDER
+            return
+        instrument = self.instruments[order.symbol]
+        if book_of(order) != book_of(request):
+            yield Refusal.ORDER_MISMATCH
+        if isinstance(request, ReplaceOrder) and request.account not in (None, order.account):
+            yield Refusal.ORDER_MISMATCH
+        if order.leaves == 0:
+            yield Refusal.ORDER_ENDED
+        if request.order_position is None and request.orig_cl_ord_id != order.cl_ord_id:
+            yield Refusal.SUPERSEDED_CL_ORD_ID
+        if isinstance(request, ReplaceOrder) and self.loses_place(order, request):
+            if instrument.halted:
+                yield Refusal.INSTRUMENT_HALTED
+            if instrument.is_outside_band(request.price or 0):
+                yield Refusal.PRICE_OUTSIDE_BAND
+
+    def refusal_of_unacceptable(
+        self, participant: str, request: UnacceptableOrder | UnacceptableCancel | UnacceptableReplace
+    ) -> tuple[Refusal, str]:
+        if request.refusal in AT_THE_GATE:
+            return Refusal(request.refusal), request.detail
+        if participant not in self.used:
+            return Refusal.UNKNOWN_PARTICIPANT, ""
+        if self.is_duplicate(participant, request.cl_ord_id):
+            return Refusal.DUPLICATE_CL_ORD_ID, ""
+        return Refusal(request.refusal), request.detail
+
+    def detail(self, participant: str, request: Any, refusal: Refusal) -> str:
+        if refusal == Refusal.UNKNOWN_ACCOUNT:
+            return str(request.account)
+        if refusal in (Refusal.ORDER_MISMATCH, Refusal.SUPERSEDED_CL_ORD_ID):
+            order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+            assert order is not None
+            if refusal == Refusal.SUPERSEDED_CL_ORD_ID:
+                return f"use {order.cl_ord_id}"
+            account = "no account" if order.account is None else f"account {order.account}"
+            return f"the order has symbol {order.symbol}, side {order.side}, {account}"
+        if refusal not in (Refusal.QUANTITY_TOO_LARGE, Refusal.PRICE_OUTSIDE_BAND):
+            return ""
+        instrument = self.instruments[request.symbol]
+        value, low, high, unit = request.price, 1, 2**63 - 1, instrument.units[:2]
+        if refusal == Refusal.QUANTITY_TOO_LARGE:
+            value, high, unit = request.quantity, instrument.largest_order, instrument.units[2:]
+        else:
+            last = instrument.last_price
+            width = max(1, last * instrument.price_band // 10_000)
+            low, high = max(low, last - width), min(high, last + width)
+        texts = ["unchanged" if n is None else f"{Decimal(f'{n * unit[0]}e-{unit[1]}'):f}" for n in (value, low, high)]
+        return "{}; allowed: {} to {}".format(*texts)
+
+    def use_for_refused(self, participant: str, cl_ord_id: str, refusal: Refusal | None) -> None:
+        if refusal not in (Refusal.UNKNOWN_PARTICIPANT, Refusal.DUPLICATE_CL_ORD_ID, *AT_THE_GATE):
+            self.use(participant, cl_ord_id)
+
+    def refuse_order(
+        self, participant: str, session: str, request: NewOrder | UnacceptableOrder, refusal: Refusal, detail: str
+    ) -> OrderRefused:
+        self.use_for_refused(participant, request.cl_ord_id, refusal)
+        units, terms = None, (None, None, None, None)
+        if isinstance(request, NewOrder) and request.symbol in self.instruments:
+            units = self.instruments[request.symbol].units
+            terms = (request.order_type, request.time_in_force, request.quantity, request.price)
+        return OrderRefused(
+            *self.head(Kind.ORDER_REFUSED), participant, session, request.session_epoch, request.msg_seq_num,
+            request.cl_ord_id, request.account, request.symbol, units, request.side, *terms, refusal, detail,
+        )  # fmt: skip
+
+    def refuse_request(
+        self, participant: str, session: str, request: Request, refusal: Refusal, detail: str
+    ) -> CancelRefused | ReplaceRefused:
+        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        answer = (
+            participant, session, request.session_epoch, request.msg_seq_num, request.cl_ord_id, request.orig_cl_ord_id,
+            order.position if order else None, order.state if order else None,
+            order.account if order else None, refusal, detail,
+        )  # fmt: skip
+        self.use_for_refused(participant, request.cl_ord_id, refusal)
+        if isinstance(request, CancelOrder | UnacceptableCancel):
+            return CancelRefused(*self.head(Kind.CANCEL_REFUSED), *answer)
+        return ReplaceRefused(*self.head(Kind.REPLACE_REFUSED), *answer)
+
+
+def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:
+    """Return the symbol and the side of its book: short sales (5 and 6) are sells."""
+    return order.symbol, SELL if order.side in (5, 6) else order.side
+
+
+def sign(side: int) -> int:
+    """What makes a better price the smaller number."""
+    return -1 if side == BUY else 1
+
+
+def numbered(tape: list[Any]) -> list[Any]:
+    """Ordinals count the reports of one cause: a trade makes two."""
+    reports = [2 if isinstance(record, Trade) else 1 for record in tape]
+    return [record._replace(ordinal=sum(reports[:at])) for at, record in enumerate(tape)]

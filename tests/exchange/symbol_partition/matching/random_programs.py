@@ -1,0 +1,335 @@
+"""Random inputs that know the state: most requests name an order that exists, at a price or total that matters.
+
+The same code makes long programs from a seed and, driven by hypothesis, short ones that shrink.
+"""
+
+import random
+from typing import Any
+
+from exchange.records.codec import encode
+from exchange.records.kinds import Kind
+from exchange.records.platform.epochs import epoch_began
+from exchange.records.trading.connection_state import (
+    disconnect_completed,
+    gateway_alive,
+    gateway_stream,
+    session_gone,
+    session_present,
+)
+from exchange.records.trading.operator_commands import (
+    cancel_on_behalf,
+    instrument_halted,
+    instrument_resumed,
+    session_reset,
+)
+from exchange.records.trading.order_entry import (
+    NO_ORDER,
+    MassCancel,
+    MassStatusRequest,
+    cancel_order,
+    mass_cancel,
+    mass_status_request,
+    new_order,
+    order_stream,
+    replace_order,
+    scoped_question,
+    sent_again,
+    status_request,
+    unacceptable_cancel,
+    unacceptable_order,
+    unacceptable_replace,
+)
+from exchange.records.trading.reference_data import (
+    account_added,
+    day_end_set,
+    instrument_added,
+    limit_set,
+    participant_added,
+)
+from exchange.records.trading.reject_reasons import Refusal
+from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
+from tests.exchange.symbol_partition.tape import BUY, DAY, EPOCH, FOK, GTC, IOC, LIMIT, MARKET, SELL, UNITS
+
+LARGEST_ORDER = 30
+SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
+SELLS = (SELL, 5, 6)
+SIDES = (BUY, BUY, BUY, *SELLS)
+BANDS = (None, None, 150, 333, 500, 20_000)
+A_DAY = 86_400 * SECOND
+
+Step = tuple[int, str, Any]
+"""Nanoseconds that pass before an input, its stream, and its record (None for a tick)."""
+
+
+class RandomProgram:
+    """One program. It leans to some kinds of input, drawn at its start, so that not all programs are alike."""
+
+    def __init__(self, choice: random.Random, slow: SlowMatcher) -> None:
+        self.choice = choice
+        self.slow = slow
+        self.steps = {
+            self.enter: 50,
+            self.cancel: choice.choice((2, 10, 25)),
+            self.replace: choice.choice((5, 25, 60)),
+            self.ask_status: 8,
+            self.ask_in_scope: 4,
+            self.send_unacceptable: 2,
+            self.send_again: choice.choice((0, 3, 10)),
+            self.command: choice.choice((0, 2, 8)),
+            self.tick: choice.choice((0, 0, 1, 6)),
+            self.publish_reference_data: 2,
+            self.ask_about_many: choice.choice((0, 1, 4)),
+            self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
+        }
+        if self.steps[self.connect_or_disconnect]:
+            self.steps[self.tick] = 20
+        self.incarnation = self.life = 1
+        self.spread = choice.choice((2, 4, 8))
+        self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
+
+    def beginning(self) -> list[Step]:
+        """Reference data enough for the first order; the rest comes late or never."""
+        records = [
+            instrument_added("ALFA", UNITS, LARGEST_ORDER, self.choice.choice(BANDS)),
+            participant_added("ACME", "user-1"),
+            participant_added("BOLT", "user-2"),
+            limit_set("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
+            day_end_set(self.choice.choice((0, 54_500, 86_399))),
+        ]
+        records += [participant_added("CRUX", "user-1")] * self.choice.randrange(2)
+        return [(0, "refdata", record) for record in records]
+
+    def step(self, position: int, now: int) -> Step:
+        """The next input, to be sequenced at `position`, at `now` unless time passes."""
+        self.position, self.now = position, now
+        if self.slow.instruments["ALFA"].halted and self.one_in(8):
+            return 0, "operator", instrument_resumed("ALFA", "jane", "")
+        make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
+        return make()
+
+    # Members
+
+    def one_in(self, number: int) -> bool:
+        return self.choice.randrange(number) == 0
+
+    def asks(self, session: str, request: Any) -> Step:
+        return 0, order_stream(session.split("-")[0], session), request
+
+    def cl_ord_id(self, session: str) -> str:
+        """A fresh id mostly, else one that the participant has used."""
+        used = self.slow.used.get(session.split("-")[0])
+        if used is not None and self.one_in(20):
+            live = [order.cl_ord_id for order in self.slow.orders if order.leaves]
+            ids = live + [cl_ord_id for cl_ord_id, _ in used.all()]
+            if ids:
+                return self.choice.choice(ids)
+        return f"N{self.choice.randrange(self.position) if self.one_in(30) else self.position}"
+
+    def price(self, side: int) -> int:
+        """Around the last trade's, bids mostly below asks."""
+        alfa = self.slow.instruments["ALFA"]
+        middle = (
+            max(self.spread, alfa.last_price or self.first_price) + (-self.spread if side == BUY else self.spread) // 2
+        )
+        return max(1, middle + self.choice.randrange(-self.spread, self.spread + 1))
+
+    def enter(self) -> Step:
+        session = self.choice.choice(SESSIONS)
+        side = self.choice.choice(SIDES)
+        symbol = self.choice.choice(("ALFA",) * 30 + ("BETA", "BETA", "NONE"))
+        order_type = MARKET if self.one_in(8) else LIMIT
+        time_in_force = self.choice.choice((DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK))
+        quantity: int = self.choice.randrange(1, 16)
+        price: int | None = self.price(side)
+        if self.one_in(15):
+            order_type = self.choice.randrange(4)
+            time_in_force = self.choice.randrange(6)
+            quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
+            price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
+        account = self.choice.choice((None, "HOUSE"))
+        return self.asks(
+            session,
+            new_order(
+                EPOCH, self.position, self.cl_ord_id(session), account, symbol, side, order_type, time_in_force,
+                quantity, price,
+            ),
+        )  # fmt: skip
+
+    def an_order(self, session: str) -> SlowOrder | None:
+        """An order of the session's participant, mostly a live one."""
+        own = [order for order in self.slow.orders if order.participant == session.split("-")[0]]
+        live = [order for order in own if order.leaves]
+        orders = own if not live or self.one_in(5) else live
+        return self.choice.choice(orders[-20:]) if orders else None
+
+    def name_of(self, session: str, order: SlowOrder) -> tuple[str, int | None]:
+        """An id and an OrderID: either may be the order's, a former one or something else."""
+        draw = self.choice.randrange(12)
+        if draw < 6:
+            return order.cl_ord_id, None
+        if draw < 8:
+            return self.choice.choice(("", order.cl_ord_id, "ELSE")), order.position
+        if draw < 11:
+            used = self.slow.used[order.participant].all()
+            former = [cl_ord_id for cl_ord_id, position in used if position == order.position]
+            return self.choice.choice(former) if former else order.cl_ord_id, None
+        return self.cl_ord_id(session), self.choice.choice((None, NO_ORDER, self.choice.randrange(self.position)))
+
+    def target(self) -> tuple[str, SlowOrder | None, tuple[str, str, int | None], tuple[str, int]]:
+        """Who asks, about which order, under which ids, and the symbol and side of the request."""
+        session = self.choice.choice(SESSIONS)
+        order = self.an_order(session)
+        cl_ord_id = self.cl_ord_id(session)
+        if order is None:
+            return session, None, (cl_ord_id, "N9", None), ("ALFA", BUY)
+        symbol, side = order.symbol, order.side
+        if side != BUY and self.one_in(3):
+            side = self.choice.choice(SELLS)
+        if self.one_in(15):
+            symbol, side = self.choice.choice(("ALFA", "BETA", "NONE")), self.choice.choice(SIDES)
+        return session, order, (cl_ord_id, *self.name_of(session, order)), (symbol, side)
+
+    def cancel(self) -> Step:
+        session, _, ids, instrument = self.target()
+        return self.asks(session, cancel_order(EPOCH, self.position, *ids, *instrument))
+
+    def replace(self) -> Step:
+        session, order, ids, (symbol, side) = self.target()
+        traded, quantity, price = (0, 9, 100) if order is None else (order.cumulative, order.quantity, order.price)
+        totals = (traded - 1, traded, traded + 1, quantity - 1, quantity, quantity + 1, self.choice.randrange(1, 20))
+        total = None if self.one_in(5) else max(1, self.choice.choice(totals))
+        new_price = self.choice.choice((price, price, None, self.price(side), self.price(side)))
+        order_type, time_in_force = LIMIT, self.choice.choice((None, None, DAY, GTC))
+        account = None if order is None or self.one_in(2) else order.account
+        if self.one_in(15):
+            account = self.choice.choice(("HOUSE", ""))
+        if self.one_in(15):
+            order_type, time_in_force = self.choice.choice((MARKET, LIMIT, 3)), self.choice.choice((DAY, IOC, FOK, 9))
+            new_price = self.choice.choice((None, 0, 100))
+            total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
+        return self.asks(
+            session,
+            replace_order(
+                EPOCH, self.position, *ids, account, symbol, side, order_type, time_in_force, total, new_price,
+            ),
+        )  # fmt: skip
+
+    def ask_status(self) -> Step:
+        session, _, (_, cl_ord_id, order_position), instrument = self.target()
+        request_id = self.choice.choice((None, "Q1"))
+        return self.asks(
+            session, status_request(EPOCH, self.position, request_id, cl_ord_id, order_position, *instrument)
+        )
+
+    def ask_in_scope(self) -> Step:
+        """A drop copy that has a part of the participant asks, about orders that it has and others."""
+        _, stream, asked = self.ask_status() if self.one_in(2) else self.ask_about_many()
+        if isinstance(asked, MassCancel):
+            asked = MassStatusRequest(*asked)._replace(kind=Kind.MASS_STATUS_REQUEST)
+        accounts, sessions = self.choice.choice(((), ("HOUSE",))), self.choice.choice(((), ("ACME-1",), ("BOLT-1",)))
+        return 0, stream, scoped_question(EPOCH, self.position, accounts, sessions, encode(asked))
+
+    def send_unacceptable(self) -> Step:
+        session, _, (cl_ord_id, named, order_position), _ = self.target()
+        refusal = self.choice.choice((Refusal.PRICE_OFF_TICK, Refusal.PRICE_OFF_TICK, Refusal.THROTTLED))
+        refused = ("?", BUY, refusal, "Price(44) 1.005")
+        requests = (
+            unacceptable_order(EPOCH, self.position, cl_ord_id, None, *refused),
+            unacceptable_cancel(EPOCH, self.position, cl_ord_id, named, order_position, *refused),
+            unacceptable_replace(EPOCH, self.position, cl_ord_id, named, order_position, *refused),
+        )
+        return self.asks(session, self.choice.choice(requests))
+
+    def send_again(self) -> Step:
+        """An order or a replacement that comes again: a little or much later, or after its session was canceled for."""
+        make = self.choice.choice((self.enter, self.enter, self.replace, self.send_unacceptable))
+        _, stream, request = make()
+        if request.kind == Kind.UNACCEPTABLE_CANCEL:
+            return 0, stream, request
+        sent_at = self.now + self.choice.choice((0, 0, -SECOND, 1, SECOND))
+        ages = [0, 1, SECOND, SECOND + 1]
+        if self.slow.canceled_at and self.one_in(2):
+            participant, session, canceled_at = self.choice.choice(self.slow.canceled_at[-3:])
+            stream = order_stream(participant, session)
+            ages = [min(sent_at, self.now) - canceled_at + more for more in (-1, 0, 1)]
+        first_sent = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
+        may_be_known, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
+        return 0, stream, sent_again(None, "ALFA", first_sent, sent_at, stale_after, may_be_known, request)
+
+    def ask_about_many(self) -> Step:
+        session = self.choice.choice(SESSIONS)
+        make = self.choice.choice((mass_cancel, mass_status_request))
+        symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
+        refusals = (Refusal.UNKNOWN_SYMBOL, Refusal.UNSUPPORTED_SCOPE, Refusal.THROTTLED, Refusal.NOT_ENTITLED)
+        refused = (self.choice.choice(refusals), "why") if self.one_in(6) else (None, "")
+        return self.asks(
+            session,
+            make(
+                EPOCH, self.position, self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
+                self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *refused,
+            ),
+        )  # fmt: skip
+
+    def connect_or_disconnect(self) -> Step:
+        """Sessions come and go in any order, at gateways that fall silent or begin another life."""
+        session = self.choice.choice(SESSIONS)
+        gateway = self.choice.choice(("gateway-1", "gateway-1", "gateway-2"))
+        near = max(1, self.incarnation - self.choice.choice((0, 0, 0, 1, 3, 30)))
+        latest = self.slow.latest(session.split("-")[0], session)
+        own = near if latest is None or self.one_in(4) else latest.record.incarnation
+        draw = self.choice.randrange(16)
+        if draw < 2:
+            return 0, "epochs", epoch_began("sym-1", 2, 0, ())
+        if draw < 5:
+            self.life += self.one_in(4)
+            return 0, gateway_stream(gateway), gateway_alive(max(1, self.life - self.one_in(6)))
+        if draw < 8:
+            return self.asks(session, session_gone(EPOCH, self.position, own, not self.one_in(4)))
+        if draw < 10:
+            return self.asks(session, disconnect_completed(EPOCH, self.position, near, self.one_in(2)))
+        self.incarnation += not self.one_in(10)
+        present = session_present(
+            EPOCH, self.position, self.incarnation, gateway, max(1, self.life - self.one_in(8)), not self.one_in(5),
+            self.choice.choice((0, 1, 4)), self.one_in(3),
+        )  # fmt: skip
+        return self.asks(session, present)
+
+    # The venue
+
+    def command(self) -> Step:
+        symbol = self.choice.choice(("ALFA", "ALFA", "ALFA", "BETA"))
+        positions = [order.position for order in self.slow.orders[-20:]] or [NO_ORDER]
+        halted = symbol in self.slow.instruments and self.slow.instruments[symbol].halted
+        toggle = instrument_resumed if halted != self.one_in(6) else instrument_halted
+        commands = (
+            toggle(symbol, "jane", ""),
+            cancel_on_behalf(self.choice.choice(positions), "jane", ""),
+            cancel_on_behalf(self.choice.randrange(self.position), "jane", ""),
+            session_reset("ACME-1", "jane", ""),
+        )
+        return 0, "operator", self.choice.choices(commands, (6, 4, 1, 1))[0]
+
+    def tick(self) -> Step:
+        """A tick, often within a nanosecond of a day's end."""
+        if self.slow.day_end is None or self.one_in(3):
+            return self.choice.choice((0, 0, SECOND, A_DAY, 5 * A_DAY)), "clock", None
+        until_day_end = (self.slow.day_end * SECOND - self.now) % A_DAY
+        return max(0, until_day_end + self.choice.choice((-1, 0, 1))), "clock", None
+
+    def publish_reference_data(self) -> Step:
+        records = (
+            instrument_added("BETA", (5, 1, 1, 0), 12, self.choice.choice(BANDS)),
+            instrument_added("ALFA", (5, 1, 1, 0), 12),
+            participant_added("CRUX", "user-1"),
+            participant_added("ACME", "user-9"),
+            account_added("HOUSE", self.choice.choice(("ACME", "BOLT"))),
+            account_added("DESK", "BOLT"),
+            limit_set("remembered_orders", self.choice.choice((1, 3, 50))),
+            limit_set("in_flight_orders", 1),
+            limit_set("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
+            day_end_set(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
+        )
+        passing = 0
+        if self.slow.day_end is not None and self.one_in(3):
+            passing = (self.slow.day_end * SECOND - self.now) % A_DAY + self.choice.choice((0, 1))
+        return passing, "refdata", self.choice.choice(records)

@@ -1,0 +1,614 @@
+"""Requests in, the whole tape out, literally. Each test is named after the law it defends."""
+
+import pytest
+
+from exchange.decoding.snapshot import whole
+from exchange.records.codec import decode, encode
+from exchange.records.kinds import Kind
+from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.operator_commands import session_reset
+from exchange.records.trading.order_entry import cancel_order, new_order, unacceptable_cancel, unacceptable_order
+from exchange.records.trading.reference_data import (
+    account_added,
+    day_end_set,
+    instrument_added,
+    limit_set,
+    participant_added,
+)
+from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.trade_tape import (
+    CancelRefused,
+    CommandRefused,
+    InputRefused,
+    InstrumentStateChanged,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderRefused,
+    OrderReplaced,
+    OrderRestated,
+    OrderStatus,
+    ReplaceRefused,
+    StatusUnknown,
+    Trade,
+    TradeHalf,
+)
+from exchange.symbol_partition.matching.matcher import Matcher
+from tests.exchange.symbol_partition.tape import (
+    BUY,
+    DAY,
+    EPOCH,
+    FOK,
+    GTC,
+    IOC,
+    LIMIT,
+    MARKET,
+    SELL,
+    UNITS,
+    SymbolPartition,
+    outcomes,
+    tape_record,
+    time_of,
+    trades,
+)
+
+
+def test_a_resting_order_is_accepted_and_nothing_else() -> None:
+    partition = SymbolPartition()
+    assert partition.order("ACME-1", "A1", BUY, 10, 990, time_in_force=GTC, account="HOUSE") == [
+        OrderAccepted(
+            Kind.ORDER_ACCEPTED, 5, 0, time_of(5), "ACME", "ACME-1", EPOCH, 5, 5, "A1", "HOUSE", "ALFA", UNITS, BUY,
+            LIMIT, GTC, 10, 990,
+        )
+    ]  # fmt: skip
+    assert partition.book() == ([("A1", 990, 10)], [])
+
+
+def test_acceptance_then_trades_at_the_makers_prices_then_the_remainders_cancel() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 3, 1002, time_in_force=GTC)
+    a1 = TradeHalf("ACME", "ACME-1", 5, "A1", "HOUSE", SELL, LIMIT, DAY, 4, 1000, 4, 0, 4000)
+    b1 = TradeHalf("BOLT", "BOLT-1", 6, "B1", None, SELL, LIMIT, GTC, 3, 1002, 3, 0, 3006)
+    c1 = TradeHalf("CRUX", "CRUX-2", 7, "C1", None, BUY, LIMIT, IOC, 10, 1005, 4, 6, 4000)
+    assert partition.order("CRUX-2", "C1", BUY, 10, 1005, time_in_force=IOC) == [
+        OrderAccepted(
+            Kind.ORDER_ACCEPTED, 7, 0, time_of(7), "CRUX", "CRUX-2", EPOCH, 7, 7, "C1", None, "ALFA", UNITS, BUY, LIMIT,
+            IOC, 10, 1005,
+        ),
+        Trade(Kind.TRADE, 7, 1, time_of(7), 1, "ALFA", UNITS, 1000, 4, a1, c1),
+        Trade(
+            Kind.TRADE, 7, 3, time_of(7), 2, "ALFA", UNITS, 1002, 3, b1,
+            c1._replace(cumulative=7, leaves=3, notional=7006),
+        ),
+        OrderCanceled(
+            Kind.ORDER_CANCELED, 7, 5, time_of(7), "CRUX", "CRUX-2", None, None, None, None, 7, "C1", None, "ALFA",
+            UNITS, BUY, LIMIT, IOC, 10, 1005, 7, 7006, EndReason.IMMEDIATE_REMAINDER,
+        ),
+    ]  # fmt: skip
+    assert partition.book() == ([], [])
+
+
+def test_a_market_order_has_no_price_and_never_rests() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 4, 1)
+    for time_in_force in (DAY, GTC, IOC):
+        name = f"M{time_in_force}"
+        position = partition.next_position
+        caused = partition.order("BOLT-1", name, SELL, 6, 5000, order_type=MARKET, time_in_force=time_in_force)
+        assert caused[0].price is None
+        traded = 4 if time_in_force == DAY else 0
+        assert trades(caused) == ([("A1", name, 1, 4)] if traded else [])
+        assert caused[-1] == OrderCanceled(
+            Kind.ORDER_CANCELED, position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", None, None, None,
+            None, position, name, None, "ALFA", UNITS, SELL, MARKET, time_in_force, 6, None, traded, traded,
+            EndReason.MARKET_REMAINDER,
+        )  # fmt: skip
+    assert partition.book() == ([], [])
+
+
+def test_a_filled_immediate_or_market_order_is_not_canceled() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 10, 1000)
+    for name, order_type, price in (("I1", LIMIT, 1000), ("M1", MARKET, None)):
+        caused = partition.order("BOLT-1", name, BUY, 5, price, order_type=order_type, time_in_force=IOC)
+        assert outcomes(caused) == ["OrderAccepted", "Trade"]
+
+
+@pytest.mark.parametrize(("side", "worst"), [(BUY, 2001), (SELL, 1001)])
+def test_a_fill_or_kill_order_trades_at_a_thousand_prices_at_most(side: int, worst: int) -> None:
+    partition = SymbolPartition()
+    for price in range(1001, 2002):
+        partition.order("ACME-1", f"A{price}", BUY + SELL - side, 1, price)
+    assert partition.order("BOLT-1", "B1", side, 1001, worst, time_in_force=FOK) == [
+        OrderAccepted(
+            Kind.ORDER_ACCEPTED, 1006, 0, time_of(1006), "BOLT", "BOLT-1", EPOCH, 1006, 1006, "B1", None, "ALFA", UNITS,
+            side, LIMIT, FOK, 1001, worst,
+        ),
+        OrderCanceled(
+            Kind.ORDER_CANCELED, 1006, 1, time_of(1006), "BOLT", "BOLT-1", None, None, None, None, 1006, "B1", None,
+            "ALFA", UNITS, side, LIMIT, FOK, 1001, worst, 0, 0, EndReason.FILL_OR_KILL,
+        ),
+    ]  # fmt: skip
+    filled = partition.order("BOLT-1", "B2", side, 1000, worst, time_in_force=FOK)
+    assert outcomes(filled) == ["OrderAccepted"] + ["Trade"] * 1000
+    left = [(f"A{worst}", worst, 1)]
+    assert partition.book() == (([], left) if side == BUY else (left, []))
+
+
+def test_the_remainder_of_a_resting_order_stands_first_at_its_own_price() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 4, 1000)
+    caused = partition.order("BOLT-1", "B1", BUY, 10, 1001)
+    assert outcomes(caused) == ["OrderAccepted", "Trade"]
+    assert partition.book() == ([("B1", 1001, 6)], [])
+    half = partition.order("CRUX-1", "C1", SELL, 1, 900)[1].maker
+    assert (half.cumulative, half.leaves, half.notional) == (5, 5, 4 * 1000 + 1001)
+
+
+def test_instruments_do_not_meet() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 4, 1000)
+    assert outcomes(partition.order("BOLT-1", "B1", BUY, 4, 1000, symbol="BETA")) == ["OrderAccepted"]
+
+
+def test_a_cancel_ends_its_order_and_names_its_request() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 4, 990)
+    assert partition.cancel("ACME-2", "K1", "A1", BUY) == [
+        OrderCanceled(
+            Kind.ORDER_CANCELED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", EPOCH, 7, "K1", 5, "A1", "HOUSE", "ALFA",
+            UNITS, BUY, LIMIT, DAY, 10, 990, 4, 3960, EndReason.REQUESTED,
+        )
+    ]  # fmt: skip
+    assert partition.book() == ([], [])
+
+
+def test_a_replacement_says_the_new_terms_who_asked_and_whether_the_place_was_kept() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 4, 990)
+    assert partition.replace("ACME-2", "A2", "A1", BUY, 8, 990, time_in_force=GTC, account="HOUSE") == [
+        OrderReplaced(
+            Kind.ORDER_REPLACED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", EPOCH, 7, "A2", "A1", 5, "HOUSE", "ALFA",
+            UNITS, BUY, LIMIT, GTC, 8, 990, 4, 4, 3960, True,
+        )
+    ]  # fmt: skip
+    partition.order("BOLT-1", "B2", SELL, 3, 1000)
+    b2 = TradeHalf("BOLT", "BOLT-1", 8, "B2", None, SELL, LIMIT, DAY, 3, 1000, 3, 0, 3000)
+    a3 = TradeHalf("ACME", "ACME-1", 5, "A3", "HOUSE", BUY, LIMIT, GTC, 9, 1001, 7, 2, 6960)
+    assert partition.replace("ACME-1", "A3", "wrong", BUY, 9, 1001, order_position=5) == [
+        OrderReplaced(
+            Kind.ORDER_REPLACED, 9, 0, time_of(9), "ACME", "ACME-1", "ACME-1", EPOCH, 9, "A3", "A2", 5, "HOUSE", "ALFA",
+            UNITS, BUY, LIMIT, GTC, 9, 1001, 4, 5, 3960, False,
+        ),
+        Trade(Kind.TRADE, 9, 1, time_of(9), 1, "ALFA", UNITS, 1000, 3, b2, a3),
+    ]  # fmt: skip
+    assert partition.book() == ([("A3", 1001, 2)], [])
+
+
+def test_a_refused_replacement_says_which_order_it_named_and_its_state() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
+        ReplaceRefused(
+            Kind.REPLACE_REFUSED, 6, 0, time_of(6), "ACME", "ACME-2", EPOCH, 6, "A2", "A1", 5, 0, None,
+            Refusal.PRICE_MALFORMED, "",
+        )
+    ]  # fmt: skip
+
+
+def test_a_status_gives_the_whole_order_to_whoever_asked() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 4, 990)
+    partition.replace("ACME-1", "A2", "A1", BUY, 8, 990)
+    for name in ("A1", "A2"):
+        position = partition.next_position
+        assert partition.status("ACME-2", name, BUY) == OrderStatus(
+            Kind.ORDER_STATUS, position, 0, time_of(position), "ACME", "ACME-2", EPOCH, position, "Q", 5, "A2", "HOUSE",
+            "ALFA", UNITS, BUY, LIMIT, DAY, 8, 990, 4, 4, 3960, 1,
+        )  # fmt: skip
+    for name, side, refusal in (("A1", SELL, Refusal.ORDER_MISMATCH), ("A9", BUY, Refusal.UNKNOWN_ORDER)):
+        position = partition.next_position
+        assert partition.status("ACME-2", name, side) == StatusUnknown(
+            Kind.STATUS_UNKNOWN, position, 0, time_of(position), "ACME", "ACME-2", EPOCH, position, "Q", name, "ALFA",
+            side, refusal,
+        )  # fmt: skip
+
+
+def test_a_days_end_comes_with_the_first_tick_at_or_after_it_and_ends_orders_in_their_priority() -> None:
+    partition = SymbolPartition()
+    until = 55_800 * 1_000_000_000 - time_of(0) % 86_400_000_000_000
+    partition.put("refdata", day_end_set(55_800))
+    for symbol, name, side, price, time_in_force in (
+        ("BETA", "E", BUY, 990, DAY), ("ALFA", "D", SELL, 1001, DAY), ("ALFA", "C", SELL, 1000, DAY),
+        ("ALFA", "B", BUY, 990, DAY), ("ALFA", "A", BUY, 991, DAY),
+    ):  # fmt: skip
+        partition.order("ACME-1", name, side, 10, price, symbol=symbol, time_in_force=time_in_force, account="HOUSE")
+    partition.order("BOLT-1", "S", SELL, 4, 991)
+    partition.passed = until - 1_000 * partition.next_position - 1
+    assert partition.tick() == []
+    partition.passed = until - 1_000 * partition.next_position
+    now, position = time_of(0) + until, partition.next_position
+    expired = partition.tick()
+    assert [record.cl_ord_id for record in expired] == ["A", "B", "C", "D", "E"]
+    assert expired[0] == OrderExpired(
+        Kind.ORDER_EXPIRED, position, 0, now, "ACME", "ACME-1", 10, "A", "HOUSE", "ALFA", UNITS, BUY, LIMIT, DAY, 10,
+        991, 4, 3964,
+    )  # fmt: skip
+    assert [record.ordinal for record in expired] == [0, 1, 2, 3, 4]
+    partition.order("ACME-1", "NEXT", BUY, 1, 990)
+    assert partition.tick() == []
+    partition.passed += 5 * 86_400 * 1_000_000_000
+    assert [record.cl_ord_id for record in partition.tick()] == ["NEXT"]
+    partition.order("ACME-1", "LATER", BUY, 1, 980)
+    assert partition.tick() == [], "the days missed have ended with one tick"
+    assert partition.book() == ([("LATER", 980, 1)], [])
+
+
+def test_orders_that_outlive_a_day_are_restated_as_they_are_behind_all_that_ended_with_it() -> None:
+    partition = SymbolPartition()
+    partition.put("refdata", day_end_set(55_800))
+    for symbol, name, side, price, time_in_force in (
+        ("BETA", "E", BUY, 990, GTC), ("ALFA", "D", SELL, 1001, GTC), ("ALFA", "C", SELL, 1000, GTC),
+        ("ALFA", "B", BUY, 990, GTC), ("ALFA", "A", BUY, 991, GTC), ("BETA", "DAY", SELL, 1000, DAY),
+    ):  # fmt: skip
+        partition.order("ACME-1", name, side, 10, price, symbol=symbol, time_in_force=time_in_force, account="HOUSE")
+    partition.order("BOLT-1", "S", SELL, 4, 991)
+    partition.replace("ACME-2", "A2", "A", BUY, 9, 991)
+    partition.passed += 3_600 * 1_000_000_000
+    now, position, book = partition.now, partition.next_position, partition.book()
+    expired, *restated = partition.tick()
+    assert (expired.cl_ord_id, expired.ordinal) == ("DAY", 0)
+    assert [(record.cl_ord_id, record.ordinal) for record in restated] == [
+        ("A2", 1), ("B", 2), ("C", 3), ("D", 4), ("E", 5)
+    ]  # fmt: skip
+    assert restated[0] == OrderRestated(
+        Kind.ORDER_RESTATED, position, 1, now, "ACME", "ACME-1", 10, "A2", "HOUSE", "ALFA", UNITS, BUY, LIMIT, GTC, 9,
+        991, 4, 5, 3964,
+    )  # fmt: skip
+    assert partition.book() == book
+    assert partition.tick() == []
+    partition.passed += 86_400 * 1_000_000_000
+    assert outcomes(partition.tick()) == ["OrderRestated"] * 5, "every day"
+
+
+def test_a_days_end_that_waits_for_its_tick_is_not_taken_back_by_another_time_of_day() -> None:
+    partition = SymbolPartition()
+    partition.put("refdata", day_end_set(55_800))
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.passed += 3_600 * 1_000_000_000
+    partition.put("refdata", day_end_set(86_399))
+    partition.restart()
+    assert outcomes(partition.tick()) == ["OrderExpired"]
+
+
+def test_the_operators_commands_are_answered_on_the_tape() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    state = InstrumentStateChanged(Kind.INSTRUMENT_STATE_CHANGED, 6, 0, time_of(6), "ALFA", True)
+    refused = CommandRefused(Kind.COMMAND_REFUSED, 7, 0, time_of(7), Refusal.NOTHING_TO_DO, "ALFA is halted already")
+    assert partition.halt() == state
+    partition.restart()
+    assert partition.halt() == refused
+    assert partition.cancel_on_behalf(5) == OrderCanceled(
+        Kind.ORDER_CANCELED, 8, 0, time_of(8), "ACME", "ACME-1", None, None, None, None, 5, "A1", None, "ALFA", UNITS,
+        BUY, LIMIT, DAY, 10, 990, 0, 0, EndReason.OPERATOR,
+    )  # fmt: skip
+    assert partition.book() == ([], [])
+    assert partition.cancel_on_behalf(5) == refused._replace(
+        cause=9, transact_time=time_of(9), refusal=Refusal.ORDER_ENDED, detail="5"
+    )
+    assert partition.cancel_on_behalf(6).refusal == Refusal.UNKNOWN_ORDER, "a position that is no order's"
+    assert partition.resume() == state._replace(cause=11, transact_time=time_of(11), halted=False)
+    assert partition.resume()[-2:] == (Refusal.NOTHING_TO_DO, "ALFA is not halted")
+    assert partition.halt("NONE").refusal == Refusal.UNKNOWN_SYMBOL
+    assert partition.put("operator", session_reset("ACME-1", "jane", "")) == []
+    assert outcomes(partition.put("operator", (99, "x"))) == ["InputRefused"]
+
+
+def test_a_limit_price_may_differ_from_the_last_trades_by_the_bands_share_rounded_down() -> None:
+    """1.5 % of 1,050 ticks is 15.75: 15 ticks."""
+    partition = SymbolPartition(price_band=150)
+    partition.order("ACME-1", "FAR", BUY, 1, 5)
+    partition.order("ACME-1", "A1", BUY, 1, 1050)
+    partition.order("BOLT-1", "B1", SELL, 1, 1050)
+    for side, outside, inside in ((BUY, 1034, 1035), (SELL, 1066, 1065)):
+        assert partition.order("ACME-1", f"O{side}", side, 1, outside)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+        assert outcomes(partition.order("ACME-1", f"I{side}", side, 2, inside)) == ["OrderAccepted"]
+        (refused,) = partition.replace("ACME-1", f"P{side}", f"I{side}", side, 2, outside)
+        assert refused.refusal == Refusal.PRICE_OUTSIDE_BAND
+    partition.restart()
+    assert partition.order("ACME-1", "O3", BUY, 1, 1034)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+    assert outcomes(partition.order("BOLT-1", "M", SELL, 3, None, order_type=MARKET)) == [
+        "OrderAccepted", "Trade", "Trade",
+    ]  # fmt: skip
+    # The last trade was at 5 ticks, and one tick is always inside; what rests far away is not judged where it stands.
+    for price in (3, 7):
+        assert partition.order("ACME-1", f"FAR{price}", BUY, 1, price)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+    assert partition.replace("ACME-1", "K", f"I{SELL}", SELL, 1, 1065)[0].keeps_priority
+    for price in (4, 6):
+        assert outcomes(partition.order("ACME-1", f"NEAR{price}", BUY, 1, price)) == ["OrderAccepted"]
+
+
+def test_a_resumed_instrument_has_no_band_until_its_next_trade() -> None:
+    partition = SymbolPartition(price_band=150)
+    partition.order("ACME-1", "A1", BUY, 1, 5)
+    partition.order("BOLT-1", "B1", SELL, 1, 5)
+    assert partition.order("ACME-1", "A2", BUY, 1, 1000)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+    partition.halt()
+    partition.restart()
+    partition.resume()
+    partition.restart()
+    assert outcomes(partition.order("ACME-1", "A3", BUY, 2, 1000)) == ["OrderAccepted"]
+    assert outcomes(partition.order("BOLT-1", "B2", SELL, 1, 1000)) == ["OrderAccepted", "Trade"]
+    assert partition.order("ACME-1", "A4", BUY, 1, 5)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+
+
+@pytest.mark.parametrize(
+    ("filled", "request_", "refusal", "order_position", "order_state"),
+    [
+        (0, ("A1", "A1", None, "BETA", SELL), Refusal.DUPLICATE_CL_ORD_ID, 5, 0),
+        (3, ("C1", "A1", None, "NONE", BUY), Refusal.ORDER_MISMATCH, 5, 1),
+        (0, ("C1", "A9", None, "NONE", BUY), Refusal.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A9", None, "BETA", BUY), Refusal.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A1", 99, "ALFA", BUY), Refusal.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A1", -1, "ALFA", BUY), Refusal.UNKNOWN_ORDER, None, None),
+        (3, ("C1", "A1", None, "BETA", BUY), Refusal.ORDER_MISMATCH, 5, 1),
+        (0, ("C1", "A9", 5, "ALFA", SELL), Refusal.ORDER_MISMATCH, 5, 0),
+        (10, ("C1", "A1", 5, "ALFA", SELL), Refusal.ORDER_MISMATCH, 5, 2),
+        (10, ("C1", "A1", 5, "ALFA", BUY), Refusal.ORDER_ENDED, 5, 2),
+    ],
+)
+def test_a_cancel_is_refused_for_the_first_reason_that_holds(
+    filled: int,
+    request_: tuple[str, str, int | None, str, int],
+    refusal: Refusal,
+    order_position: int | None,
+    order_state: int | None,
+) -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    if filled:
+        partition.order("BOLT-1", "B1", SELL, filled, 990)
+    cl_ord_id, orig_cl_ord_id, position, symbol, side = request_
+    caused = partition.cancel("ACME-1", cl_ord_id, orig_cl_ord_id, side, order_position=position, symbol=symbol)
+    assert outcomes(caused) == ["CancelRefused"]
+    assert (caused[0].refusal, caused[0].order_position, caused[0].order_state) == (
+        refusal,
+        order_position,
+        order_state,
+    )
+    assert partition.book()[0] == ([("A1", 990, 10 - filled)] if filled < 10 else [])
+
+
+def test_an_order_names_an_account_of_its_participant_or_any_while_there_is_none() -> None:
+    partition = SymbolPartition()
+    partition.put("refdata", account_added("HOUSE", "ACME"))
+    partition.put("refdata", account_added("HOUSE", "BOLT"))  # too late: it is ACME's
+    partition.restart()
+    refused = []
+    for session in ("ACME-1", "BOLT-1"):
+        for account in (None, "HOUSE", "DESK"):
+            (told,) = partition.order(session, f"{session}-{account}", BUY, 1, 990, account=account)
+            if isinstance(told, OrderRefused):
+                refused.append((session, account, told.refusal))
+    assert refused == [("ACME-1", "DESK", Refusal.UNKNOWN_ACCOUNT), ("BOLT-1", "HOUSE", Refusal.UNKNOWN_ACCOUNT)]
+
+
+def test_a_cancel_finds_its_order_by_position_whatever_orig_cl_ord_id_says() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.order("ACME-1", "A2", BUY, 10, 990)
+    (canceled,) = partition.cancel("ACME-1", "C1", "A2", BUY, order_position=5)
+    assert canceled.order_cl_ord_id == "A1"
+    assert partition.book() == ([("A2", 990, 10)], [])
+
+
+def test_nobody_cancels_for_another_participant() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    for name, position in (("C1", None), ("C2", 5)):
+        (refused,) = partition.cancel("BOLT-1", name, "A1", BUY, order_position=position)
+        assert (refused.refusal, refused.order_position) == (Refusal.UNKNOWN_ORDER, None)
+
+
+def test_a_duplicate_does_not_disturb_the_original() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.order("ACME-1", "A1", SELL, 5, 1010)
+    partition.cancel("ACME-1", "A1", "A1", BUY)
+    (canceled,) = partition.cancel("ACME-1", "C1", "A1", BUY)
+    assert (canceled.order_position, canceled.quantity) == (5, 10)
+    (refused,) = partition.cancel("ACME-1", "C2", "A1", BUY, order_position=6)
+    assert refused.refusal == Refusal.UNKNOWN_ORDER, "a refused duplicate is no order"
+
+
+def test_ids_of_refused_orders_and_of_all_cancels_are_used_up() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "R1", BUY, 10, None)
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.cancel("ACME-1", "F1", "A9", BUY)
+    partition.cancel("ACME-1", "F2", "A1", BUY)
+    partition.put("orders/ACME/ACME-1", unacceptable_order(1, 2, "U1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, ""))
+    partition.put(
+        "orders/ACME/ACME-1", unacceptable_cancel(1, 2, "U2", "A1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, "")
+    )
+    for used in ("R1", "A1", "F1", "F2", "U1", "U2"):
+        assert partition.order("ACME-2", used, BUY, 1, 990)[0].refusal == Refusal.DUPLICATE_CL_ORD_ID
+    assert partition.cancel("ACME-1", "F3", "R1", BUY)[0].refusal == Refusal.UNKNOWN_ORDER
+    assert partition.cancel("ACME-1", "F4", "F1", BUY)[0].refusal == Refusal.UNKNOWN_ORDER
+
+
+def test_what_a_gateway_could_not_convert_is_refused_with_its_reason_after_the_id_is_judged() -> None:
+    partition = SymbolPartition()
+    stream = "orders/ACME/ACME-1"
+    order = unacceptable_order(3, 8, "U1", "HOUSE", "alfa", 0, Refusal.PRICE_OFF_TICK, "Price(44) 1.005")
+    assert partition.put(stream, order) == [
+        OrderRefused(
+            Kind.ORDER_REFUSED, 5, 0, time_of(5), "ACME", "ACME-1", 3, 8, "U1", "HOUSE", "alfa", None, 0,
+            None, None, None, None, Refusal.PRICE_OFF_TICK, "Price(44) 1.005",
+        )
+    ]  # fmt: skip
+    assert partition.put(stream, order)[0][-2:] == (Refusal.DUPLICATE_CL_ORD_ID, "")
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    cancel = unacceptable_cancel(3, 9, "U2", "", 7, "alfa", SELL, Refusal.UNKNOWN_SYMBOL, "Symbol(55) alfa")
+    assert partition.put(stream, cancel) == [
+        CancelRefused(
+            Kind.CANCEL_REFUSED, 8, 0, time_of(8), "ACME", "ACME-1", 3, 9, "U2", "", 7, 0, None, Refusal.UNKNOWN_SYMBOL,
+            "Symbol(55) alfa",
+        )
+    ]  # fmt: skip
+    assert partition.put(stream, cancel)[0][-2:] == (Refusal.DUPLICATE_CL_ORD_ID, "")
+    assert partition.book()[0] == [("A1", 990, 10)]
+
+
+def test_an_unknown_participant_is_refused_first_and_leaves_no_trace() -> None:
+    partition = SymbolPartition()
+    state = whole(partition.matcher.snapshot())
+    stream = "orders/NOBODY/N-1"
+    requests = [
+        new_order(1, 2, "N1", None, "ZZ", BUY, 9, 9, 0, None),
+        unacceptable_order(1, 3, "N1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, "ZZ"),
+        cancel_order(1, 4, "N1", "N1", None, "ZZ", BUY),
+        unacceptable_cancel(1, 5, "N1", "N1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, "ZZ"),
+    ]
+    for request in requests:
+        assert partition.put(stream, request)[0][-2:] == (Refusal.UNKNOWN_PARTICIPANT, "")
+    assert whole(partition.matcher.snapshot()) == state
+    partition.put("refdata", participant_added("NOBODY", "user-2"))
+    assert outcomes(partition.put(stream, new_order(1, 2, "N1", None, "ALFA", BUY, LIMIT, DAY, 1, 5))) == [
+        "OrderAccepted"
+    ]
+
+
+def test_at_least_the_limit_and_at_most_twice_as_many_ids_are_remembered() -> None:
+    partition = SymbolPartition(remembered_orders=4)
+    for number in range(12):
+        name = f"A{number}"
+        partition.order("ACME-1", name, BUY, 1, None)
+        used = [f"A{older}" for older in range(number + 1)]
+        ids = partition.matcher._participants["ACME"]
+        remembered = [older for older in used if ids.knows(older)]
+        assert remembered == used[-len(remembered) :], "the latest are remembered"
+        assert min(4, number + 1) <= len(remembered) < 8
+    assert outcomes(partition.order("ACME-1", "A0", BUY, 1, 990)) == ["OrderAccepted"]
+
+
+def test_a_live_order_is_never_forgotten() -> None:
+    partition = SymbolPartition(remembered_orders=1)
+    partition.order("ACME-1", "LIVE", BUY, 1, 990)
+    for number in range(20):
+        partition.order("ACME-1", f"R{number}", BUY, 1, None)
+    assert partition.order("ACME-1", "LIVE", BUY, 1, 990)[0].refusal == Refusal.DUPLICATE_CL_ORD_ID
+    assert outcomes(partition.cancel("ACME-1", "C1", "LIVE", BUY)) == ["OrderCanceled"]
+
+
+def test_a_refused_duplicate_pushes_no_id_out_of_memory() -> None:
+    partition = SymbolPartition(remembered_orders=2)
+    live = [f"LIVE{number}" for number in range(6)]
+    for name in live:
+        partition.order("ACME-1", name, BUY, 1, 990)
+    refusals = [partition.order("ACME-1", name, BUY, 1, None)[0].refusal for name in ("R1", *live, "R1")]
+    assert refusals == [Refusal.PRICE_MISSING] + [Refusal.DUPLICATE_CL_ORD_ID] * 7
+
+
+def test_the_limit_is_what_was_set_last_and_100_000_before() -> None:
+    partition = SymbolPartition()
+    assert partition.matcher._remembered_orders == 100_000
+    partition.put("refdata", limit_set("remembered_orders", 7))
+    partition.put("refdata", limit_set("in_flight_orders", 9))
+    assert partition.matcher._remembered_orders == 7
+
+
+@pytest.mark.parametrize(
+    ("stream", "payload"),
+    [
+        ("orders/ACME/ACME-1", b""),
+        ("orders/ACME/ACME-1", b"\xc1"),
+        ("orders/ACME/ACME-1", b"\x90"),
+        ("orders/ACME/ACME-1", b"\x92\x0a\x01"),
+        ("orders/ACME/ACME-1", b"\x92\x63\x01"),
+        ("orders/ACME/ACME-1", b"\xdd\xff\xff\xff\xff\x01"),
+        ("orders/NOBODY/N-1", b"\x92\x0a\x01"),
+        ("orders/ACME", b"\x92\x0a\x01"),
+        ("orders/", b""),
+        ("orders//ACME-1", b""),
+        ("orders/ACME/", b""),
+        ("orders/ACME/ACME-1/2", b""),
+    ],
+)
+def test_what_no_gateway_writes_is_refused_as_input(stream: str, payload: bytes) -> None:
+    partition = SymbolPartition()
+    (draft,) = partition.put_bytes(stream, payload)
+    assert draft.partition == "sym-1"
+    assert tape_record(draft.payload) == InputRefused(
+        Kind.INPUT_REFUSED, 5, 0, time_of(5), stream, "not a record that a writer of this stream makes"
+    )
+
+
+def test_reference_data_and_ticks_and_foreign_streams_cause_nothing() -> None:
+    partition = SymbolPartition()
+    assert partition.tick() == []
+    state = whole(partition.matcher.snapshot())
+    for stream, payload in (("refdata", b"\xc1"), ("something", b"\x92\x0a\x01"), ("ordersX", b"")):
+        assert list(partition.put_bytes(stream, payload)) == []
+    assert whole(partition.matcher.snapshot()) == state
+
+
+def test_what_exists_is_not_added_again() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 1, 990)
+    state = whole(partition.matcher.snapshot())
+    partition.put("refdata", instrument_added("ALFA", (5, 0, 1, 0), 1))
+    partition.put("refdata", participant_added("ACME", "user-9"))
+    assert whole(partition.matcher.snapshot()) == state
+
+
+@pytest.mark.parametrize(
+    ("lots", "price", "notional"),
+    [
+        (3, 6_148_914_691_236_517_205, 18_446_744_073_709_551_615),
+        (4, 2**62, "18446744073709551616"),
+        (10**17, 2**63 - 1, "922337203685477580700000000000000000"),
+    ],
+)
+def test_notional_is_exact_beyond_64_bits_and_across_snapshots(lots: int, price: int, notional: int | str) -> None:
+    partition = SymbolPartition(largest_order=10**18)
+    partition.order("ACME-1", "A1", SELL, 10**18, price)
+    for cl_ord_id in ("B1", "B2"):
+        (_, trade) = partition.order("BOLT-1", cl_ord_id, BUY, lots, None, order_type=MARKET)
+        assert trade.taker.notional == notional
+        partition.restart()
+    assert trade.maker.notional == str(2 * int(notional))
+
+
+def test_the_matcher_reads_all_but_its_tape_the_stream_names_and_projections() -> None:
+    matcher = Matcher("sym-1")
+    streams = ("orders/ACME/ACME-1", "refdata", "clock", "tape", "streams", "new", "projection/sym-1/alfa")
+    assert [stream for stream in streams if not matcher.reads(stream)] == ["tape", "streams", "projection/sym-1/alfa"]
+
+
+def test_a_snapshot_of_another_format_is_refused() -> None:
+    with pytest.raises(ValueError, match="format 99"):
+        Matcher("sym-1").restore({"state": b"\x91\x63"})
+
+
+def test_each_shape_of_a_snapshot_has_a_format() -> None:
+    presences = (
+        0, 0, (("gateway-1", 1, 0),),
+        (("ACME", "ACME-1", (((1, 2),), 0, False, True, 0, "gateway-1", 0, False, 0, 1, 1)),),
+    )  # fmt: skip
+    order = (("ACME", "ACME-1", 3, "A1", None, BUY, LIMIT, DAY, 10, 990), 10, 0)
+    rest = (
+        (),
+        (("ALFA", UNITS, 1_000, None, None, False, (order,), ()),),
+        (("ACME", (0, 0, ((), (), ())), (1, 0, ((), (), ()))),),
+    )
+    matcher = Matcher("sym-1")
+    expected = (8, 100_000, None, None, (*presences, ()), *rest, (), 3_000_000_000)
+    matcher.restore({"state": encode(expected)})
+    (state,) = matcher.snapshot()
+    assert decode(state.encode()) == expected

@@ -1,0 +1,213 @@
+"""A symbol partition for tests: requests go in one by one, and the tape's records come back as their classes."""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+from exchange.decoding.snapshot import parts_of, whole
+from exchange.records.codec import decode_fields, encode
+from exchange.records.kinds import Kind
+from exchange.records.record import Draft, Record
+from exchange.records.trading import trade_tape
+from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed
+from exchange.records.trading.order_entry import cancel_order, new_order, order_stream, replace_order, status_request
+from exchange.records.trading.reference_data import instrument_added, limit_set, participant_added
+from exchange.records.trading.trade_tape import Trade, TradeHalf
+from exchange.symbol_partition.matching.matcher import Matcher
+
+BUY, SELL = 1, 2
+MARKET, LIMIT = 1, 2
+DAY, GTC, IOC, FOK = 0, 1, 3, 4
+UNITS = (1, 2, 1, 0)
+EPOCH = 7
+
+_CLASSES = {
+    Kind.ORDER_ACCEPTED: trade_tape.OrderAccepted,
+    Kind.ORDER_REFUSED: trade_tape.OrderRefused,
+    Kind.ORDER_CANCELED: trade_tape.OrderCanceled,
+    Kind.CANCEL_REFUSED: trade_tape.CancelRefused,
+    Kind.INPUT_REFUSED: trade_tape.InputRefused,
+    Kind.ORDER_REPLACED: trade_tape.OrderReplaced,
+    Kind.REPLACE_REFUSED: trade_tape.ReplaceRefused,
+    Kind.ORDER_EXPIRED: trade_tape.OrderExpired,
+    Kind.ORDER_STATUS: trade_tape.OrderStatus,
+    Kind.STATUS_UNKNOWN: trade_tape.StatusUnknown,
+    Kind.INSTRUMENT_STATE_CHANGED: trade_tape.InstrumentStateChanged,
+    Kind.COMMAND_REFUSED: trade_tape.CommandRefused,
+    Kind.MASS_CANCELED: trade_tape.MassCanceled,
+    Kind.MASS_STATUS_TOLD: trade_tape.MassStatusTold,
+    Kind.PRESENCE_TOLD: trade_tape.PresenceTold,
+    Kind.ORDER_LISTED: trade_tape.OrderListed,
+    Kind.ORDER_RESTATED: trade_tape.OrderRestated,
+}
+
+
+def time_of(position: int) -> int:
+    """The sequencing time that tests give to a position."""
+    return 1_750_000_000_000_000_000 + 1_000 * position
+
+
+def tape_record(payload: bytes) -> Any:
+    """A payload of the tape as its record class."""
+    fields = decode_fields(payload)
+    if fields[0] == Kind.TRADE:
+        trade = Trade(*fields)
+        return trade._replace(maker=TradeHalf(*trade.maker), taker=TradeHalf(*trade.taker))
+    return _CLASSES[Kind(fields[0])](*fields)
+
+
+class EmptyPartition:
+    """One matcher behind a sequence without reference data. Time passes by itself, 1 µs a record, and by `passed`."""
+
+    def __init__(self) -> None:
+        self.matcher = Matcher("sym-1")
+        self.next_position = 0
+        self.passed = 0
+        """Nanoseconds on top of what `time_of` says."""
+        self.delay = 0
+        """Nanoseconds from the event time of a record to its sequencing."""
+        self._stream_ends: Counter[str] = Counter()
+
+    @property
+    def now(self) -> int:
+        """The sequencing time of the next record."""
+        return time_of(self.next_position) + self.passed
+
+    def put_bytes(self, stream: str, payload: bytes) -> Sequence[Draft]:
+        """Sequence one payload; the drafts as they are."""
+        record = Record(self.next_position, stream, self._stream_ends[stream], self.now - self.delay, self.now, payload)
+        self.next_position += 1
+        self._stream_ends[stream] += 1
+        return self.matcher.apply(record)
+
+    def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
+        """Sequence one record, or a tick for None; what it causes, as record classes in their own bytes."""
+        drafts = self.put_bytes(stream, b"" if request is None else encode(request))
+        drafts = [draft for draft in drafts if draft.stream != "heartbeat"]
+        caused = [tape_record(draft.payload) for draft in drafts]
+        for draft, record in zip(drafts, caused, strict=True):
+            assert type(draft) is Draft
+            assert draft == ("sym-1", "tape", encode(record))
+        return caused
+
+    def restart(self) -> None:
+        """Another matcher takes over from a snapshot."""
+        snapshot = whole(self.matcher.snapshot())
+        self.matcher = Matcher("sym-1")
+        self.matcher.restore(parts_of(snapshot))
+        assert whole(self.matcher.snapshot()) == snapshot
+
+
+class SymbolPartition(EmptyPartition):
+    """ALFA and BETA trade; ACME, BOLT and CRUX are participants."""
+
+    def __init__(
+        self, largest_order: int = 1_000_000, remembered_orders: int | None = None, price_band: int | None = None
+    ) -> None:
+        super().__init__()
+        for symbol in ("ALFA", "BETA"):
+            self.put("refdata", instrument_added(symbol, UNITS, largest_order, price_band))
+        for participant in ("ACME", "BOLT", "CRUX"):
+            self.put("refdata", participant_added(participant, "user-1"))
+        if remembered_orders is not None:
+            self.put("refdata", limit_set("remembered_orders", remembered_orders))
+
+    def order(
+        self,
+        session: str,
+        cl_ord_id: str,
+        side: int,
+        quantity: int,
+        price: int | None,
+        *,
+        symbol: str = "ALFA",
+        order_type: int = LIMIT,
+        time_in_force: int = DAY,
+        account: str | None = None,
+    ) -> list[Any]:
+        """A NewOrder from a session such as ACME-1; its MsgSeqNum is its position."""
+        request = new_order(
+            EPOCH, self.next_position, cl_ord_id, account, symbol, side, order_type, time_in_force, quantity, price
+        )
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def cancel(
+        self,
+        session: str,
+        cl_ord_id: str,
+        orig_cl_ord_id: str,
+        side: int,
+        *,
+        order_position: int | None = None,
+        symbol: str = "ALFA",
+    ) -> list[Any]:
+        """A CancelOrder from a session such as ACME-1."""
+        request = cancel_order(EPOCH, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, symbol, side)
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def replace(
+        self,
+        session: str,
+        cl_ord_id: str,
+        orig_cl_ord_id: str,
+        side: int,
+        quantity: int,
+        price: int | None,
+        *,
+        order_position: int | None = None,
+        symbol: str = "ALFA",
+        order_type: int = LIMIT,
+        time_in_force: int | None = None,
+        account: str | None = None,
+    ) -> list[Any]:
+        """A ReplaceOrder from a session such as ACME-1."""
+        request = replace_order(
+            EPOCH, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, account, symbol, side, order_type,
+            time_in_force, quantity, price,
+        )  # fmt: skip
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def status(self, session: str, cl_ord_id: str, side: int, *, order_position: int | None = None) -> Any:
+        """What a StatusRequest from a session such as ACME-1 is answered."""
+        request = status_request(EPOCH, self.next_position, "Q", cl_ord_id, order_position, "ALFA", side)
+        (answer,) = self.put(order_stream(session.split("-")[0], session), request)
+        return answer
+
+    def halt(self, symbol: str = "ALFA") -> Any:
+        """What the operator's halt is answered."""
+        return self.put("operator", instrument_halted(symbol, "jane", "news"))[0]
+
+    def resume(self, symbol: str = "ALFA") -> Any:
+        """What the operator's end of a halt is answered."""
+        return self.put("operator", instrument_resumed(symbol, "jane", "news"))[0]
+
+    def cancel_on_behalf(self, order_position: int) -> Any:
+        """What the operator's cancel is answered."""
+        return self.put("operator", cancel_on_behalf(order_position, "jane", "by phone"))[0]
+
+    def tick(self) -> list[Any]:
+        """A clock's tick."""
+        return self.put("clock", None)
+
+    def book(self, symbol: str = "ALFA") -> tuple[list[tuple[str, int, int]], list[tuple[str, int, int]]]:
+        """Bids and asks in the order of trading: ClOrdID, price, leaves."""
+        sides = self.matcher.instruments[symbol].book
+        bids, asks = (
+            [(order.terms[3], order.price, order.leaves) for order in side.orders()]
+            for side in (sides.bids, sides.asks)
+        )
+        return bids, asks
+
+
+def trades(records: Sequence[Any]) -> list[tuple[str, str, int, int]]:
+    """The trades among records: maker's ClOrdID, taker's, price, quantity."""
+    return [
+        (record.maker.cl_ord_id, record.taker.cl_ord_id, record.price, record.quantity)
+        for record in records
+        if isinstance(record, Trade)
+    ]
+
+
+def outcomes(records: Sequence[Any]) -> list[str]:
+    """The class names of records."""
+    return [type(record).__name__ for record in records]

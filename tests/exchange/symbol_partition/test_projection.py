@@ -1,0 +1,86 @@
+"""What a projection takes from its partition: all that match, as they are, and nothing else."""
+
+from collections import Counter
+
+import pytest
+
+from exchange.records.codec import decode, decode_fields, encode
+from exchange.records.kinds import Kind
+from exchange.records.platform.projection import Projected
+from exchange.records.positions import Nanoseconds, Position, StreamPosition
+from exchange.records.record import Record
+from exchange.records.trading.order_entry import cancel_order, new_order
+from exchange.records.trading.trade_tape import Trade, TradeHalf
+from exchange.records.trading.user_feed import Fill
+from exchange.symbol_partition.projection import Projection, ProjectionEntry
+from tests.laws.programs import apply_all, program
+
+UNITS = (1, 2, 1, 0)
+
+
+def half(participant: str, account: str | None) -> TradeHalf:
+    return TradeHalf(participant, f"{participant}-1", 5, "C1", account, 1, 2, 0, 100, 990, 100, 0, 99_000)
+
+
+def fill(participant: str, account: str | None) -> Fill:
+    return Fill(
+        Kind.FILL, 9, 1, 7, participant, f"{participant}-1", 5, "C1", account, "ALFA", UNITS, 1, 2, 0, 100, 990, 100, 0,
+        99_000, 990, 100, 1, 3,
+    )  # fmt: skip
+
+
+TRADE = Trade(Kind.TRADE, 9, 1, 7, 3, "ALFA", UNITS, 990, 100, half("ACME", None), half("BOLT", "HOUSE"))
+RECORDS = {
+    "order of ALFA": new_order(1, 2, "C1", "HOUSE", "ALFA", 1, 2, 0, 100, 990),
+    "order of BETA": new_order(1, 3, "C2", None, "BETA", 1, 2, 0, 100, 990),
+    "cancel in BETA": cancel_order(1, 4, "C3", "C2", None, "BETA", 1),
+    "trade of ALFA": TRADE,
+    "fill of ACME": fill("ACME", None),
+    "fill of BOLT": fill("BOLT", "HOUSE"),
+    "nothing": (Kind.TRADE, 1),
+}
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "taken"),
+    [
+        ("instrument", "ALFA", ["order of ALFA", "trade of ALFA", "fill of ACME", "fill of BOLT"]),
+        ("instrument", "BETA", ["order of BETA", "cancel in BETA"]),
+        ("fills_of", "ACME", ["trade of ALFA", "fill of ACME"]),
+        ("fills_of", "CRUX", []),
+        ("account", "HOUSE", ["order of ALFA", "trade of ALFA", "fill of BOLT"]),
+        ("records", "new_order", ["order of ALFA", "order of BETA"]),
+    ],
+)
+def test_a_filter_takes_what_it_names(key: str, value: str, taken: list[str]) -> None:
+    projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
+    found = []
+    for place, (name, record) in enumerate(RECORDS.items()):
+        payload = encode(record)
+        given = Record(Position(40 + place), "tape", StreamPosition(place), Nanoseconds(6), Nanoseconds(7), payload)
+        for draft in projection.apply(given):
+            assert (draft.partition, draft.stream) == ("user-1", "projection/sym-1/mine")
+            assert Projected(*decode(draft.payload)) == (Kind.PROJECTED, "sym-1", "tape", place, 7, payload)
+            found.append(name)
+    assert found == taken
+
+
+def test_a_projection_of_a_market_has_every_record_of_its_instrument() -> None:
+    records = program(3, 600)
+    projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
+    drafts = [draft for drafts in apply_all(projection, records) for draft in drafts]
+    kinds = Counter(Kind(decode_fields(decode(draft.payload)[5])[0]) for draft in drafts)
+    trades = [decode_fields(record.payload) for record in records if record.stream == "tape"]
+    assert kinds[Kind.TRADE] == sum(fields[0] == Kind.TRADE and fields[5] == "ALFA" for fields in trades) > 10
+
+
+def test_another_filter_is_another_function() -> None:
+    entry = ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")
+    versions = {Projection("one", filtered).version for filtered in (entry, entry, entry._replace(value="BETA"))}
+    assert len(versions) == 2
+
+
+def test_a_projection_reads_no_projection() -> None:
+    projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
+    streams = ("tape", "orders/ACME/ACME-1", "clock", "projection/sym-1/alfa", "projection/sym-1/beta")
+    assert [stream for stream in streams if projection.reads(stream)] == ["tape", "orders/ACME/ACME-1"]

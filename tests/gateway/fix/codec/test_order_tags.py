@@ -1,0 +1,59 @@
+"""Which orders are more than they look: those with terms that the venue lacks, and those that come again."""
+
+from importlib.resources import as_file, files
+
+import pytest
+import quickfix
+
+from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
+from gateway.fix.codec.order_tags import TAG_NAMES, application_message, term_not_offered
+
+HARMLESS = "1=H|11=A1|15=EUR|18=5 1|21=1|38=10|40=2|43=N|44=9.90|47=A|58=x|60=now|81=0|97=N|100=XX|207=XX|423=2|453=1|"
+
+
+def fields_of(body: str) -> dict[bytes, bytes]:
+    return dict(field.split(b"=", 1) for field in body.encode().split(b"|")[:-1])  # type: ignore[misc]
+
+
+@pytest.mark.parametrize(
+    ("body", "term"),
+    [
+        ("", None),
+        ("99=9.50|110=5|", b"StopPx(99)=9.50; omit it or send 0"),
+        ("110=5|99=9.50|", b"MinQty(110)=5; omit it or send 0"),
+        ("111=5|", b"MaxFloor(111)=5; omit it"),
+        ("18=1 G|", b"ExecInst(18)=1 G; omit it or send 1 or 5"),
+        ("423=1|", b"PriceType(423)=1; omit it or send 2"),
+        ("432=20260106|", b"ExpireDate(432)=20260106; omit it"),
+        ("1138=5|", b"DisplayQty(1138)=5; omit it"),
+        ("957=1\x01958=A\x01|", b"NoStrategyParameters(957)=1; omit it"),
+    ],
+)
+def test_an_order_with_a_term_that_is_not_offered_is_told_from_others_by_it(body: str, term: bytes | None) -> None:
+    fields = fields_of(HARMLESS) | fields_of(body)
+    assert term_not_offered(b"D", fields) == term
+    for msg_type in (b"D", b"G"):
+        expected = ApplicationMessage if term is None else UnusualOrder
+        made = application_message(7, msg_type, fields, 2)
+        assert (type(made), made) == (expected, (7, msg_type, fields, 2))
+    assert type(application_message(7, b"F", fields, 2)) is ApplicationMessage, "a cancel is always taken"
+
+
+@pytest.mark.parametrize("flag", ["43=Y|", "97=Y|"])
+def test_so_is_one_that_comes_again(flag: str) -> None:
+    assert type(application_message(7, b"D", fields_of(HARMLESS) | fields_of(flag), 2)) is UnusualOrder
+
+
+def test_ignored_tags_exempt_neither_instructions_nor_tags_that_the_venue_reads() -> None:
+    ignored = frozenset((b"44", b"200", b"2362", b"8000"))
+    fields = fields_of(HARMLESS + "200=202612|8000=x|")
+    assert type(application_message(7, b"D", fields, 2, ignored)) is ApplicationMessage
+    order = application_message(7, b"D", fields | {b"2362": b"K"}, 2, ignored)
+    assert (type(order), order.fields) == (UnusualOrder, fields_of(HARMLESS + "2362=K|"))
+
+
+def test_terms_have_the_names_of_the_standard() -> None:
+    with as_file(files("fixcore") / "specs" / "FIX50SP2.xml") as path:
+        standard = quickfix.DataDictionary(str(path))
+    names = {tag: standard.getFieldName(int(tag), "")[0] for tag in TAG_NAMES}
+    assert names == TAG_NAMES

@@ -1,0 +1,394 @@
+"""A venue in this process: sequencer, matcher, partitioner and gateway, each on real sockets, in one loop.
+
+One matcher and one partitioner per symbol partition; no clock, so that positions are what the test makes them. The
+parts can be stopped and started one by one, and the disk can be held.
+"""
+
+import asyncio
+import os
+import shutil
+import socket
+import tempfile
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from contextlib import asynccontextmanager
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+import argon2
+import uvloop
+
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.limits import CheckpointLimits
+from exchange.hosting.process_config import GatewayEntry, PartitionHome, ProcessConfig, SessionEntry
+from exchange.records.codec import encode
+from exchange.records.partitions import SESSION, VENUE_PARTITIONS
+from exchange.records.record import Record
+from exchange.records.trading import reference_data
+from exchange.records.trading.reference_data import (
+    CONFIG,
+    SessionOptions,
+    copy_scope_set,
+    instrument_added,
+    participant_added,
+)
+from exchange.streams.access import Access, AccessTable
+from exchange.streams.levels import COMMITTED_1, SEQUENCED
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import StreamClient
+from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.local.replication.repair import open_own_log
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer_peer import Peer
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
+from exchange.streams.tls import TlsEntry
+from exchange.symbol_partition.matching.matcher import Matcher
+from exchange.symbol_partition.projection import ProjectionEntry, make_projection
+from exchange.symbol_partition.user_partitioner import UserPartitioner
+from gateway.fix.session.session import Session
+from gateway.run_gateway import Gateway
+from gateway.sessions.context import ServedSession
+from gateway.transport.fix_connection import FixConnection
+from operations.config.limits import DEFAULTS
+from tests.gateway.fix_client import FixClient
+
+SYMBOL_PARTITIONS = ("sym-1", "sym-2")
+PARTITIONS = (*SYMBOL_PARTITIONS, "user-1", "user-2", "user-3", *VENUE_PARTITIONS)
+"""Of user-3 no participant is known to the gateway when it begins."""
+SYMBOLS = {"sym-1": "ALFA", "sym-2": "GAMA"}
+USER_PARTITIONS = {"ACME": "user-1", "BOLT": "user-2", "CRUX": "user-1"}
+COPIES = {"ACME-DC": ("ACME",), "ALL-DC": ("ACME", "BOLT")}
+"""Drop copies, all of ACME's, and the participants whose events they get."""
+CENTS = (1, 2, 1, 0)
+PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
+
+
+def access() -> list[Access]:
+    """Who may do what; the gateway's part is that of the demo venue's."""
+    rows = []
+    for name in SYMBOL_PARTITIONS:
+        rows += [
+            Access("operator", name, (), ("refdata", "operator", "clock")),
+            Access("matcher", name, ("*",), ("heartbeat", "tape")),
+            Access("partitioner", name, ("*",), ()),
+            Access("gateway-1", name, ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
+        ]
+    for name in ("user-1", "user-2", "user-3"):
+        rows += [Access("partitioner", name, (), ("sym-1/*", "sym-2/*")), Access("gateway-1", name, ("*",), ())]
+        rows.append(Access("projector", name, ("*",), ("sym-1/*", "sym-2/*")))
+    rows.append(Access("gateway-1", SESSION, ("*",), ("*",)))
+    for name in ("matcher", "partitioner", "projector"):
+        rows += [Access(name, partition, ("*",), ("*",)) for partition in VENUE_PARTITIONS]
+    return rows
+
+
+class RecordedAccess(AccessTable):
+    """The access table, with a memory of what was asked."""
+
+    def __init__(self, entries: Iterable[Access]) -> None:
+        super().__init__(entries)
+        self.asked: list[tuple[str, str, str, Any]] = []
+
+    def may_write(self, process: str, partition: str, stream: str) -> bool:
+        self.asked.append((process, "write", partition, stream))
+        return super().may_write(process, partition, stream)
+
+    def may_read(self, process: str, partition: str, streams: Iterable[str] | None) -> bool:
+        self.asked.append((process, "read", partition, None if streams is None else tuple(streams)))
+        return super().may_read(process, partition, streams)
+
+
+class HeldDisk(Disk):
+    """Syncs wait while `held` says so; nothing is lost by it until the machine crashes."""
+
+    def __init__(self) -> None:
+        self.held: Callable[[], bool] = lambda: False
+        self.released = threading.Event()
+
+    def sync(self, descriptor: int) -> None:
+        if self.held():
+            self.released.wait(30)
+        super().sync(descriptor)
+
+
+class Venue:
+    """What runs, by name; `port` is the gateway's."""
+
+    def __init__(self, directory: Path, limits: dict[str, int]) -> None:
+        self.directory = directory
+        self.limits = limits
+        self.access = RecordedAccess(access())
+        self.disk = HeldDisk()
+        self.port = 0
+        self.tls: TlsEntry | None = None
+        """Of the FIX ports, from the next start of the gateway on."""
+        self.copy_options = SessionOptions()
+        """Of the drop copies, from the next start of the gateway on."""
+        self.passed_ns = 0
+        """By how much the sequencer's clock is ahead, so that days end."""
+        self._address = SequencerAddress(unix_path=str(directory / "s.sock"))
+        self._clients: dict[str, StreamClient] = {}
+        self._members: list[FixClient] = []
+        self._starting: list[asyncio.Future[None]] = []
+
+    # --- the sequencer
+
+    async def start_sequencer(self) -> None:
+        path = self._address.unix_path
+        assert path is not None
+        Path(path).unlink(missing_ok=True)
+        named = StreamLimits.__dataclass_fields__
+        held_apart = {"prompt_sync_bytes": 0}  # a disk that is held must hold a thread, not the loop of the test
+        given = {name: value for name, value in self.limits.items() if name in named}
+        stream_limits = StreamLimits(**(held_apart | given))
+        log = open_own_log(self.directory, stream_limits, self.disk)
+        self.sequencer = Sequencer(
+            log, PARTITIONS, self.access, stream_limits, None, lambda: time.time_ns() + self.passed_ns
+        )
+        self._server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(self.sequencer), path)
+
+    async def stop_sequencer(self) -> None:
+        self._server.close()
+        self.sequencer.close()
+        await self._until_lost()
+
+    async def _until_lost(self) -> None:
+        for client in (*self._clients.values(), *self.gateway_clients):
+            await until(lambda client=client: not client.connected)
+
+    def settled(self, partition: str) -> list[Record]:
+        """The records of a partition that are on disk."""
+        return list(self.sequencer.log.reader.records(partition))
+
+    def hold_disk(self, partition: str) -> None:
+        """From the next record of the partition on, nothing is settled."""
+        appender = self.sequencer.appenders[partition]
+        end = appender.end
+        self.disk.released.clear()
+        self.disk.held = lambda: appender.end > end
+
+    async def crash(self) -> None:
+        """The machine of the sequencer goes down: what was not settled is lost, but for some bytes of a torn block."""
+        self._server.close()
+        synced = self.sequencer.log.synced
+        for peer in list(self.sequencer.peers):
+            peer.close()
+        await self._until_lost()
+        self.disk.held = lambda: False
+        self.disk.released.set()
+        self.sequencer.log.close()
+        (segment,) = list_segments(self.disk, log_directory(self.directory))
+        kept = SEGMENT_HEADER_SIZE + synced + 20
+        assert segment.path.stat().st_size > kept
+        os.truncate(segment.path, kept)
+
+    # --- decoders
+
+    def _client(self, process: str) -> StreamClient:
+        client = self._clients[process] = StreamClient(self._address, process, StreamLimits())
+        client.start()
+        return client
+
+    def start_matcher(self, symbol_partitions: Iterable[str] = SYMBOL_PARTITIONS) -> None:
+        clients = dict.fromkeys(PARTITIONS, self._client("matcher"))
+        for name in symbol_partitions:
+            self._start(
+                DecoderDriver(lambda name=name: Matcher(name), name, "a", SEQUENCED, clients, CheckpointLimits())
+            )
+
+    def start_partitioner(self) -> None:
+        clients = dict.fromkeys(PARTITIONS, self._client("partitioner"))
+        for name in SYMBOL_PARTITIONS:
+            make = lambda name=name: UserPartitioner(name)  # noqa: E731
+            self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
+
+    def start_projections(self, *entries: ProjectionEntry) -> None:
+        """One copy of each, `desk-1` on user-1 and so on."""
+        clients = dict.fromkeys(PARTITIONS, self._client("projector"))
+        for entry in entries:
+            make = lambda entry=entry: make_projection(entry.partition.replace("user", "desk"), entry)  # noqa: E731
+            self._start(DecoderDriver(make, entry.partition, "a", COMMITTED_1, clients, CheckpointLimits()))
+
+    def _start(self, driver: DecoderDriver) -> None:
+        self._starting.append(asyncio.ensure_future(driver.start()))
+
+    async def stop_client(self, process: str) -> None:
+        client = self._clients.pop(process)
+        await client.close()
+        if client.failed.done():
+            client.failed.exception()
+
+    async def publish_reference_data(self) -> None:
+        self._client("operator")
+        for name in SYMBOL_PARTITIONS:
+            records = [encode(instrument_added(SYMBOLS[name], CENTS, 1_000_000))]
+            records += [encode(participant_added(*entry)) for entry in USER_PARTITIONS.items()]
+            await self.command(name, reference_data.STREAM, records)
+
+    async def set_scopes(self, copies: Mapping[str, tuple[str, ...]] = COPIES) -> None:
+        """From here on the drop copies get what happens to these participants."""
+        scopes = [encode(copy_scope_set(*entry, (), (), CONFIG, "")) for entry in copies.items()]
+        await self.command("sym-1", reference_data.STREAM, scopes)
+
+    async def command(self, partition: str, stream: str, records: list[bytes]) -> int:
+        """Publish as the operator and wait until it is settled; the stream's end."""
+        operator = self._clients["operator"]
+        writer = operator.writer(partition, stream, None, from_end=True)
+        await operator.opened(writer)
+        operator.stage(writer, records)
+        await until(lambda: writer.settled == writer.next)
+        return writer.next
+
+    # --- the gateway
+
+    def config(self) -> ProcessConfig:
+        sessions = tuple(
+            SessionEntry(f"{participant}-{number}", participant, "order_entry", "sym-1", PASSWORD_HASH)
+            for participant in USER_PARTITIONS
+            for number in (1, 2)
+        )
+        sessions += tuple(
+            SessionEntry(name, "ACME", "drop_copy", "sym-1", PASSWORD_HASH, self.copy_options) for name in COPIES
+        )
+        return ProcessConfig(
+            name="gateway-1",
+            venue="ordinal",
+            data_dir=str(self.directory),
+            run_dir=str(self.directory),
+            roles=("gateway",),
+            partitions=tuple(PartitionHome(name, "sequencer") for name in PARTITIONS),
+            sequencers={"sequencer": self._address},
+            access=(),
+            settle_level=1,
+            history="keep",
+            limits=DEFAULTS | self.limits,
+            gateway=GatewayEntry("ORDINAL", "127.0.0.1", 0, sessions, SYMBOL_PARTITIONS, USER_PARTITIONS, 0, self.tls),
+        )
+
+    async def start_gateway(self) -> None:
+        config = self.config()
+        assert config.gateway is not None
+        self.gateway = Gateway(config, config.gateway)
+        self.gateway.start()
+        async with asyncio.timeout(60):
+            self.port = await self.gateway.open()
+
+    async def connect(self, comp_id: str = "ACME-1", number: int = 1, receive_buffer: int | None = None) -> FixClient:
+        """A member's connection that has said nothing; `number` is what it will say first."""
+        port = self.gateway.copies.port if comp_id in COPIES else self.port
+        member = await FixClient.connect(port, comp_id, number, receive_buffer)
+        self._members.append(member)
+        return member
+
+    async def logged_on(
+        self, comp_id: str = "ACME-1", heart_bt_int: int = 30, receive_buffer: int | None = None
+    ) -> FixClient:
+        """A member logged on with 141=Y, the answer taken. With `receive_buffer` the kernel takes in little for it."""
+        member = await self.connect(comp_id, receive_buffer=receive_buffer)
+        await member.log_on(f"98=0|108={heart_bt_int}|141=Y|554=demo|")
+        answer = f"35=A|49=ORDINAL|56={comp_id}|34=1|52=T|98=0|108={heart_bt_int}|141=Y|"
+        assert await member.frames(1) == [answer]
+        if receive_buffer is not None:
+            ours = self.connection(comp_id).transport.get_extra_info("socket")
+            ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, receive_buffer)
+        return member
+
+    async def again(self, before: FixClient, expected: int) -> FixClient:
+        """A member logged on again without a reset, once its last connection is gone; `expected` is our Logon's 34."""
+        await self.released(before.comp_id)
+        member = await self.connect(before.comp_id, before.number)
+        await member.log_on()
+        answer = f"35=A|49=ORDINAL|56={before.comp_id}|34={expected}|52=T|98=0|108=30|"
+        assert await member.frames(1) == [answer]
+        return member
+
+    @property
+    def gateway_clients(self) -> list[StreamClient]:
+        return list(self.gateway._distinct)
+
+    def session(self, name: str = "ACME-1") -> ServedSession:
+        """The gateway's side of a session."""
+        return (self.gateway.copies.sessions if name in COPIES else self.gateway.sessions)[name]
+
+    def fix(self, name: str = "ACME-1") -> Session:
+        """The FIX end of a session that is connected."""
+        owned = self.session(name).owned
+        assert owned is not None
+        return owned.fix
+
+    def next_out(self, name: str = "ACME-1") -> int:
+        """The outbound number that comes next, as the gateway last knew it."""
+        return self.session(name).numbers[1] or 0
+
+    def connection(self, name: str = "ACME-1") -> FixConnection:
+        """The gateway's end of the connection that has a session."""
+        found = self.session(name).connection
+        assert isinstance(found, FixConnection)
+        return found
+
+    async def released(self, name: str = "ACME-1") -> None:
+        """Until no connection has the session."""
+        await until(lambda: self.session(name).connection is None)
+
+    async def stop_gateway(self) -> None:
+        await self.gateway.close()
+        for failure in self.gateway.failures:
+            if failure.done():
+                failure.exception()
+
+    async def kill_gateway(self) -> None:
+        """It says nothing to the sequencer any more, not even that it lets its sessions go."""
+        for client in self.gateway_clients:
+            await client.close()
+        await self.stop_gateway()
+
+    async def close(self) -> None:
+        self.disk.held = lambda: False
+        self.disk.released.set()
+        for member in self._members:
+            member.close()
+        await self.stop_gateway()
+        for process in list(self._clients):
+            await self.stop_client(process)
+        self._server.close()
+        self.sequencer.close()
+
+
+@asynccontextmanager
+async def venue(**limits: int) -> AsyncIterator[Venue]:
+    """A running venue with these `[limits]`."""
+    directory = Path(tempfile.mkdtemp(prefix="ordinal-"))
+    running = Venue(directory, limits)
+    try:
+        await running.start_sequencer()
+        await running.publish_reference_data()
+        running.start_matcher()
+        running.start_partitioner()
+        await running.start_gateway()
+        yield running
+        for failure in running.gateway.failures:
+            assert not failure.done(), failure.exception()
+    finally:
+        await running.close()
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Let the loop turn until the condition holds; a minute at most."""
+    async with asyncio.timeout(60):
+        while not condition():  # noqa: ASYNC110 - what is waited for are plain attributes of the product's objects
+            await asyncio.sleep(0.001)
+
+
+def on_uvloop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Run a test on the loop that the processes run on."""
+
+    @wraps(test)
+    def run(*arguments: Any, **named: Any) -> None:
+        uvloop.run(test(*arguments, **named))
+
+    return run

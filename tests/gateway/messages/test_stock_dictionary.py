@@ -1,0 +1,218 @@
+"""The table of messages beside the stock QuickFIX dictionaries, and every message that a session makes by itself.
+
+Reports have tests of their own.
+"""
+
+from collections.abc import Iterable, Iterator
+from functools import cache
+from importlib.resources import files
+from xml.etree import ElementTree
+
+import pytest
+import quickfix
+
+from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
+from gateway.fix.dictionary.version import Version
+from gateway.messages.execution_report import render
+from tests.gateway.conftest import FILES
+from tests.gateway.fix.wire import Venue, at, from_client, soh
+from tests.gateway.messages.test_execution_report import ACCEPTED
+from tests.gateway.test_rejects import ENDS, LOGONS, REJECTS, small_venue
+
+
+def a_whole_life() -> list[str]:
+    """What a session says from Logon to Logout, with one report, which is sent again, and a gap of the member's."""
+    venue = Venue()
+    report = render(ACCEPTED, b"sym-1", "CL1")
+    venue.connect(from_client("A", 1, "98=0|108=30|141=Y|"))
+    venue.session.send_application(*report, 0, 0, at(1))
+    venue.feed(from_client("1", 2, "112=T1|", 1), 1)
+    venue.feed(from_client("V", 3, "262=M1|", 1), 1)
+    venue.feed(from_client("2", 4, "7=1|16=0|", 1), 1)
+    (item,) = venue.session.next_resend_chunk(9)
+    venue.session.resend(item, *report, at(1))
+    venue.on_time(40)
+    venue.feed(from_client("0", 6, "", 40), 40)
+    venue.session.logout("VENUE_STOPS: log on again later", at(41))
+    return venue.take()
+
+
+def refusals() -> list[str]:
+    """What a session says when it refuses something."""
+    said: list[str] = []
+    for msg_type, body, _, _ in REJECTS:
+        venue = Venue()
+        venue.log_on()
+        venue.feed(from_client(msg_type, 2, body))
+        said += venue.take()
+    for _, number, body, _ in LOGONS:
+        venue = Venue()
+        venue.log_on()
+        venue.session.disconnected()
+        venue.connect(from_client("A", number, body))
+        said += venue.take()
+    for data, seconds, _ in ENDS:
+        venue = small_venue()
+        venue.feed(data)
+        venue.session.on_time(at(seconds))
+        said += venue.take()
+    return said
+
+
+def test_a_stock_quickfix_dictionary_takes_whatever_a_session_says(dictionary: quickfix.DataDictionary) -> None:
+    said = a_whole_life() + refusals()
+    for frame in said:
+        message = quickfix.Message(soh(frame).decode("latin-1"), dictionary, True)
+        dictionary.validate(message)
+        assert message.toString().count("\x01") == frame.count("|")
+    types = {frame.partition("|35=")[2].partition("|")[0] for frame in said}
+    assert types == {"A", "0", "1", "2", "3", "4", "5", "8", "j"}
+
+
+Places = dict[int, tuple[bool, "Places"]]
+"""By tag: whether it is required, and the places in an entry if it counts a group's entries."""
+
+
+class Stock:
+    """The XML of a version, which is one file or two."""
+
+    def __init__(self, version: Version) -> None:
+        texts = [(files("fixcore") / "specs" / f"{name}.xml").read_bytes() for name in FILES[version]]
+        self._roots = [ElementTree.fromstring(text) for text in texts]
+        self.fields = {field.attrib["name"]: field for field in self._all("fields/field")}
+        self._components = {component.get("name"): component for component in self._all("components/component")}
+        self.messages = {message.get("msgtype"): self._places(message) for message in self._all("messages/message")}
+        self.header, self.trailer = (self._places(next(self._all(name))) for name in ("header", "trailer"))
+
+    def _all(self, path: str) -> Iterator[ElementTree.Element]:
+        return (element for root in self._roots for element in root.iterfind(path))
+
+    def _places(self, element: ElementTree.Element, required: bool = True) -> Places:
+        found: Places = {}
+        for place in element:
+            is_required = required and place.get("required") == "Y"
+            if place.tag == "component":
+                found |= self._places(self._components[place.get("name")], is_required)
+            else:
+                tag = int(self.fields[place.attrib["name"]].attrib["number"])
+                found[tag] = is_required, self._places(place)
+        return found
+
+
+stock_of = cache(Stock)
+
+
+def of_places(where: str, ours: Iterable[Part], stock: Places) -> Iterator[str]:
+    """How the places of a message differ, those of its groups included."""
+    required = {place.tag: place.required for place in ours}
+    for what, tags in {
+        "has": required.keys() - stock.keys(),
+        "requires": {tag for tag in required.keys() & stock.keys() if required[tag] > stock[tag][0]},
+        "does not require": {tag for tag in stock if stock[tag][0] > required.get(tag, False)},
+    }.items():
+        if tags:
+            yield f"{where} {what} {' '.join(map(str, sorted(tags)))}"
+    for place in ours:
+        if place.parts and place.tag in stock:
+            yield from of_places(f"{where}, {place.tag}", place.parts, stock[place.tag][1])
+
+
+def differences(version: Version, dialect: Dialect) -> Iterator[str]:
+    """What the table says otherwise than the stock dictionary of the version."""
+    stock = stock_of(version)
+    yield from of_places("header", parts(HEADER, version), stock.header)
+    yield from of_places("trailer", parts(TRAILER, version), stock.trailer)
+    for message in messages(version, dialect):
+        if message.msg_type in stock.messages:
+            yield from of_places(message.msg_type, message.parts, stock.messages[message.msg_type])
+        else:
+            yield f"{message.msg_type} is none of the version"
+    known = {int(field.attrib["number"]): field for field in stock.fields.values()}
+    for field in fields(version, dialect):
+        if field.number not in known:
+            continue  # said of its messages
+        other = known[field.number]
+        if (field.name, field.type) != (other.get("name"), other.get("type")):
+            yield f"{field.number} is {field.name} {field.type}, not {other.get('name')} {other.get('type')}"
+        values = {value.get("enum") for value in other}
+        if values and field.values.keys() - values:
+            yield f"{field.number} may say {sorted(field.values.keys() - values)}"
+
+
+STRICT = {
+    Version.FIX_4_2: [
+        "A has 464 553 554 925 8013",  # a password, and other terms that the version has no place for
+        "D does not require 21",
+        "F does not require 41",  # for which 37 may stand
+        "G does not require 21 41",
+        "H has 790",
+        "7 is BeginSeqNo SEQNUM, not BeginSeqNo INT",
+        "9 is BodyLength LENGTH, not BodyLength INT",
+        "16 is EndSeqNo SEQNUM, not EndSeqNo INT",
+        "32 is LastQty QTY, not LastShares QTY",
+        "33 is NoLinesOfText NUMINGROUP, not LinesOfText INT",
+        "34 is MsgSeqNum SEQNUM, not MsgSeqNum INT",
+        "36 is NewSeqNo SEQNUM, not NewSeqNo INT",
+        "45 is RefSeqNum SEQNUM, not RefSeqNum INT",
+        "369 is LastMsgSeqNumProcessed SEQNUM, not LastMsgSeqNumProcessed INT",
+        "383 is MaxMessageSize LENGTH, not MaxMessageSize INT",
+    ],
+    Version.FIX_4_4: [
+        "header, 627 requires 628",
+        "A has 925 8013",
+        "D requires 55",
+        "F requires 55",
+        "F does not require 41",
+        "G requires 55",
+        "G does not require 41",
+        "H requires 55",
+        "8 requires 55",
+        "AE requires 55",
+        "532 is MassCancelRejectReason INT, not MassCancelRejectReason STRING",
+    ],
+    Version.FIX_5_0_SP2: [
+        "header, 627 requires 628",
+        "A has 8013",
+        "D requires 55",
+        "F requires 55",
+        "G requires 55",
+        "H requires 11 55",
+        "8 requires 6 55",
+        "9 requires 41",
+        "B requires 33",
+        "AE requires 31 32 55 60 75 552 570 571",
+        "AE, 552 requires 37",
+    ],
+}
+"""By version. What the venue sends has no tag that the version does not have in that message."""
+EXTENDED = {
+    Version.FIX_4_2: [],
+    Version.FIX_4_4: [
+        "BW is none of the version",
+        "8 has 880 1003 1057 1180 1181 1352",
+        "9 has 1180 1181 1352",
+        "B has 1180 1181 1352",
+        "r has 1180 1181 1352",
+        "AE has 1180 1181 1352",
+        "BX is none of the version",
+        "BY is none of the version",
+    ],
+    Version.FIX_5_0_SP2: [
+        "BW, 1351 requires 1355",
+        "8 has 1003",
+        "9 has 1180 1181 1352",
+        "r has 1180 1181 1352",
+        "BX, 1351 requires 1355",
+        "BY does not require 1426",
+        "BY, 1351 requires 1355",
+    ],
+}
+"""What the extended dialect has beside."""
+
+
+@pytest.mark.parametrize("version", Version)
+def test_the_table_of_messages_differs_from_the_stock_dictionary_in_this_alone(version: Version) -> None:
+    strict = list(differences(version, Dialect.STRICT))
+    assert strict == STRICT[version]
+    assert [it for it in differences(version, Dialect.EXTENDED) if it not in strict] == EXTENDED[version]

@@ -1,0 +1,335 @@
+"""Orders and cancels into records: one row per refusal, in order of precedence; text byte for byte."""
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from exchange.records.codec import decode_fields
+from exchange.records.kinds import Kind
+from exchange.records.trading.reject_reasons import Refusal
+from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
+from gateway.fix.reject_reasons import SessionRefusal
+from gateway.order_entry.converter import OrderEntry, SessionReject, order_position
+
+Units = tuple[int, int, int, int]
+
+
+class Reference:
+    """Reference data of one partition."""
+
+    def __init__(self, **instruments: Units) -> None:
+        self.instruments: dict[str, Units] = instruments
+
+
+ENTRY = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0), BETA=(5, 2, 1, 1)), "sym-2": Reference(GAMA=(1, 0, 10, 0))})
+ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "10", "40": "2", "44": "9.90"}
+CANCEL = {"11": "C1", "41": "A1", "55": "ALFA", "54": "2", "60": "20260105-09:00:00"}
+REPLACE = ORDER | {"11": "C1", "41": "A1"}
+STATUS = {"11": "A1", "55": "ALFA", "54": "1"}
+NUMBERS = "; allowed: above 0, at most 18 digits"
+FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
+
+
+def convert(
+    msg_type: str, fields: dict[str, str], entry: OrderEntry = ENTRY
+) -> tuple[str, tuple[Any, ...]] | SessionReject:
+    parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
+    outcome = entry.convert("sym-9", ApplicationMessage(5, msg_type.encode(), parsed, 7))
+    if isinstance(outcome, SessionReject):
+        return outcome
+    partition, payload = outcome
+    return partition, decode_fields(payload)
+
+
+def without(tag: str) -> dict[str, str]:
+    return {name: value for name, value in ORDER.items() if name != tag}
+
+
+@pytest.mark.parametrize(
+    ("changes", "partition", "record"),
+    [
+        ({}, "sym-1", ("A1", None, "ALFA", 1, 2, 0, 10, 990)),
+        ({"1": "acc"}, "sym-1", ("A1", "acc", "ALFA", 1, 2, 0, 10, 990)),
+        ({"54": "2", "59": "1"}, "sym-1", ("A1", None, "ALFA", 2, 2, 1, 10, 990)),
+        ({"59": "0"}, "sym-1", ("A1", None, "ALFA", 1, 2, 0, 10, 990)),
+        ({"59": "3", "44": "9.9"}, "sym-1", ("A1", None, "ALFA", 1, 2, 3, 10, 990)),
+        ({"59": "4"}, "sym-1", ("A1", None, "ALFA", 1, 2, 4, 10, 990)),
+        ({"40": "1", "44": "0"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
+        ({"40": "1", "44": "0.00"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
+        ({"55": "BETA", "44": "9.95", "38": "2.5"}, "sym-1", ("A1", None, "BETA", 1, 2, 0, 25, 199)),
+        ({"55": "GAMA", "44": "7", "38": "30"}, "sym-2", ("A1", None, "GAMA", 1, 2, 0, 3, 7)),
+        ({"11": "l\x92\xe9", "1": "\xe2\x82\xac"}, "sym-1", ("l\x92\xe9", "\xe2\x82\xac", "ALFA", 1, 2, 0, 10, 990)),
+    ],
+)
+def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
+    changes: dict[str, str], partition: str, record: tuple[Any, ...]
+) -> None:
+    assert convert("D", ORDER | changes) == (partition, (Kind.NEW_ORDER, 7, 5, *record))
+
+
+@pytest.mark.parametrize(
+    ("fields", "refusal", "detail"),
+    [
+        (ORDER | {"55": "OMEGA", "40": "3"}, Refusal.UNKNOWN_SYMBOL, "OMEGA"),
+        (ORDER | {"55": "alfa"}, Refusal.UNKNOWN_SYMBOL, "alfa; ALFA is one"),
+        (ORDER | {"40": "3", "59": "6"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
+        (ORDER | {"40": "K"}, Refusal.UNSUPPORTED_ORDER_TYPE, "K; allowed: 1, 2"),
+        (without("44") | {"59": "2"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "2; allowed: 0, 1, 3, 4"),
+        (ORDER | {"40": "1", "59": "6", "38": "x"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
+        (without("44") | {"38": "x"}, Refusal.PRICE_MISSING, ""),
+        (ORDER | {"44": "1_000", "38": "x"}, Refusal.PRICE_MALFORMED, "1_000" + NUMBERS),
+        (ORDER | {"44": "-9.90"}, Refusal.PRICE_MALFORMED, "-9.90" + NUMBERS),
+        (ORDER | {"44": "0.00"}, Refusal.PRICE_MALFORMED, "0.00" + NUMBERS),
+        (ORDER | {"44": "1" * 100}, Refusal.PRICE_MALFORMED, "1" * 64 + NUMBERS),
+        (ORDER | {"44": "9.901", "38": "x"}, Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01"),
+        (ORDER | {"55": "BETA", "44": "9.91"}, Refusal.PRICE_OFF_TICK, "9.91; tick size 0.05"),
+        (without("38"), Refusal.QUANTITY_MISSING, ""),
+        (ORDER | {"38": "1E3"}, Refusal.QUANTITY_MALFORMED, "1E3" + NUMBERS),
+        (ORDER | {"38": "0"}, Refusal.QUANTITY_MALFORMED, "0" + NUMBERS),
+        (ORDER | {"38": "-10"}, Refusal.QUANTITY_MALFORMED, "-10" + NUMBERS),
+        (ORDER | {"38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5; lot size 1"),
+        (ORDER | {"55": "GAMA", "44": "7", "38": "15"}, Refusal.QUANTITY_OFF_LOT, "15; lot size 10"),
+        (without("44") | {"40": "1", "38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5; lot size 1"),
+    ],
+)
+def test_what_cannot_be_routed_or_converted_is_a_record_of_the_home_partition(
+    fields: dict[str, str], refusal: Refusal, detail: str
+) -> None:
+    assert convert("D", fields | {"1": "acc"}) == (
+        "sym-9",
+        (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", "acc", fields["55"], 1, refusal, detail),
+    )
+
+
+@pytest.mark.parametrize(
+    ("changes", "partition", "position"),
+    [
+        ({}, "sym-1", None),
+        ({"37": "sym-1-41"}, "sym-1", 41),
+        ({"37": "sym-1-0"}, "sym-1", 0),
+        ({"55": "GAMA"}, "sym-2", None),
+        ({"55": "GAMA", "37": "sym-2-41"}, "sym-2", 41),
+        ({"37": "sym-2-41"}, "sym-2", 41),
+        ({"37": "sym-2-x"}, "sym-2", -1),
+        ({"37": "sym-7-41"}, "sym-1", -1),
+        ({"37": "NONE"}, "sym-1", -1),
+    ],
+)
+def test_a_cancel_goes_to_the_partition_that_its_order_id_names_else_to_its_symbols(
+    changes: dict[str, str], partition: str, position: int | None
+) -> None:
+    fields = CANCEL | changes
+    assert convert("F", fields) == (
+        partition,
+        (Kind.CANCEL_ORDER, 7, 5, "C1", "A1", position, fields["55"], 2),
+    )
+
+
+def test_a_cancel_of_an_unknown_symbol_is_refused_where_its_order_lives_else_in_the_home_partition() -> None:
+    for order_id, partition, position in (
+        ("sym-9-41", "sym-9", 41),
+        ("sym-7-41", "sym-9", -1),
+        ("sym-1-41", "sym-1", 41),
+    ):
+        assert convert("F", CANCEL | {"55": "\xd6MEGA", "37": order_id}) == (
+            partition,
+            (Kind.UNACCEPTABLE_CANCEL, 7, 5, "C1", "A1", position, "\xd6MEGA", 2, Refusal.UNKNOWN_SYMBOL, "\xd6MEGA"),
+        )
+
+
+@pytest.mark.parametrize(
+    ("changes", "partition", "record"),
+    [
+        ({}, "sym-1", ("C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
+        ({"1": "acc", "59": "0", "37": "sym-1-41"}, "sym-1", ("C1", "A1", 41, "acc", "ALFA", 1, 2, 0, 10, 990)),
+        ({"55": "GAMA", "44": "7", "38": "30", "59": "1"}, "sym-2", ("C1", "A1", None, None, "GAMA", 1, 2, 1, 3, 7)),
+        ({"37": "sym-2-41"}, "sym-2", ("C1", "A1", 41, None, "ALFA", 1, 2, None, 10, 990)),
+        ({"37": "sym-7-41"}, "sym-1", ("C1", "A1", -1, None, "ALFA", 1, 2, None, 10, 990)),
+    ],
+)
+def test_a_replacement_goes_where_a_cancel_does_and_keeps_what_it_does_not_name(
+    changes: dict[str, str], partition: str, record: tuple[Any, ...]
+) -> None:
+    assert convert("G", REPLACE | changes) == (partition, (Kind.REPLACE_ORDER, 7, 5, *record))
+
+
+@pytest.mark.parametrize(
+    ("changes", "partition", "refusal", "detail"),
+    [
+        ({"55": "OMEGA", "40": "1"}, "sym-9", Refusal.UNKNOWN_SYMBOL, "OMEGA"),
+        ({"40": "1", "38": "x"}, "sym-1", Refusal.UNSUPPORTED_ORDER_TYPE, "1; allowed: 2"),
+        ({"59": "3", "44": "x"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1"),
+        ({"59": "4"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1"),
+        ({"44": "9.901", "38": "x"}, "sym-1", Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01"),
+        ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", Refusal.QUANTITY_OFF_LOT, "15; lot size 10"),
+    ],
+)
+def test_a_replacement_that_cannot_be_converted_is_refused_where_its_order_lives(
+    changes: dict[str, str], partition: str, refusal: Refusal, detail: str
+) -> None:
+    fields = REPLACE | changes
+    for order_id, where, position in (({}, partition, None), ({"37": "sym-1-41"}, "sym-1", 41)):
+        record = (Kind.UNACCEPTABLE_REPLACE, 7, 5, "C1", "A1", position, fields["55"], 1, refusal, detail)
+        assert convert("G", fields | order_id) == (where, record)
+
+
+@pytest.mark.parametrize(
+    ("changes", "partition", "record"),
+    [
+        ({}, "sym-1", (None, "A1", None, "ALFA", 1)),
+        ({"790": "Q1", "37": "sym-1-41"}, "sym-1", ("Q1", "A1", 41, "ALFA", 1)),
+        ({"55": "GAMA", "54": "2"}, "sym-2", (None, "A1", None, "GAMA", 2)),
+        ({"55": "OMEGA", "37": "sym-9-41"}, "sym-9", (None, "A1", 41, "OMEGA", 1)),
+        ({"55": "OMEGA", "37": "sym-1-41"}, "sym-1", (None, "A1", 41, "OMEGA", 1)),
+        ({"55": "GAMA", "37": "sym-1-41"}, "sym-1", (None, "A1", 41, "GAMA", 1)),
+    ],
+)
+def test_a_status_request_goes_where_a_cancel_does_and_for_a_strange_symbol_to_the_home_partition(
+    changes: dict[str, str], partition: str, record: tuple[Any, ...]
+) -> None:
+    assert convert("H", STATUS | changes) == (partition, (Kind.STATUS_REQUEST, 7, 5, *record))
+
+
+@pytest.mark.parametrize("msg_type", ["F", "G"])
+def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None:
+    fields = {tag: value for tag, value in FIELDS[msg_type].items() if tag != "41"}
+    assert convert(msg_type, fields) == SessionReject(SessionRefusal.REQUIRED_TAG_MISSING, b"41", "")
+    outcome = convert(msg_type, fields | {"37": "sym-1-41"})
+    assert not isinstance(outcome, SessionReject)
+    assert outcome[1][3:6] == ("C1", "", 41)
+
+
+@pytest.mark.parametrize("side", ["0", "Z", "11", "01"])
+@pytest.mark.parametrize("msg_type", FIELDS)
+def test_a_side_that_is_none_is_answered_by_the_session(msg_type: str, side: str) -> None:
+    fields = FIELDS[msg_type] | {"54": side, "55": "OMEGA"}
+    reject = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
+    assert convert(msg_type, fields) == reject
+
+
+@pytest.mark.parametrize(
+    ("msg_type", "tag"),
+    [
+        *(("D", tag) for tag in ("11", "1", "55")),
+        *(("F", tag) for tag in ("11", "41", "55", "37")),
+        *(("G", tag) for tag in ("11", "41", "55", "37", "1")),
+        *(("H", tag) for tag in ("11", "55", "37", "790")),
+    ],
+)
+def test_an_identifier_has_a_longest_length(msg_type: str, tag: str) -> None:
+    fields = FIELDS[msg_type]
+    assert not isinstance(convert(msg_type, fields | {tag: "x" * 64}), SessionReject)
+    assert convert(msg_type, fields | {tag: "x" * 65}) == SessionReject(
+        SessionRefusal.VALUE_INCORRECT, tag.encode(), "longer than 64 bytes"
+    )
+
+
+@pytest.mark.parametrize(
+    ("order_id", "position"),
+    [
+        (None, None), (b"sym-1-7", 7), (b"sym-1-0", 0), (b"sym-1-07", -1), (b"sym-1-", -1), (b"sym-1-x", -1),
+        (b"sym-1--7", -1), (b"sym-1-1_0", -1), (b"sym-11-7", -1), (b"7", -1), (b"", -1), (b"NONE", -1), (b"\xff-7", -1),
+        (b"sym-1-9999999999999999999", -1),
+    ],
+)  # fmt: skip
+def test_an_order_id_names_a_position_or_no_order(order_id: bytes | None, position: int | None) -> None:
+    assert order_position(order_id, "sym-1") == position
+
+
+def test_an_instrument_that_is_added_later_is_found_and_strange_symbols_are_not_kept() -> None:
+    reference = Reference()
+    entry = OrderEntry({"sym-1": reference})
+    for number in range(100):
+        assert convert("D", ORDER | {"55": f"S{number}"}, entry) != convert("D", ORDER)
+    assert entry._listings == {}
+    reference.instruments["ALFA"] = (1, 2, 1, 0)
+    assert convert("D", ORDER, entry) == convert("D", ORDER)
+
+
+AGAIN = {"43": "Y", "122": "20260105-08:59:58.500", "52": "20260105-09:00:00"}
+NINE_O_CLOCK, SECOND = 1_767_603_600_000_000_000, 1_000_000_000
+ENTERED = (Kind.NEW_ORDER, 7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
+
+
+def convert_unusual(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[Any, ...]] | SessionReject:
+    parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
+    outcome = ENTRY.convert_unusual("sym-9", UnusualOrder(5, msg_type.encode(), parsed, 7), 30)
+    return outcome if isinstance(outcome, SessionReject) else (outcome[0], decode_fields(outcome[1]))
+
+
+@pytest.mark.parametrize(
+    ("msg_type", "changes", "partition", "times", "request_"),
+    [
+        ("D", AGAIN, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False), ENTERED),
+        ("D", {"97": "Y", "52": "20260105-09:00:00"}, "sym-1", (None, NINE_O_CLOCK, 30 * SECOND, True), ENTERED),
+        ("D", AGAIN | {"97": "Y", "44": "9.901"}, "sym-9",
+         (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
+         (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "ALFA", 1, Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01")),
+        ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
+         (Kind.REPLACE_ORDER, 7, 5, "C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
+    ],
+)  # fmt: skip
+def test_what_is_sent_again_goes_where_it_would_go_and_says_when_it_was_sent(
+    msg_type: str, changes: dict[str, str], partition: str, times: tuple[Any, ...], request_: tuple[Any, ...]
+) -> None:
+    fields = FIELDS[msg_type] | changes
+    record = (Kind.SENT_AGAIN, 7, 5, request_[3], None, "ALFA", *times, request_)
+    assert convert_unusual(msg_type, fields) == (partition, record)
+
+
+@pytest.mark.parametrize(
+    ("changes", "refusal", "detail"),
+    [
+        ({}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
+        ({"44": "x", "38": "x"}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
+        ({"40": "3"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
+        ({"59": "6", "432": "20260106"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
+        ({"55": "OMEGA"}, Refusal.UNKNOWN_SYMBOL, "OMEGA"),
+        ({"99": "9" * 100}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 64 + "; omit it or send 0"),
+    ],
+)
+def test_a_term_that_is_not_offered_has_the_order_refused_behind_its_type_and_time(
+    changes: dict[str, str], refusal: Refusal, detail: str
+) -> None:
+    assert convert("D", ORDER) == convert_unusual("D", ORDER), "what is read before is known by then"
+    fields = ORDER | {"99": "9.50"} | changes
+    record = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, fields["55"], 1, refusal, detail)
+    assert convert_unusual("D", fields) == ("sym-9", record)
+
+
+def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
+    entry = OrderEntry({"sym-1": Reference(**{"EUR/USD": (1, 2, 1, 0)})})
+    order = ORDER | {"55": "EUR/USD"}
+    assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
+    reject = Refusal.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
+    record = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "EUR/USD", 1, *reject)
+    assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
+
+
+def test_other_types_are_an_error_of_the_caller() -> None:
+    with pytest.raises(ValueError, match="is no order entry"):
+        convert("V", ORDER)
+
+
+@given(
+    st.dictionaries(st.sampled_from(["1", "11", "37", "38", "40", "41", "44", "54", "55", "59"]), st.text(
+        st.characters(max_codepoint=255, exclude_characters="\x01"), min_size=1, max_size=70)),
+    st.sampled_from("DFGH"),
+)  # fmt: skip
+def test_any_values_give_a_record_or_a_reject(changes: dict[str, str], msg_type: str) -> None:
+    outcome = convert(msg_type, FIELDS[msg_type] | changes)
+    if not isinstance(outcome, SessionReject):
+        partition, record = outcome
+        assert record[:3] in ((kind, 7, 5) for kind in KINDS[msg_type])
+        known = (changes.get("55") or "ALFA") in ("ALFA", "BETA", "GAMA")
+        assert (partition == "sym-9") == (not known or record[0] in (Kind.UNACCEPTABLE_ORDER, Kind.UNACCEPTABLE_CANCEL))
+
+
+KINDS = {
+    "D": (Kind.NEW_ORDER, Kind.UNACCEPTABLE_ORDER),
+    "F": (Kind.CANCEL_ORDER, Kind.UNACCEPTABLE_CANCEL),
+    "G": (Kind.REPLACE_ORDER, Kind.UNACCEPTABLE_REPLACE),
+    "H": (Kind.STATUS_REQUEST,),
+}

@@ -1,0 +1,377 @@
+"""Requests on all of a session's orders, and orders that go with their connection, through the whole venue."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from exchange.records.codec import encode
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.order_entry import mass_cancel
+from exchange.records.trading.reference_data import NO_OPTIONS
+from gateway.sessions.throttle import Throttle
+from tests.gateway.fix_client import FixClient, utc_now, values
+from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+
+
+async def rest(client: FixClient, *orders: str) -> None:
+    for cl_ord_id, terms in (order.split(" ", 1) for order in orders):
+        await client.order(cl_ord_id, terms)
+    await client.frames(len(orders))
+
+
+def session_with(running: Venue, **options: object) -> None:
+    """What the config of ACME-1 says."""
+    session = running.session()
+    session.entry = replace(session.entry, options=NO_OPTIONS._replace(**options))
+
+
+async def tick(running: Venue, count: int) -> None:
+    for partition in SYMBOL_PARTITIONS:
+        await running.command(partition, "clock", [TICK_PAYLOAD] * count)
+
+
+@on_uvloop
+async def test_a_mass_cancel_ends_every_order_of_the_session_and_then_says_how_many() -> None:
+    async with venue() as running:
+        client, other = await running.logged_on(), await running.logged_on("ACME-2")
+        await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 ALFA 9.80", "A3 sell 5 GAMA 10.10")
+        await rest(other, "B1 buy 1 ALFA 9.70")
+        await client.send(
+            client.frame("q", f"11=M1|530=7|60={utc_now()}|") + client.order_frame("A4", "buy 1 ALFA 9.90")
+        )
+        frames = await client.frames(5)
+        report = next(frame for frame in frames if frame.startswith("35=r|"))
+        assert report.split("|52=T|")[1].split("|", 1)[1] == "11=M1|530=7|531=7|533=3|60=T|"
+        canceled = [frame for frame in frames if "|150=4|" in frame]
+        assert sorted(values(canceled, 11)) == ["A1", "A2", "A3"]
+        assert frames.index(report) > max(map(frames.index, canceled))
+        assert values([frame for frame in frames if "|150=0|" in frame], 11) == ["A4"]
+        await other.cancel("B2", "B1")  # is still there
+        assert values(await other.frames(1), 39) == ["4"]
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        again = await client.frames(1)
+        assert (values(again, 531), values(again, 533)) == (["0"], ["0"])
+        await until(lambda: running.session().in_flight == 0)
+
+
+@on_uvloop
+async def test_a_mass_cancel_is_answered_by_whatever_gateway_has_the_session_then() -> None:
+    async with venue(mass_answer_s=30) as running:
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90", "A3 sell 5 GAMA 10.10")
+        await running.stop_client("partitioner")
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        await until(lambda: running.session().numbers[0] == client.number)
+        await running.stop_gateway()
+        await running.start_gateway()
+        running.start_partitioner()
+        client = await running.connect(number=client.number)
+        await client.log_on()
+        frames = await client.until("35=r|")
+        assert sorted(values([frame for frame in frames if "|150=4|" in frame], 11)) == ["A1", "A3"]
+        assert (values(frames[-1:], 531), values(frames[-1:], 533)) == (["7"], ["2"])
+
+
+@on_uvloop
+async def test_that_a_partition_is_late_is_not_said_again_by_the_next_gateway() -> None:
+    async with venue(mass_answer_s=1) as running:
+        client = await running.logged_on()
+        await running.stop_client("partitioner")
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        assert values(await client.frames(1), 58) == ["PARTIAL: sym-1, sym-2 pending"]
+        await running.stop_gateway()
+        await running.start_gateway()
+        client = await running.connect(number=client.number)
+        await client.log_on()
+        await client.frames(1)
+        owned = running.session().owned
+        assert owned is not None
+        assert len(owned.mass_requests.state()) == 1
+        assert owned.mass_requests.next_deadline() is None
+
+
+@on_uvloop
+async def test_whoever_takes_over_from_a_gateway_that_died_waits_for_no_answer_that_was_given() -> None:
+    async with venue() as running:
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90")
+        usual = running.sequencer.limits
+        await until(lambda: not running.sequencer._progress_due)
+        running.sequencer.limits = replace(usual, level_interval_ms=60_000)
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        assert values(await client.until("35=r|"), 531) == ["7"]
+        await running.kill_gateway()  # before it has heard that the request is settled
+        running.sequencer.limits = usual
+        running.sequencer._tell_progress()
+        await running.start_gateway()
+        client = await running.connect(number=client.number)
+        await client.log_on()
+        await client.frames(1)
+        owned = running.session().owned
+        assert owned is not None
+        assert (owned.journal.standing.mark, owned.sequenced, owned.mass_requests.state()) == (2, {3}, ())
+
+
+@on_uvloop
+async def test_a_reset_sends_the_answer_to_a_mass_cancel_once_more_and_says_so() -> None:
+    async with venue() as running:
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90", "A3 sell 5 GAMA 10.10")
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        answer = (await client.until("35=r|"))[-1]
+        client.vanish()
+        await running.released()
+        client = await running.connect()
+        await client.log_on("98=0|108=30|141=Y|554=demo|")
+        await until(lambda: running.session().live)
+        answers = [frame for frame in await client.heartbeat("all") if frame.startswith("35=r|")]
+        assert answers == [answer.replace("|52=T|", "|52=T|97=Y|")]
+
+
+async def answers_of(running: Venue, number: int, logon: str) -> tuple[FixClient, list[str]]:
+    """A client that has proven nothing, and the ClOrdIDs of all answers to mass cancels that its Logon has brought."""
+    client = await running.connect(number=number)
+    await client.log_on(logon)
+    await until(lambda: running.session().live)
+    return client, values([frame for frame in await client.heartbeat("all") if frame.startswith("35=r|")], 11)
+
+
+@on_uvloop
+async def test_an_answer_that_is_never_proven_comes_once_more_each_time_and_not_its_copies_too() -> None:
+    """After a number that was refused, and after a reset that a gateway did not outlive."""
+    async with venue() as running:
+        client = await running.logged_on()
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        await client.until("35=r|")
+        for _ in range(3):
+            client.vanish()
+            await running.released()
+            mistaken = await running.connect()
+            await mistaken.log_on()
+            (expecting,) = re.findall(r"expecting (\d+) but", (await mistaken.until_closed())[-1])
+            await running.released()
+            client, answers = await answers_of(running, int(expecting), "98=0|108=30|554=demo|")
+            assert answers == ["M1"]
+        for _ in range(3):
+            client.vanish()
+            await running.released()
+            client, answers = await answers_of(running, 1, "98=0|108=30|141=Y|554=demo|")
+            assert answers == ["M1"]
+            await running.kill_gateway()
+            await running.start_gateway()
+            client, answers = await answers_of(running, client.number, "98=0|108=30|554=demo|")
+            assert answers == []
+
+
+@on_uvloop
+async def test_orders_go_with_their_connection_unless_the_member_is_back_in_time() -> None:
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True, disconnect_grace_s=1, cancel_good_till_cancel=True)
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90", "A2 sell 5 GAMA 10.10")
+        client.vanish()
+        await running.released()
+        await tick(running, 5)
+        client = await running.again(client, expected=running.next_out())
+        await tick(running, 20)
+        await client.order("A3", "buy 10 ALFA 9.80")
+        assert values(await client.frames(1), 150) == ["0"]
+        client.vanish()
+        await running.released()
+        await tick(running, 20)
+        client = await running.again(client, expected=running.next_out())
+        frames = await client.frames(3)
+        assert sorted(values(frames, 11)) == ["A1", "A2", "A3"]
+        assert [frame.split("|58=")[1][:20] for frame in frames] == ["CANCEL_ON_DISCONNECT"] * 3
+
+
+@on_uvloop
+async def test_an_order_that_was_lost_with_its_connection_is_refused_when_the_others_were_canceled() -> None:
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90")
+        again, first = f"43=Y|122={utc_now()}|", client.number
+        client.number += 2
+        client.vanish()
+        await running.released()
+        await tick(running, 20)
+        client = await running.again(client, expected=running.next_out())
+        assert values(await client.frames(2), 150) == ["4"]  # and a ResendRequest
+        following, client.number = client.number, first
+        await client.send(client.order_frame("A2", "buy 10 ALFA 9.90", again))
+        await client.send(client.frame("F", f"{again}11=C2|41=A1|55=ALFA|54=1|60={utc_now()}|"))
+        await client.send(client.frame("4", f"43=Y|122={utc_now()}|123=Y|36={following}|"))
+        client.number = following
+        refused, late = await client.frames(2)
+        assert (values([refused], 103), values([refused], 11)) == (["8"], ["A2"])
+        assert values([late], 102) == ["0"], "a cancel is always looked at"
+
+
+@on_uvloop
+async def test_a_logout_is_no_disconnect() -> None:
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90")
+        assert await client.log_off() == []
+        await running.released()
+        await tick(running, 20)
+        client = await running.again(client, expected=running.next_out())
+        await client.cancel("C1", "A1")
+        assert values(await client.frames(1), 41) == ["A1"]
+
+
+@on_uvloop
+async def test_orders_in_a_partition_that_was_gained_since_the_logon_go_too() -> None:
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+        acceptor = running.gateway.acceptor
+        acceptor.taker.symbol_partitions = ("sym-1",)
+        client = await running.logged_on()
+        await acceptor.grow(SYMBOL_PARTITIONS)
+        await rest(client, "A1 buy 10 GAMA 9.90")
+        client.vanish()
+        await running.released()
+        await tick(running, 20)
+        other = await running.logged_on("ACME-2")
+        await other.cancel("B1", "A1", symbol="GAMA")
+        assert (await other.frames(1))[0].startswith("35=9|")  # is gone, whether its session comes back or not
+
+
+@on_uvloop
+async def test_a_refused_logon_costs_no_orders() -> None:
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90")
+        await client.log_off()
+        await running.released()
+        mistaken = await running.connect(number=2)
+        await mistaken.log_on("98=0|108=30|8013=Y|554=demo|")
+        assert values(await mistaken.until_closed(), 58)[0].startswith("MSG_SEQ_NUM_TOO_LOW")
+        await running.released()
+        await tick(running, 20)
+        client = await running.again(client, expected=running.next_out())
+        await client.cancel("C1", "A1")
+        assert values(await client.frames(2), 41) == ["A1"]  # behind the report of the order, which comes once more
+
+
+@on_uvloop
+async def test_a_gateway_that_a_partition_took_for_dead_ends_the_connection_and_loses_no_report_of_it() -> None:
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90")
+        await running.command("sym-1", "clock", [TICK_PAYLOAD] * 40)  # three seconds without a word of the gateway
+        await client.until_closed()
+        client = await running.again(client, expected=running.next_out())
+        await client.send(client.frame("2", "7=3|16=0|"))
+        canceled = (await client.until("|150=4|"))[-1]
+        assert (values([canceled], 11), values([canceled], 43)) == (["A1"], ["Y"])
+        assert not any(failure.done() for failure in running.gateway.failures)
+
+
+@on_uvloop
+async def test_a_partition_is_told_that_the_gateway_runs_though_another_has_no_sequencer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("gateway.order_entry.cancel_on_disconnect._RENEWAL_S", 0.001)
+    async with venue() as running:
+        session_with(running, cancel_on_disconnect=True)
+        await running.logged_on()
+        stream = "gateways/gateway-1"
+        running.gateway.acceptor.clients["sym-1"].writer("sym-1", stream, None).closed()
+        told = running.sequencer.appenders["sym-2"].stream(stream)
+        so_far = told.end
+        await until(lambda: told.end > so_far + 10)
+
+
+@on_uvloop
+async def test_a_mass_cancel_that_reached_one_partition_is_settled_in_the_other_before_a_logon_is_answered() -> None:
+    async with venue() as running:
+        client = await running.logged_on()
+        owned = running.session().owned
+        assert owned is not None
+        request = mass_cancel(owned.fix.epoch, client.number, "M1", 7, None, None, False, SYMBOL_PARTITIONS)
+        sequencer, writer = running.gateway.acceptor.clients["sym-1"], owned.orders["sym-1"]
+        sequencer.stage(writer, [encode(request)])
+        await sequencer.settled(writer)
+        await running.stop_gateway()
+        await running.start_gateway()
+        owned = await running.gateway.acceptor.taker.take(running.session().entry, {}, {})
+        assert {name: (orders.next, orders.settled) for name, orders in owned.orders.items()} == {
+            "sym-1": (1, 1),
+            "sym-2": (1, 1),
+        }
+
+
+@on_uvloop
+async def test_a_reset_in_mid_session_leaves_no_mass_cancel_half_done_when_the_gateway_dies_between_partitions() -> (
+    None
+):
+    async with venue() as running:
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 GAMA 9.90")
+        owned, journal = running.session().owned, running.gateway.acceptor.journal_client
+        assert owned is not None
+        owned.orders["sym-2"].closed()  # nothing reaches that partition any more
+        cancel = client.frame("q", f"11=M1|530=7|60={utc_now()}|")
+        client.number = 1
+        await client.send(cancel + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
+        await until(lambda: owned.orders["sym-1"].settled == 2)
+        await journal.settled(owned.journal_writer)
+        await running.stop_gateway()
+        await running.start_gateway()
+        client = await running.connect()
+        await client.log_on("98=0|108=30|141=Y|554=demo|")
+        frames = await client.until("35=r|")
+        assert sorted(values([frame for frame in frames if "|150=4|" in frame], 11)) == ["A1", "A2"]
+        assert (values(frames[-1:], 531), values(frames[-1:], 533)) == (["7"], ["2"])
+
+
+@on_uvloop
+async def test_only_what_the_venue_has_asked_for_again_is_not_counted_by_the_throttle() -> None:
+    async with venue(throttle_orders=5, throttle_burst=5, throttle_window_ms=60_000) as running:
+        running.session().throttle = Throttle(running.gateway.acceptor.limits)
+        client = await running.logged_on()
+        again = f"43=Y|122={utc_now()}|"
+        orders = [client.order_frame(f"A{number}", "buy 1 ALFA 9.90", again) for number in range(10)]
+        await client.send(b"".join(orders[4:]))  # the first four are lost on the way, and asked for
+        assert "|7=2|16=0|" in (await client.frames(1))[0]
+        await client.send(b"".join(orders[:4]))
+        answers = await client.frames(10)
+        assert sum(answer.startswith("35=8|") for answer in answers) == 4 + 5
+        assert [answer.split("|58=")[1][:9] for answer in answers if answer.startswith("35=j|")] == ["THROTTLED"]
+
+
+@on_uvloop
+async def test_a_session_has_so_many_lists_of_orders_made_at_once_and_more_when_they_are_answered() -> None:
+    async with venue(mass_status_requests=2) as running:
+        client = await running.logged_on()
+        await running.stop_client("matcher")
+        await client.send(b"".join(client.frame("AF", f"584=M{n}|585=7|") for n in range(4)))
+        await until(lambda: running.session().in_flight == 8)
+        running.start_matcher()
+        answers = await client.frames(4)
+        assert values(answers, 584) == ["M0", "M1", "M2", "M3"]
+        assert [answer.partition("|58=")[2][:9] for answer in answers] == ["", "", "THROTTLED", "THROTTLED"]
+        await client.send(client.frame("AF", "584=M4|585=7|"))
+        assert "|58=" not in (await client.frames(1))[0]
+
+
+@on_uvloop
+async def test_after_a_reset_too_a_mass_cancel_is_answered_behind_the_reports_of_its_orders() -> None:
+    async with venue() as running:
+        client = await running.logged_on()
+        await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 GAMA 9.90")
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        told = await client.until("35=r|")
+        assert sorted(values(told, 150)) == ["4", "4"]
+        client.vanish()
+        await running.released()
+        client = await running.logged_on()
+        again = await client.frames(5)
+        assert sorted(values(again, 150)) == ["0", "0", "4", "4"]
+        assert again[-1].startswith("35=r|")

@@ -1,0 +1,58 @@
+"""Stall detection from heartbeats."""
+
+from types import SimpleNamespace
+
+from gateway.reports.stall_detector import StallDetector
+
+MS = 1_000_000
+
+
+def make_detector() -> StallDetector:
+    settings = SimpleNamespace(stall_timeout_ms=3_000, instruments={})
+    return StallDetector({"sym-1": settings, "sym-2": settings})
+
+
+def test_only_the_silent_partition_stalls_and_it_reopens_after_a_delay() -> None:
+    detector = make_detector()
+    detector.on_heartbeat("sym-1", 7, 7, 0)
+    detector.on_heartbeat("sym-2", 7, 7, 2_000 * MS)
+    assert detector.stalled_partitions(3_000 * MS) == []
+    assert detector.stalled_partitions(3_001 * MS) == ["sym-1"]
+    detector.on_heartbeat("sym-1", 8, 8, 4_000 * MS)
+    detector.on_heartbeat("sym-1", 9, 9, 4_249 * MS)
+    assert detector.stalled_partitions(4_249 * MS) == ["sym-1"]
+    detector.on_heartbeat("sym-1", 10, 10, 4_250 * MS)
+    assert detector.stalled_partitions(4_250 * MS) == []
+    assert detector.stalled_partitions(4_900 * MS, since=4_249 * MS) == ["sym-1"]
+    assert detector.stalled_partitions(4_900 * MS, since=4_250 * MS) == []
+
+
+def test_heartbeats_that_waited_for_a_suspended_gateway_do_not_reopen_the_gate() -> None:
+    detector = make_detector()
+    assert detector.stalled_partitions(0) == []
+    for tick_time in range(0, 500 * MS, 100 * MS):
+        detector.on_heartbeat("sym-1", tick_time, tick_time, 9_000 * MS)
+    assert detector.stalled_partitions(10_000 * MS) == ["sym-1", "sym-2"]
+
+
+def test_a_lagging_partition_stalls_although_heartbeats_arrive() -> None:
+    detector = make_detector()
+    detector.on_heartbeat("sym-1", 0, 2_900 * MS, 0)
+    assert detector.stalled_partitions(100 * MS) == []
+    detector.on_heartbeat("sym-1", 100 * MS, 3_200 * MS, 300 * MS)
+    assert detector.stalled_partitions(900 * MS) == ["sym-1"]
+
+
+def test_the_status_is_unknown_until_the_first_heartbeat_or_the_timeout() -> None:
+    detector = make_detector()
+    assert not detector.is_initialized(0)
+    detector.on_heartbeat("sym-1", 7, 7, 100 * MS)
+    assert not detector.is_initialized(3_000 * MS)
+    assert detector.is_initialized(3_001 * MS)
+    assert detector.stalled_partitions(3_001 * MS) == ["sym-2"]
+
+
+def test_the_receive_time_does_not_follow_a_wall_clock_that_was_set_back() -> None:
+    detector = make_detector()
+    detector.on_heartbeat("sym-1", 500, 500, 0)
+    assert [detector.receive_time("sym-1", wall_time) for wall_time in (20, 600)] == [500, 600]

@@ -1,0 +1,169 @@
+"""A venue without I/O: FIX text in, FIX text out. All between is the product's, but for who reads what when.
+
+Members are CL1 and CL2 of ACME and CL3 of BOLT, all logged on. Partition `sym-1` trades ABC (tick 0.01, lot 1, largest
+order 1,000, band 10 %) and OLD, which is halted; `sym-2` trades XYZ, and `sym-1` is everybody's home.
+"""
+
+import re
+from collections.abc import Collection
+from typing import NamedTuple
+
+from exchange.decoding.quarantine import under_quarantine
+from exchange.records.codec import decode, encode
+from exchange.records.trading import clock, operator_commands, reference_data
+from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted
+from exchange.records.trading.reference_data import Units, day_end_set, instrument_added, participant_added
+from exchange.records.trading.reject_reasons import Refusal
+from exchange.symbol_partition.matching.matcher import Matcher
+from exchange.symbol_partition.user_partitioner import UserPartitioner
+from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
+from gateway.fix.dictionary.wire_format import Rendering
+from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.execution_report import render
+from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.sessions.mass_requests import MassRequests
+from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
+
+CENT: Units = (1, 2, 1, 0)
+PARTICIPANTS = {"CL1": "ACME", "CL2": "ACME", "CL3": "BOLT"}
+DAY_NS = 86_400_000_000_000
+_HEADER = re.compile(r"^8=FIXT?\.\d\.\d\|9=\d+\|(35=[^|]*\|)49=XCHG\|56=CL\d\|34=\d+\|52=[^|]*\|(.*)10=\d\d\d\|$")
+
+
+class Instruments(NamedTuple):
+    """What a gateway knows of a symbol partition."""
+
+    instruments: dict[str, Units]
+
+
+class VenueOfCores:
+    """`send` gives what the member is told; `told` what others were told meanwhile. Headers are cut off.
+
+    `unanswered` counts the requests of each session that have no answer yet, once for each partition asked. Matchers
+    pass over the positions that are `quarantined`. With `at_the_gate` nothing is let through. `entitled` sessions speak
+    for all of their participant's in mass requests. The partition `is_down` answers nothing until `bring_up`.
+    """
+
+    def __init__(self, quarantined: Collection[int] = (), begin_string: str = "FIX.4.4") -> None:
+        listed = {"sym-1": {"ABC": CENT, "OLD": CENT}, "sym-2": {"XYZ": CENT}}
+        self._begin_string = begin_string
+        self.now = NINE_O_CLOCK
+        self.unanswered = dict.fromkeys(PARTICIPANTS, 0)
+        self.at_the_gate: Refusal | None = None
+        self.entitled: Collection[str] = ()
+        self.is_down = ""
+        self.mass_requests = {name: MassRequests(name) for name in PARTICIPANTS}
+        self._waiting: list[tuple[str, str, bytes]] = []
+        self._ends = dict.fromkeys(listed, 0)
+        self._matchers = {name: under_quarantine(Matcher(name), quarantined) for name in listed}
+        self._partitioners = {name: UserPartitioner(name) for name in listed}
+        self._entry = OrderEntry({name: Instruments(symbols) for name, symbols in listed.items()})
+        self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}
+        for name, symbols in listed.items():
+            self.sequence(name, reference_data.STREAM, encode(day_end_set(0)))
+            for participant in ("ACME", "BOLT"):
+                self.sequence(name, reference_data.STREAM, encode(participant_added(participant, "user-1")))
+            for symbol, units in symbols.items():
+                band = 1_000 if symbol == "ABC" else None
+                self.sequence(name, reference_data.STREAM, encode(instrument_added(symbol, units, 1_000, band)))
+        self.sequence("sym-1", operator_commands.STREAM, encode(instrument_halted("OLD", "ops", "test")))
+
+    def sequence(self, partition: str, stream: str, payload: bytes) -> None:
+        """Give a record its position, and follow all that it causes."""
+        if partition == self.is_down:
+            self._waiting.append((partition, stream, payload))
+            return
+        record = (self._ends[partition], stream, 0, self.now, self.now, payload)
+        self._ends[partition] += 1
+        for (_, to_stream), caused in self._matchers[partition].outputs(*record):
+            self.sequence(partition, to_stream, caused)
+        for _, told in self._partitioners[partition].outputs(*record):
+            self._report(partition, told)
+
+    def _report(self, partition: str, payload: bytes) -> None:
+        fields = decode(payload)
+        for name, answered_epoch in recipients(fields):
+            self.unanswered[name] -= answered_epoch is not None
+            if fields[0] in TAKEN_IN:
+                message = self.mass_requests[name].take(partition, fields, self.now)
+            else:
+                message = render(fields, partition.encode(), name)
+            if message is not None:
+                self._sessions[name].send_application(*message, 0, 0, at(0))
+
+    def bring_up(self) -> None:
+        """The partition that is down comes back, and reads what has come meanwhile."""
+        self.is_down, waiting, self._waiting = "", self._waiting, []
+        for record in waiting:
+            self.sequence(*record)
+
+    def wait(self, seconds: int) -> None:
+        """Time passes for gateways."""
+        self.now += seconds * 1_000_000_000
+        for name, requests in self.mass_requests.items():
+            for message in requests.overdue(self.now):
+                self._sessions[name].send_application(*message, 0, 0, at(0))
+
+    def send(self, name: str, msg_type: str, body: str) -> list[str]:
+        """A message of a member, and everything it is told then."""
+        session = self._sessions[name]
+        header = f"35={msg_type}|49={name}|56=XCHG|34={session.next_in}|52={stamp(0)}|"
+        for event in session.receive(framed(header + body, self._begin_string), at(0)):
+            if isinstance(event, ApplicationMessage):
+                outcome = self._convert(name, event)
+                if isinstance(outcome, SessionReject):
+                    session.reject(event.msg_seq_num, event.fields, *_fields_of(outcome), at(0))
+                    continue
+                partitions, payload = outcome
+                if event.msg_type in MASS_REQUEST_TYPES:
+                    self.mass_requests[name].ask(payload, self.now)
+                self.unanswered[name] += len(partitions)
+                for partition in partitions:
+                    self.sequence(partition, f"orders/{PARTICIPANTS[name]}/{name}", payload)
+        return self.told(name)
+
+    def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], bytes] | SessionReject:
+        if message.msg_type in MASS_REQUEST_TYPES:
+            return self._entry.convert_mass_request("sym-1", message, name in self.entitled, self.at_the_gate)
+        if isinstance(message, UnusualOrder):
+            outcome = self._entry.convert_unusual("sym-1", message, 30, self.at_the_gate)
+        elif self.at_the_gate is not None and message.msg_type in (b"D", b"G"):
+            outcome = self._entry.refuse("sym-1", message, self.at_the_gate)
+        else:
+            outcome = self._entry.convert("sym-1", message)
+        return outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
+
+    def told(self, name: str) -> list[str]:
+        """What a member was told since it was last asked."""
+        return [_HEADER.sub(r"\1\2", frame) for frame in frames(self._sessions[name].data_to_send())]
+
+    def cancel_on_behalf(self, order_position: int) -> None:
+        """The operator cancels an order of `sym-1`."""
+        self.sequence("sym-1", operator_commands.STREAM, encode(cancel_on_behalf(order_position, "ops", "test")))
+
+    def end_day(self) -> None:
+        """The first tick of the next day."""
+        self.now += DAY_NS
+        self.sequence("sym-1", clock.STREAM, clock.TICK_PAYLOAD)
+
+
+def _fields_of(reject: SessionReject) -> tuple[object, bytes, str]:
+    return reject.refusal, reject.tag, reject.detail
+
+
+def _logged_on(name: str, begin_string: str) -> RememberingSession:
+    session = RememberingSession(
+        b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, rendering=Rendering(begin_string)
+    )
+    connection = UnidentifiedConnection(session._limits, at(0))
+    body = f"35=A|49={name}|56=XCHG|34=1|52={stamp(0)}|98=0|108=30|141=Y|"
+    if begin_string == "FIXT.1.1":
+        body += "1137=9|"
+    logon = connection.receive(framed(body, begin_string), at(0))
+    assert logon is not None
+    session.connect(connection, logon, at(0))
+    session.accept_logon(at(0))
+    session.data_to_send()
+    return session

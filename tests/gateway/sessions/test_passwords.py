@@ -1,0 +1,133 @@
+"""A password that a member changes at a Logon, and how often one may be guessed."""
+
+from dataclasses import replace
+
+import pytest
+
+from exchange.records.codec import decode
+from exchange.records.trading.reference_data import SessionOptions
+from gateway.sessions.credentials import FailedLogons, LogonLimits, hashed_password
+from gateway.sessions.passwords import Passwords
+from tests.gateway.fix_client import FixClient, values
+from tests.gateway.in_process_venue import Venue, on_uvloop, venue
+
+ALLOWED = SessionOptions(password_change=True)
+ACCEPTED = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
+WRONG = "|58=LOGON_REFUSED: credentials do not match|"
+NOT_ALLOWED = "PASSWORD_CHANGE_NOT_ALLOWED: the session may not change its password with NewPassword(925)"
+TOO_MANY = (
+    "TOO_MANY_FAILED_LOGONS: more wrong passwords came from there than the limit `failed_logons`, and none is checked"
+)
+
+
+async def answer(running: Venue, body: str, comp_id: str = "ACME-1", address: str = "127.0.0.1") -> str:
+    """What a Logon with 141=Y is answered with; empty: nothing. Whoever is let in logs out again."""
+    client = await FixClient.connect(running.port, comp_id, address=address)
+    await client.log_on(f"98=0|141=Y|{body}")
+    first = await client.first_frame()
+    if first.startswith("35=A|"):
+        await client.log_off()
+    client.close()
+    await running.released(comp_id)
+    return first
+
+
+def changes(running: Venue, comp_id: str = "ACME-1") -> list[tuple[str, ...]]:
+    """Who has changed a session's password, and why, as the records say."""
+    stream = f"passwords/{comp_id}"
+    found = [decode(record.payload) for record in running.settled("session") if record.stream == stream]
+    assert all(fields[2].startswith("$argon2id$") for fields in found)
+    return [(fields[1], *fields[4:]) for fields in found]
+
+
+@on_uvloop
+async def test_a_password_changed_at_logon_holds_at_once_and_everywhere_and_the_old_one_never_again() -> None:
+    async with venue() as running:
+        running.session().entry = replace(running.session().entry, options=ALLOWED)
+        assert await answer(running, "108=30|554=demo|925=fresh-one|") == ACCEPTED
+        assert (await answer(running, "108=30|554=demo|")).endswith(WRONG)
+        assert await answer(running, "108=30|554=fresh-one|925=latest-one|") == ACCEPTED
+        await running.stop_gateway()
+        await running.start_gateway()
+        assert (await answer(running, "108=30|554=demo|")).endswith(WRONG)
+        assert await answer(running, "108=30|554=fresh-one|") == ""
+        assert await answer(running, "108=30|554=latest-one|") == ACCEPTED
+        assert changes(running) == [("ACME-1", "ACME-1", "NewPassword(925)")] * 2
+
+
+@on_uvloop
+async def test_a_chosen_password_ends_with_the_one_that_the_session_began_with_and_with_its_participant() -> None:
+    async with venue() as running:
+        entry = running.session().entry = replace(running.session().entry, options=ALLOWED)
+        assert await answer(running, "108=30|554=demo|925=fresh-one|") == ACCEPTED
+        running.session().entry = replace(entry, password_hash=hashed_password("operator's"))
+        assert (await answer(running, "108=30|554=fresh-one|")).endswith(WRONG)
+        assert await answer(running, "108=30|554=operator's|") == ACCEPTED
+        running.session().entry = replace(entry, participant="BOLT")
+        assert (await answer(running, "108=30|554=fresh-one|")).endswith(WRONG)
+        running.session().entry = entry
+        assert await answer(running, "108=30|554=fresh-one|") == ACCEPTED
+
+
+@on_uvloop
+async def test_a_chosen_password_is_gone_with_its_stream_where_the_operator_has_accepted_that_loss() -> None:
+    async with venue() as running, venue() as without:
+        passwords, entry = Passwords(running.gateway.acceptor.journal_client), running.session().entry
+        await passwords.change(entry, "chosen")
+        assert (await passwords.present(entry)).password_hash == "chosen"
+        passwords._client = without.gateway.acceptor.journal_client
+        assert await passwords.present(entry) == entry
+
+
+@on_uvloop
+async def test_a_logon_in_mid_session_changes_no_password_and_says_so() -> None:
+    async with venue() as running:
+        running.session().entry = replace(running.session().entry, options=ALLOWED)
+        acme = await running.logged_on()
+        acme.number = 1
+        await acme.send(acme.frame("A", "98=0|108=30|141=Y|554=demo|925=fresh-one|"))
+        assert values(await acme.until_closed(), 58) == [f"{NOT_ALLOWED} (connect again to change it)"]
+        assert changes(running) == []
+
+
+@on_uvloop
+async def test_a_refused_logon_changes_no_password() -> None:
+    async with venue() as running:
+        said = await answer(running, "108=30|554=demo|925=fresh-one|")
+        assert said == f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={NOT_ALLOWED}|"
+        running.session().entry = replace(running.session().entry, options=ALLOWED)
+        said = await answer(running, "108=30|554=demo|925=seven-b|")
+        assert "|58=PASSWORD_TOO_SHORT: NewPassword(925) needs at least 8 bytes|" in said
+        said = await answer(running, "108=999|554=demo|925=fresh-one|")
+        assert "|58=INVALID_LOGON_OPTION: " in said
+        await answer(running, "108=30|554=WRONG|925=fresh-one|")
+        assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
+        assert changes(running) == []
+
+
+@on_uvloop
+async def test_whoever_guesses_a_password_is_refused_unchecked_and_keeps_no_member_out() -> None:
+    async with venue(failed_logons=3) as running:
+        for _ in range(4):
+            await answer(running, "108=30|554=WRONG|", address="127.0.0.2")
+        reasons = [entry["reason"] for entry in running.gateway.facts()["refused_logons"]]
+        assert reasons == ["LOGON_REFUSED: credentials do not match (Password(554) is wrong)"] * 3 + [TOO_MANY]
+        assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
+        assert (await answer(running, "108=30|554=demo|", "BOLT-1", "127.0.0.2")).startswith("35=A|")
+        assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
+        # It is known by now, and needs no check.
+        assert (await answer(running, "108=30|554=demo|", address="127.0.0.2")).startswith("35=A|")
+
+
+@pytest.mark.parametrize(
+    ("address", "is_the_same"),
+    [("2001:db8::7", True), ("2001:db8::ffff:7", True), ("2001:db8:0:1::7", False), ("10.1.2.3", False), ("", False)],
+)
+def test_wrong_passwords_count_by_address_and_session_until_their_time_is_over(address: str, is_the_same: bool) -> None:
+    failed = FailedLogons(LogonLimits(failed_logons=2, failed_logons_s=60))
+    for _ in range(2):
+        assert not failed.is_too_many("2001:db8::7", "ACME-1", 61.0)
+        failed.count("2001:db8::7", "ACME-1")
+    assert failed.is_too_many(address, "ACME-1", 119.9) is is_the_same
+    assert not failed.is_too_many(address, "ACME-2", 119.9)
+    assert not failed.is_too_many(address, "ACME-1", 120.0)

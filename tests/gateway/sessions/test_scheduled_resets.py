@@ -1,0 +1,182 @@
+"""Sessions that are reset by schedule: each once for each instant, whoever has it then, or nobody."""
+
+from dataclasses import replace
+
+import pytest
+
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import SessionOptions, reset_schedule_set
+from gateway import run_gateway
+from gateway.clock import instant
+from gateway.fix.instant import Instant
+from tests.gateway.fix_client import FixClient, numbers, utc_now, values
+from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.gateway.order_entry.test_mass_requests_and_disconnects import session_with, tick
+
+_A_DAY_NS = 86_400 * 1_000_000_000
+RESET = "35=5|49=ORDINAL|56={}|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
+LOGON = "35=A|49=ORDINAL|56={}|34={}|52=T|98=0|108=30|"
+
+
+class Days:
+    """The clock by which gateways keep schedules, a number of days ahead."""
+
+    def __init__(self) -> None:
+        self.passed = 0
+
+    def now(self) -> Instant:
+        monotonic, wall = instant()
+        return Instant(monotonic, wall + self.passed * _A_DAY_NS)
+
+
+@pytest.fixture
+def days(monkeypatch: pytest.MonkeyPatch) -> Days:
+    clock = Days()
+    monkeypatch.setattr(run_gateway, "instant", clock.now)
+    return clock
+
+
+async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
+    """As `ordinal run` or `reload` does, for the sessions whose home is sym-1."""
+    end = await running.command("sym-1", "refdata", [encode(reset_schedule_set(schedule))])
+    await until(lambda: running.gateway.facts()["refdata"]["sym-1"] == end)
+
+
+async def back(running: Venue, client: FixClient, number: int, expected: int, told: bool = False) -> FixClient:
+    """A client that comes back with this number, and is answered with the expected one."""
+    client.close()
+    await running.released(client.comp_id)
+    client = await running.connect(client.comp_id, number)
+    await client.log_on()
+    assert await client.frames(1) == [LOGON.format(client.comp_id, expected) + ("141=Y|" if told else "")]
+    return client
+
+
+@on_uvloop
+async def test_who_is_connected_is_logged_out_and_begins_again_with_all_that_it_may_lack(days: Days) -> None:
+    async with venue() as running:
+        await running.set_scopes()
+        await set_schedule(running)
+        acme, copy = await running.logged_on(), await running.logged_on("ACME-DC")
+        await acme.order("A1", "buy 10 ALFA 9.90")
+        assert values([*await acme.frames(1), *await copy.frames(1)], 11) == ["A1", "A1"]
+        running.gateway.reset_sessions()
+        days.passed = 1
+        for _ in range(2):  # who is on its way out is not told again
+            running.gateway.reset_sessions()
+        again = []
+        for client in (acme, copy):
+            assert await client.frames(1) == [RESET.format(client.comp_id, 3)]
+            await client.send(client.frame("5"))
+            assert await client.until_closed() == []
+            again.append(await back(running, client, 1, 1))
+            report = await again[-1].frames(1)
+            assert (numbers(report), values(report, 97), values(report, 11)) == ([2], ["Y"], ["A1"])
+        running.gateway.reset_sessions()
+        for client in again:
+            await back(running, client, 2, 3)
+
+
+@on_uvloop
+async def test_a_scheduled_reset_is_no_disconnect_that_costs_orders(days: Days) -> None:
+    async with venue() as running:
+        await set_schedule(running)
+        session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+        client = await running.logged_on()
+        await client.order("A1", "buy 10 ALFA 9.90")
+        await client.frames(1)
+        days.passed = 1
+        running.gateway.reset_sessions()
+        assert await client.frames(1) == [RESET.format("ACME-1", 3)]
+        await client.send(client.frame("5"))
+        await client.until_closed()
+        await tick(running, 20)
+        client = await back(running, client, 1, 1)
+        await client.send(client.frame("H", "11=A1|55=ALFA|54=1|"))
+        assert values(await client.frames(2), 39) == ["0", "0"]
+
+
+@on_uvloop
+async def test_who_is_away_or_without_a_gateway_begins_again_once_whatever_gateway_it_comes_to(days: Days) -> None:
+    async with venue() as running:
+        await set_schedule(running)
+        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+        assert await acme.log_off() == []
+        await running.kill_gateway()
+        days.passed = 3
+        for number in (1, 3):
+            await running.start_gateway()
+            acme = await back(running, acme, number, number)
+            await acme.log_off()
+            await running.stop_gateway()
+        await running.start_gateway()
+        await back(running, bolt, bolt.number, 1, told=True)
+
+
+@on_uvloop
+async def test_who_was_logged_out_for_a_reset_has_it_once_also_if_the_next_gateway_s_clock_is_slow(
+    days: Days,
+) -> None:
+    async with venue() as running:
+        await set_schedule(running)
+        acme = await running.logged_on()
+        days.passed = 1
+        running.gateway.reset_sessions()
+        assert await acme.frames(1) == [RESET.format("ACME-1", 2)]
+        await running.kill_gateway()
+        days.passed = 0
+        await running.start_gateway()
+        acme = await back(running, acme, 1, 1)
+        days.passed = 1
+        running.gateway.reset_sessions()
+        await back(running, acme, 2, 2)
+
+
+@on_uvloop
+async def test_what_was_before_a_session_or_a_schedule_began_resets_nothing(days: Days) -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        await set_schedule(running)
+        running.gateway.reset_sessions()
+        days.passed = 1
+        bolt = await running.connect("BOLT-1", 7)  # new, and not told to begin again: it is asked for what it has sent
+        await bolt.log_on()
+        assert await bolt.frames(2) == [LOGON.format("BOLT-1", 1), "35=2|49=ORDINAL|56=BOLT-1|34=2|52=T|7=1|16=0|"]
+        running.gateway.reset_sessions()
+        number, bolt.number = bolt.number, 1
+        await bolt.send(bolt.frame("4", f"43=Y|122={utc_now()}|123=Y|36={number}|"))
+        bolt.number = number
+        assert await bolt.heartbeat("A") == ["35=0|49=ORDINAL|56=BOLT-1|34=3|52=T|112=A|"]
+        assert await acme.frames(1) == [RESET.format("ACME-1", 2)]
+
+
+@on_uvloop
+async def test_a_schedule_whose_time_zone_this_system_has_no_more_stops_no_gateway(days: Days) -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        await set_schedule(running, "daily 17:00 Europe/Atlantis")
+        days.passed = 1
+        running.gateway.reset_sessions()
+        assert len(await acme.heartbeat("NO RESET")) == 1
+        days.passed = 0
+        await set_schedule(running)
+        days.passed = 1
+        running.gateway.reset_sessions()
+        assert await acme.frames(1) == [RESET.format("ACME-1", 3)]
+
+
+@on_uvloop
+async def test_who_wants_to_know_is_told_once_before_each_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+    at_noon = 1_767_614_400
+    monkeypatch.setattr(run_gateway, "instant", lambda: Instant(instant().monotonic, at_noon * 1_000_000_000))
+    async with venue() as running:
+        session = running.session()
+        session.entry = replace(session.entry, options=SessionOptions(reset_notice_s=300))
+        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+        await set_schedule(running, "daily 12:05 UTC")
+        running.gateway.announce_resets()
+        said = "148=SESSION_RESET|33=1|58=numbers begin again at 20260105-12:05:00 UTC, in 300 s|"
+        assert await acme.frames(1) == [f"35=B|49=ORDINAL|56=ACME-1|34=2|52=T|{said}"]
+        running.gateway.announce_resets()
+        assert await acme.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=3|52=T|112=A|"]
+        assert await bolt.heartbeat("A") == ["35=0|49=ORDINAL|56=BOLT-1|34=2|52=T|112=A|"]

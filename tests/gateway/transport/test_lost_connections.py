@@ -1,0 +1,210 @@
+"""Connections that end in the middle of anything: their work is done or dropped, never the next connection's."""
+
+import asyncio
+import gc
+import random
+import re
+
+import pytest
+import uvloop
+
+from gateway.sessions.journal import SessionJournal
+from gateway.transport.fix_connection import FixConnection
+from tests.gateway.fix_client import FixClient, numbers, utc_now, values
+from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, on_uvloop, until, venue
+
+EXPECTING = re.compile(r"expecting (\d+) but")
+
+
+@on_uvloop
+async def test_a_logon_with_5000_orders_and_a_reset_socket_leave_each_order_one_outcome_behind_the_next_logon() -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        assert await acme.log_off() == []
+        await running.released()
+        for round_ in range(3):
+            burst = await running.connect(number=running.session().numbers[0])
+            first = burst.number + 1  # the Logon has its number before
+            logon = burst.frame("A", "98=0|108=30|554=demo|")
+            orders = [burst.order_frame(f"R{round_}-{n}", "buy 1 ALFA 9.90") for n in range(5_000)]
+            await burst.send(logon + b"".join(orders))
+            burst.vanish()
+            acme = await logged_on_with_the_number_asked_for(running)
+            taken = acme.number - 1 - first
+            (logon_answer, *reports) = await acme.frames(1 + taken)
+            assert logon_answer.startswith("35=A|")
+            assert values(reports, 150) == ["0"] * taken
+            assert values(reports, 11) == [f"R{round_}-{n}" for n in range(taken)]
+            # Stable: nothing else comes.
+            (answer,) = await acme.heartbeat("STILL THERE")
+            await acme.send(acme.frame("0", f"369={numbers([answer])[0]}|"))  # or the reports would come once more
+            assert running.session().in_flight == 0
+            assert await acme.log_off() == []
+            await running.released()
+
+
+async def logged_on_with_the_number_asked_for(running: Venue) -> FixClient:
+    """As a member does it: whoever is refused without a word, since its last connection is still there, comes again."""
+    number = 1
+    while True:
+        member = await running.connect(number=number)
+        await member.log_on()
+        answer = await member.first_frame()
+        if answer.startswith("35=A|"):
+            return member
+        match = EXPECTING.search(answer)
+        number = int(match[1]) if match is not None else number
+        await member.until_closed()
+
+
+@on_uvloop
+async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_one() -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(500)))
+        await until(lambda: running.session().numbers[0] == 502)
+        acme.vanish()
+        await running.released()
+        sent = running.next_out()
+        acme = await running.again(acme, expected=sent)
+        await acme.send(acme.frame("2", "7=2|16=0|"))
+        frames = [text for text in await acme.until("|11=A499|") if "|150=0|" in text]
+        assert sorted({int(value[1:]) for value in values(frames, 11)}) == list(range(500))
+        assert len(set(values(frames, 17))) == 500
+
+
+@pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
+def test_five_hundred_clients_that_come_trade_and_vanish_get_their_own_bytes_and_leave_nothing(loop: str) -> None:
+    if loop == "uvloop":
+        uvloop.run(churn())
+    else:
+        asyncio.run(churn())
+
+
+async def churn() -> None:
+    # A timer that outlives its connection would keep it for longer than this test waits.
+    async with venue(logon_timeout_s=60) as running:
+        names = [f"{participant}-{number}" for participant in USER_PARTITIONS for number in (1, 2)]
+        gc.collect()
+        gc.disable()
+        journals = sum(isinstance(found, SessionJournal) for found in gc.get_objects())
+        try:
+            await asyncio.gather(*(come_and_go(running, name, random.Random(name)) for name in names))
+            await until(lambda: not running.gateway.acceptor.connections)
+            await until(lambda: not any(isinstance(found, FixConnection) for found in gc.get_objects()))
+            await running.gateway.acceptor.left()
+            assert sum(isinstance(found, SessionJournal) for found in gc.get_objects()) <= journals + len(names)
+        finally:
+            gc.enable()
+        for name in names:
+            # Answers are counted when they are read, and those of a session that is away are read when it comes.
+            member = await running.logged_on(name)
+            await member.order(f"{name}-LAST", "buy 1 GAMA 0.01")
+            check_own(name, await member.until(f"|11={name}-LAST|"))
+            await until(lambda name=name: running.session(name).in_flight == 0)
+
+
+async def come_and_go(running: Venue, name: str, choice: random.Random) -> None:
+    for round_ in range(84):
+        await running.released(name)
+        member = await running.connect(name)
+        end = choice.choice(("silent", "half a logon", "logon unread", "trade", "trade", "trade and log off"))
+        logon = member.frame("A", "98=0|108=30|141=Y|554=demo|")
+        if end == "half a logon":
+            await member.send(logon[: choice.randrange(1, len(logon))])
+        elif end == "logon unread":
+            await member.send(logon)
+        elif end != "silent":
+            await member.send(logon)
+            if not await member.first_frame():
+                continue  # the connection before has been logged on only now
+            await trade(member, f"{name}-{round_}-", choice)
+        if end == "trade and log off":
+            await member.send(member.frame("5"))
+            check_own(name, await member.until("35=5|"))
+        member.vanish() if choice.random() < 0.7 else member.close()
+
+
+async def trade(member: FixClient, prefix: str, choice: random.Random) -> None:
+    count = choice.randrange(1, 20)
+    for number in range(count):
+        side = choice.choice(("buy", "sell"))
+        await member.order(
+            f"{prefix}{number}", f"{side} {choice.randrange(1, 5)} {choice.choice(('ALFA', 'GAMA'))} 9.90"
+        )
+    if choice.random() < 0.7:
+        frames = await member.until("35=A|") + await member.until(f"|11={prefix}{count - 1}|")
+        check_own(member.comp_id, frames)
+        assert numbers(frames) == list(range(1, len(frames) + 1))
+
+
+def check_own(name: str, frames: list[str]) -> None:
+    """Every ClOrdID is one that this session made up."""
+    assert [value for value in values(frames, 11) if not value.startswith(f"{name}-")] == []
+
+
+@on_uvloop
+async def test_orders_behind_a_logon_that_was_never_answered_are_asked_for_again() -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        assert await acme.log_off() == []
+        await running.released()
+        session = running.session()
+        running.disk.held = lambda: session.owned is not None and session.owned.fix.connected
+        member = await running.connect(number=acme.number)
+        await member.send(member.frame("A", "98=0|108=30|554=demo|") + member.order_frame("A1", "buy 10 ALFA 9.90"))
+        await until(lambda: session.owned is not None and session.owned.fix.established)
+        running.connection().abort()
+        running.disk.held = lambda: False
+        running.disk.released.set()
+        again = await running.connect(number=member.number)
+        await again.log_on()
+        answer, asked = await again.frames(2)
+        assert answer.startswith("35=A|")
+        assert asked.startswith("35=2|") and values([asked], 7) == [str(member.number - 1)]
+
+
+@on_uvloop
+async def test_a_session_that_is_left_while_the_venue_grows_is_free_for_other_gateways() -> None:
+    async with venue() as running:
+        acceptor = running.gateway.acceptor
+        acceptor.taker.symbol_partitions = ("sym-1",)
+        acme = await running.logged_on()
+        running.hold_disk("sym-1")
+        await acme.order("A1", "buy 10 ALFA 9.90")
+        await until(lambda: running.session().in_flight)
+        growing = asyncio.create_task(acceptor.grow(SYMBOL_PARTITIONS))
+        claimed = running.sequencer.appenders["sym-2"]
+        await until(lambda: claimed.stream("orders/ACME/ACME-1"))
+        acme.vanish()
+        await running.released()
+        running.disk.held = lambda: False
+        running.disk.released.set()
+        await growing
+        journal = running.sequencer.appenders["session"].stream("ACME-1")
+        assert journal is not None
+        await until(lambda: journal.yielded)
+
+
+@on_uvloop
+async def test_an_error_of_the_gateway_ends_the_connection_and_costs_no_order() -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        owned = running.session().owned
+        assert owned is not None
+        del owned.orders["sym-2"]
+        orders = {"A1": "buy 1 ALFA 9.90", "A2": "buy 1 GAMA 9.90"}
+        await acme.send(b"".join(acme.order_frame(*order) for order in orders.items()))
+        await acme.until_closed()
+        await running.released()
+        acme = await running.connect(number=acme.number)
+        await acme.log_on()
+        told = await acme.until("35=2|")
+        assert "|7=2|16=0|" in told[-1]
+        acme.number = 2
+        again = f"43=Y|122={utc_now()}|"
+        await acme.send(b"".join(acme.order_frame(*order, again) for order in orders.items()))
+        acme.number += 1  # that of the Logon
+        told += await acme.until("|11=A2|")
+        told += await acme.heartbeat("ALL")
+        assert sorted(values(told, 11)) == ["A1", "A2"]

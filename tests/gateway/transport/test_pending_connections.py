@@ -1,0 +1,65 @@
+"""Idle connections do not keep a member out."""
+
+import resource
+from pathlib import Path
+
+import pytest
+
+from tests.gateway.fix_client import FixClient, close_all
+from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.gateway.sessions.test_logon import reasons
+from tests.gateway.transport.test_tls import ask_for_certificates
+from tests.operations.running_demo import running_demo
+
+PER_ADDRESS = (
+    "TOO_MANY_PENDING_CONNECTIONS: more unauthenticated connections from one address than the limit "
+    "`pending_connections` (127.0.0.2)"
+)
+PER_PORT = "TOO_MANY_CONNECTIONS: more connections than the limit `connections` (127.0.0.2)"
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+@pytest.mark.parametrize(
+    ("limits", "reason"), [({"pending_connections": 3}, PER_ADDRESS), ({"connections": 4}, PER_PORT)]
+)
+@on_uvloop
+async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
+    limits: dict[str, int], reason: str, has_tls: bool
+) -> None:
+    async with venue(logon_timeout_s=600, **limits) as running:
+        if has_tls:
+            await ask_for_certificates(running)
+        member = await running.connect()
+        idle = [await FixClient.connect(running.port, address="127.0.0.2") for _ in range(10)]
+        for client in idle[:7]:
+            assert await client.until_closed() == []
+        assert reasons(running) == [(None, reason)] * 7
+        connections = running.gateway.acceptor.connections
+        assert [connection.address for connection in connections] == ["127.0.0.1"] + ["127.0.0.2"] * 3
+        for client in (member, *idle):
+            client.close()
+        await until(lambda: not connections)
+
+
+@on_uvloop
+async def test_authenticated_connections_do_not_count_against_the_address() -> None:
+    async with venue(pending_connections=1) as running:
+        for name in ("ACME-1", "ACME-2", "BOLT-1"):
+            await running.logged_on(name)
+        assert reasons(running) == []
+
+
+@on_uvloop
+async def test_descriptor_exhaustion_is_logged_and_a_member_still_logs_on(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as running:
+        resource.prlimit(running.pids()["gateway-1"], resource.RLIMIT_NOFILE, (64, 64))
+        for _ in range(100):
+            await FixClient.connect(running.port_base + 1, address="127.0.0.2")
+        member = await FixClient.connect(running.port_base + 1)
+        await member.log_on()
+        assert await member.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"]
+        close_all()
+        assert (
+            "FILE_DESCRIPTORS_EXHAUSTED: the gateway is out of file descriptors; raise RLIMIT_NOFILE (`ulimit -n`), "
+            "now 64 (127.0.0.2)"
+        ) in [event.get("reason") for event in running.events()]

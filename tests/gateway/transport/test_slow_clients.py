@@ -1,0 +1,238 @@
+"""A client that does not read costs bounded memory and nobody else's time; one that overfills the venue is not read."""
+
+import asyncio
+
+import pytest
+
+from gateway.sessions.connection_state import ConnectionEnd
+from gateway.transport.fix_connection import FixConnection
+from tests.gateway.fix_client import numbers, utc_now, values
+from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+
+LIMIT = 65_536
+
+
+def unsent(running: Venue) -> int:
+    """Bytes that wait for the client in the gateway's memory."""
+    return running.connection().transport.get_write_buffer_size()
+
+
+@on_uvloop
+async def test_a_client_that_does_not_read_is_owed_its_reports_and_gets_them_all_once_it_reads() -> None:
+    async with venue(outbound_bytes=LIMIT) as running:
+        acme = await running.logged_on(receive_buffer=4_096)
+        bolt = await running.logged_on("BOLT-1")
+        await acme.order("A1", "buy 9000 ALFA 9.90")
+        most = 0
+        for start in range(0, 8_000, 500):
+            await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(start, start + 500)))
+            # Others are served as if nothing was.
+            assert len(await bolt.frames(1_000)) == 1_000
+            most = max(most, unsent(running))
+        assert not running.session().live
+        assert LIMIT < most < 4 * LIMIT
+        reports = []
+        while len(reports) < 8_001:
+            reports += await acme.frames(min(500, 8_001 - len(reports)))
+            assert unsent(running) < 4 * LIMIT
+        assert values(reports, 14) == [str(n) for n in range(8_001)]
+        assert numbers(reports) == list(range(2, 8_003))
+        await until(lambda: running.session().live)
+
+
+@on_uvloop
+async def test_a_client_that_asks_and_does_not_read_the_answers_is_not_read_either() -> None:
+    async with venue(outbound_bytes=LIMIT) as running:
+        acme = await running.logged_on(receive_buffer=4_096)
+        asking = asyncio.create_task(acme.send(b"".join(acme.frame("1", f"112=TEST{n}|") for n in range(20_000))))
+        await until(lambda: "outbound_bytes" in running.connection()._held)
+        most = unsent(running)
+        assert most < 16 * LIMIT
+        answers = await acme.frames(20_000)
+        await asking
+        assert values(answers, 112) == [f"TEST{n}" for n in range(20_000)]
+
+
+async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
+    """A client that reads nothing has its session ended by us; our end of its connection."""
+    acme = await running.logged_on(receive_buffer=4_096)
+    bolt = await running.logged_on("BOLT-1")
+    await acme.order("A1", "buy 9000 ALFA 9.90")
+    await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000)))
+    await bolt.frames(4_000)
+    stuck = running.connection()
+    assert unsent(running) > 0
+    stuck.log_out("enough", ConnectionEnd.LOST)
+    stuck.release("outbound_bytes")
+    await acme.send(acme.frame("5"))
+    await running.released()
+    return stuck
+
+
+@on_uvloop
+async def test_thousands_of_messages_refused_at_one_moment_cost_nobody_the_gateway() -> None:
+    async with venue() as running:
+        client = await running.connect()
+        burst = client.frame("A", "98=0|108=30|141=Y|554=demo|")
+        await client.send(burst + b"".join(client.frame("V", "262=M1|") for _ in range(6_000)))
+        refusals = (await client.frames(6_001))[1:]
+        assert numbers(refusals) == list(range(2, 6_002))
+        await client.send(client.frame("2", "7=2|16=0|"))
+        assert await client.frames(6_000) == [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in refusals]
+
+
+@on_uvloop
+async def test_thousands_of_mass_requests_that_wait_for_their_answers_cost_nobody_the_gateway() -> None:
+    async with venue(in_flight_orders=5_000) as running:
+        client = await running.logged_on()
+        await running.stop_client("matcher")
+        names = [f"MASS-CANCEL-{number}" for number in range(5_000)]
+        asking = asyncio.create_task(
+            client.send(b"".join(client.frame("q", f"11={name}|530=7|60={utc_now()}|") for name in names))
+        )
+        await until(lambda: "in_flight_orders" in running.connection()._held)
+        running.start_matcher()
+        answers = await client.frames(5_000)
+        await asking
+        assert (values(answers, 11), set(values(answers, 531))) == (names, {"7"})
+
+
+@on_uvloop
+async def test_a_client_that_never_reads_does_not_keep_its_session_from_the_next_connection(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("gateway.transport.fix_connection.LAST_WORDS_S", 1_000)
+    async with venue(outbound_bytes=LIMIT) as running:
+        stuck = await end_with_megabytes_unsent(running)
+        again = await running.connect(number=running.session().numbers[0])
+        await again.log_on()
+        await again.until("35=A|")
+        assert stuck in running.gateway.acceptor.connections
+
+
+@on_uvloop
+async def test_a_client_that_never_reads_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gateway.transport.fix_connection.LAST_WORDS_S", 0.01)
+    async with venue(outbound_bytes=LIMIT) as running:
+        stuck = await end_with_megabytes_unsent(running)
+        await until(lambda: stuck not in running.gateway.acceptor.connections)
+
+
+@on_uvloop
+async def test_at_in_flight_orders_the_client_is_not_read_until_half_of_them_are_answered() -> None:
+    async with venue(in_flight_orders=100) as running:
+        acme = await running.logged_on()
+        await running.stop_client("matcher")
+        orders = b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(12_000))
+        sending = asyncio.create_task(acme.send(orders))
+        await until(lambda: "in_flight_orders" in running.connection()._held)
+        held_at = running.session().in_flight
+        assert 100 <= held_at < 6_000
+        running.start_matcher()
+        reports = await acme.frames(12_000)
+        await sending
+        assert values(reports, 11) == [f"A{n}" for n in range(12_000)]
+        assert running.session().in_flight == 0
+        assert running.connection()._held == set()
+
+
+@on_uvloop
+async def test_neither_logging_on_again_nor_a_reset_makes_room_for_more_orders_in_flight() -> None:
+    async with venue(in_flight_orders=100) as running:
+        acme = await running.logged_on()
+        await running.stop_client("matcher")
+        await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(250)))
+        await until(lambda: running.session().in_flight == 250)
+        running.connection().abort()
+        acme = await running.logged_on()
+        await acme.send(b"".join(acme.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(200)))
+        await until(lambda: running.connection()._held == {"in_flight_orders"})
+        assert running.session().in_flight == 250
+        running.start_matcher()
+        reports = await acme.frames(450)
+        assert values(reports, 11) == [f"A{n}" for n in range(250)] + [f"B{n}" for n in range(200)]
+        assert running.session().in_flight == 0
+
+
+@on_uvloop
+async def test_a_session_uses_no_more_numbers_than_its_next_owner_would_skip_while_the_disk_is_slow() -> None:
+    async with venue(unsettled_numbers=100) as running:
+        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+        await acme.order("A1", "buy 9000 ALFA 9.90")
+        await acme.frames(1)
+        await acme.log_off()
+        await bolt.send(b"".join(bolt.order_frame(f"B{number}", "sell 1 ALFA 9.90") for number in range(1_000)))
+        await bolt.frames(2_000)
+        await running.released()
+        journal = running.sequencer.appenders["session"].stream("ACME-1")
+        logged_on = journal.end + 2  # where the session stands then, and the answer's number
+        running.disk.released.clear()
+        running.disk.held = lambda: journal.end > logged_on
+        acme = await running.again(acme, expected=4)
+        await until(lambda: running.fix().next_out > 50)
+        fills = await acme.frames(50)
+        for _ in range(100):
+            await asyncio.sleep(0)
+        assert running.fix().next_out <= 4 + 100
+        running.disk.held = lambda: False
+        running.disk.released.set()
+        assert values(fills + await acme.frames(950), 14) == [str(filled) for filled in range(1, 1_001)]
+
+
+@on_uvloop
+async def test_what_a_client_asks_for_uses_no_more_numbers_either() -> None:
+    async with venue(unsettled_numbers=100) as running:
+        client = await running.logged_on()
+        running.hold_disk("session")
+        while "unsettled_numbers" not in running.connection()._held:
+            await client.heartbeat("A")
+        asking = asyncio.create_task(client.send(b"".join(client.frame("1", f"112=B{n}|") for n in range(1_000))))
+        for _ in range(100):
+            await asyncio.sleep(0)
+        assert running.fix().next_out < 2 + 100
+        running.disk.held = lambda: False
+        running.disk.released.set()
+        await asking
+        answers = await client.frames(1_000)
+        assert values(answers, 112) == [f"B{number}" for number in range(1_000)]
+        await until(lambda: not running.connection()._held and running.session().live)
+
+
+@on_uvloop
+async def test_thousands_of_orders_that_end_at_once_use_no_more_numbers_either() -> None:
+    async with venue(unsettled_numbers=8_200) as running:
+        client = await running.logged_on()
+        for start in range(0, 9_000, 3_000):
+            names = range(start, start + 3_000)
+            await client.send(b"".join(client.order_frame(f"A{name}", "buy 1 ALFA 9.90") for name in names))
+            await client.frames(3_000)
+        owned = running.session().owned
+        assert owned is not None
+        await until(lambda: owned.unsettled_numbers == 0 and running.session().live)
+        journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
+        end = journal.end
+        running.disk.released.clear()
+        running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # reports wait for the rest
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        canceled = await client.frames(8_000)
+        assert owned.unsettled_numbers <= 8_200
+        running.disk.held = lambda: False
+        running.disk.released.set()
+        canceled += await client.until("35=r|")
+        assert (len(set(values(canceled, 11))), values(canceled[-1:], 533)) == (9_001, ["9000"])
+
+
+@on_uvloop
+async def test_a_client_that_reads_nothing_is_gone_when_it_is_silent_however_much_of_it_is_in_flight() -> None:
+    async with venue(outbound_bytes=LIMIT, in_flight_orders=100) as running:
+        acme = await running.logged_on(heart_bt_int=1, receive_buffer=4_096)
+        bolt = await running.logged_on("BOLT-1")
+        await acme.order("A", "buy 9000 ALFA 9.90")
+        await acme.frames(1)
+        await running.stop_client("matcher")
+        running.start_matcher(("sym-1",))
+        await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 GAMA 9.90") for n in range(100)))
+        await until(lambda: running.connection()._held == {"in_flight_orders"})
+        await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000)))
+        await until(lambda: running.connection()._held == {"in_flight_orders", "outbound_bytes"})
+        await running.released()

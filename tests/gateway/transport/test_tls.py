@@ -1,0 +1,50 @@
+"""Whoever fails at the TLS handshake is refused like others: the reason is told to the operator."""
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from pathlib import Path
+
+import trustme
+
+from exchange.streams.tls import TlsEntry, client_context, server_context
+from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+
+
+async def ask_for_certificates(running: Venue) -> Path:
+    """Start the gateway anew, with TLS; the authority that is trusted on both sides."""
+    authority, path = trustme.CA(), running.directory / "authority.pem"
+    authority.cert_pem.write_to_path(path)
+    certificate = running.directory / "venue.pem"
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(certificate)
+    running.tls = TlsEntry(str(certificate), str(certificate), str(path))
+    await running.stop_gateway()
+    await running.start_gateway()
+    return path
+
+
+def test_tls_1_2_is_the_oldest_whatever_the_system_allows(tmp_path: Path) -> None:
+    certificate = tmp_path / "venue.pem"
+    trustme.CA().issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(certificate)
+    context = server_context(TlsEntry(str(certificate), str(certificate)))
+    assert context.minimum_version == ssl.TLSVersion.TLSv1_2
+
+
+@on_uvloop
+async def test_a_handshake_that_fails_is_a_refused_logon_with_its_reason() -> None:
+    async with venue() as running:
+        path = await ask_for_certificates(running)
+        refused = running.gateway.acceptor.refused_logons
+        with contextlib.suppress(OSError):  # with TLS 1.3 the client learns it when it reads
+            reader, writer = await asyncio.open_connection("127.0.0.1", running.port, ssl=client_context(path, None))
+            writer.close()
+            assert await reader.read() == b""
+        await until(lambda: len(refused) == 1)
+        with socket.create_connection(("127.0.0.1", running.port)) as plain:
+            plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
+            await until(lambda: len(refused) == 2)
+        assert [logon["reason"] for logon in refused] == [
+            "TLS_FAILED: the TLS handshake has failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
+            "TLS_FAILED: the TLS handshake has failed (WRONG_VERSION_NUMBER)",
+        ]

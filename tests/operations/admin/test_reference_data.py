@@ -1,0 +1,279 @@
+"""Reference data: what the venue lacks is published, what was published never changes."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import (
+    CONFIG,
+    copy_scope_set,
+    day_end_set,
+    instrument_added,
+    limit_set,
+    participant_added,
+    reset_schedule_set,
+    session_added,
+    session_removed,
+)
+from exchange.symbol_partition.reference_data import ReferenceData, decode_reference_data
+from operations.admin.reference_data import (
+    configured_entries,
+    missing_at_start,
+    missing_entries,
+    missing_records,
+    read_entries,
+)
+from operations.config.drop_copy_scopes import missing_scopes
+from operations.config.loader import load_venue
+from operations.errors import ConfigError
+from tests.operations.venues import DEMO, demo_venue, write_demo
+
+HASHES = demo_venue().password_hashes
+SYM_1: list[ReferenceData] = [
+    limit_set("remembered_orders", 100_000),
+    day_end_set(0),
+    instrument_added("ALFA", (1, 2, 1, 0), 1_000_000),
+    instrument_added("BETA", (1, 2, 1, 0), 1_000_000),
+    participant_added("ACME", "user-1"),
+    participant_added("BOLT", "user-2"),
+    participant_added("CRUX", "user-1"),
+]
+EPSI = instrument_added("EPSI", (5, 2, 1, 0), 1_000, 250, "ana", "listed")
+DUNE = participant_added("DUNE", "user-2", "ana", "joined")
+DUNE_1 = session_added("DUNE-1", "DUNE", "order_entry", "$argon2id$", "ana", "")
+EPSI_TEXT = """
+[[instrument]]
+symbol = "EPSI"
+partition = "sym-1"
+tick = "0.05"
+lot = "1"
+largest_order = 1000
+price_band = "2.5"
+"""
+
+
+def test_an_empty_venue_lacks_all_that_the_config_has() -> None:
+    assert missing_entries(demo_venue(), "sym-1", []) == SYM_1
+    assert configured_entries(demo_venue(), "sym-1") == SYM_1
+
+
+def test_a_second_start_publishes_no_reference_data() -> None:
+    assert missing_entries(demo_venue(), "sym-1", SYM_1) == []
+
+
+def test_a_start_that_was_cut_short_publishes_the_rest() -> None:
+    assert missing_entries(demo_venue(), "sym-1", SYM_1[:2]) == SYM_1[2:]
+
+
+def test_what_the_config_adds_is_published(tmp_path: Path) -> None:
+    file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
+    assert missing_entries(load_venue(file), "sym-1", SYM_1) == [participant_added("DUNE", "user-2")]
+
+
+def test_a_partition_that_the_config_gains_is_told_of_every_participant_that_another_knows() -> None:
+    published = {"sym-1": [*SYM_1, EPSI, DUNE, DUNE_1], "sym-2": []}
+    missing = missing_at_start(demo_venue(), published)
+    assert missing == {"sym-1": [], "sym-2": [*configured_entries(demo_venue(), "sym-2"), DUNE]}
+
+
+def test_a_participant_that_the_config_has_by_now_is_told_elsewhere_as_it_was_added(tmp_path: Path) -> None:
+    file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
+    missing = missing_at_start(load_venue(file), {"sym-1": [*SYM_1, DUNE], "sym-2": []})
+    assert missing == {"sym-1": [], "sym-2": [*configured_entries(demo_venue(), "sym-2"), DUNE]}
+
+
+DUNE_1_TEXT = """
+[[participant]]
+name = "DUNE"
+user_partition = "user-2"
+
+[[session]]
+comp_id = "DUNE-1"
+participant = "DUNE"
+purpose = "order_entry"
+home_partition = "sym-1"
+"""
+
+
+def with_dune_1(directory: Path) -> Path:
+    """The demo config with DUNE-1, whose password is another than the one that it was added with."""
+    file = write_demo(directory, append=DUNE_1_TEXT)
+    with (directory / "demo.credentials.toml").open("a") as credentials:
+        credentials.write(f'DUNE-1 = "{HASHES["ACME-1"]}"\n')
+    return file
+
+
+def test_a_session_that_a_command_added_has_the_config_s_password_once_the_config_has_it(tmp_path: Path) -> None:
+    venue = load_venue(with_dune_1(tmp_path))
+    removed = session_removed("DUNE-1", "config", "")
+    assert missing_entries(venue, "sym-1", [*SYM_1, DUNE, DUNE_1]) == [removed]
+    sym_2 = configured_entries(demo_venue(), "sym-2")
+    assert missing_at_start(venue, {"sym-1": [*SYM_1, DUNE, DUNE_1], "sym-2": sym_2})["sym-1"] == [removed]
+
+
+def test_a_removed_session_is_no_entry_until_it_is_added_again() -> None:
+    removed, again = session_removed("DUNE-1", "ana", ""), DUNE_1._replace(password_hash="$argon2id$2")
+    for records, standing in (([DUNE, DUNE_1, removed], [DUNE]), ([DUNE, DUNE_1, removed, again], [DUNE, again])):
+        assert read_entries(demo_venue(), "sym-1", [*map(encode, records)]) == standing
+
+
+def refused(file: Path, *added: ReferenceData) -> list[str]:
+    with pytest.raises(ConfigError) as caught:
+        missing_entries(load_venue(file), "sym-1", [*SYM_1, *added])
+    return [line.replace(f"{file.parent}/", "") for line in caught.value.lines]
+
+
+def test_a_changed_entry_is_refused_naming_the_key(tmp_path: Path) -> None:
+    file = write_demo(
+        tmp_path,
+        ('day_end = "00:00"', 'day_end = "22:30"'),
+        ('tick = "0.01"\nlot = "1"', 'tick = "0.05"\nlot = "10"\nprice_band = "7.50"'),
+        ('name = "BOLT"\nuser_partition = "user-2"', 'name = "BOLT"\nuser_partition = "user-1"'),
+        append="[limits]\nremembered_orders = 5\n",
+    )
+    assert refused(file) == [
+        "venue.toml: limits.remembered_orders: changed to 5; allowed: as published, 100000",
+        'venue.toml: venue.day_end: changed to "22:30"; allowed: as published, "00:00"',
+        'venue.toml: instrument[ALFA].tick: changed to "0.05"; allowed: as published, "0.01"',
+        'venue.toml: instrument[ALFA].lot: changed to "10"; allowed: as published, "1"',
+        'venue.toml: instrument[ALFA].price_band: changed to "7.5"; allowed: as published, none',
+        'venue.toml: participant[BOLT].user_partition: changed to "user-1"; allowed: as published, "user-2"',
+    ]
+
+
+def test_a_session_that_a_command_added_is_in_the_config_as_it_is_or_not_at_all(tmp_path: Path) -> None:
+    file = with_dune_1(tmp_path)
+    changed = 'comp_id = "DUNE-1"\nparticipant = "ACME"\nthrottle = true\n'
+    file.write_text(file.read_text().replace('comp_id = "DUNE-1"\nparticipant = "DUNE"\n', changed))
+    assert refused(file, DUNE, DUNE_1) == [
+        'venue.toml: session[DUNE-1].participant: changed to "ACME"; allowed: as published, "DUNE"',
+        "venue.toml: session[DUNE-1].throttle: changed to true; allowed: as published, false",
+    ]
+    file.write_text(
+        file.read_text().replace(
+            f'{changed}purpose = "order_entry"\nhome_partition = "sym-1"',
+            f'{changed}purpose = "order_entry"\nhome_partition = "sym-2"',
+        )
+    )
+    assert refused(file, DUNE, DUNE_1) == [
+        'venue.toml: session[DUNE-1].home_partition: changed to "sym-2"; allowed: as published, "sym-1"',
+    ]
+
+
+def test_an_entry_taken_out_is_refused(tmp_path: Path) -> None:
+    file = write_demo(
+        tmp_path,
+        ('day_end = "00:00"', ""),
+        (
+            '[[instrument]]\nsymbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000\n',
+            "",
+        ),
+    )
+    assert refused(file) == [
+        'venue.toml: venue.day_end: missing; allowed: what sym-1 was told, day_end = "00:00"',
+        "venue.toml: instrument[ALFA]: missing; allowed: what sym-1 was told, "
+        'tick = "0.01", lot = "1", largest_order = 1000000',
+    ]
+
+
+def test_an_entry_moved_to_another_partition_is_refused(tmp_path: Path) -> None:
+    file = write_demo(
+        tmp_path,
+        ('symbol = "ALFA"\npartition = "sym-1"', 'symbol = "ALFA"\npartition = "sym-2"'),
+        append=EPSI_TEXT.replace("sym-1", "sym-2"),
+    )
+    assert refused(file, EPSI) == [
+        'venue.toml: instrument[ALFA].partition: changed to "sym-2"; allowed: as published, "sym-1"',
+        'venue.toml: instrument[EPSI].partition: changed to "sym-2"; allowed: as published, "sym-1"',
+    ]
+
+
+def test_what_the_operator_added_may_be_missing_in_the_config_or_added_to_it_as_it_is(tmp_path: Path) -> None:
+    published = [*SYM_1, EPSI, DUNE, DUNE_1]
+    assert missing_entries(demo_venue(), "sym-1", published) == []
+    assert missing_entries(load_venue(write_demo(tmp_path, append=EPSI_TEXT)), "sym-1", published) == []
+    changed = write_demo(tmp_path, append=EPSI_TEXT.replace("2.5", "3"))
+    assert refused(changed, EPSI, DUNE) == [
+        'venue.toml: instrument[EPSI].price_band: changed to "3"; allowed: as published, "2.5"'
+    ]
+
+
+def test_what_the_operator_s_entries_need_stays_in_the_config(tmp_path: Path) -> None:
+    assert refused(write_demo(tmp_path), participant_added("DUNE", "user-3", "ana"), DUNE_1) == [
+        "venue.toml: partition.user-3: missing; allowed: to keep it, as participant[DUNE] is told there",
+    ]
+
+
+def test_a_venue_without_passwords_does_not_go_on_where_something_was_traded() -> None:
+    file = DEMO.with_name("certification.toml")
+    with pytest.raises(ConfigError) as refused:
+        missing_entries(load_venue(file), "sym-1", [EPSI])
+    why = "has been traded here; allowed with --echo: a data directory of its own"
+    assert refused.value.lines == (f"{file}: instrument[EPSI]: {why}",)
+
+
+def test_reference_data_of_a_later_version_is_refused(tmp_path: Path) -> None:
+    venue = demo_venue()
+    with pytest.raises(ConfigError) as caught:
+        read_entries(venue, "sym-1", [*map(encode, SYM_1), encode((39, "halt"))])
+    assert caught.value.lines == (f"{venue.file}: sym-1 holds reference data that this version cannot read",)
+
+
+def test_the_scope_of_a_drop_copy_is_published_when_it_has_changed() -> None:
+    venue = demo_venue()
+    acme = copy_scope_set("ACME-DC", ("ACME",), (), (), CONFIG, "")
+    crux = copy_scope_set("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
+    assert missing_scopes(venue, "sym-1", []) == [acme, crux]
+    other = copy_scope_set("ACME-DC", ("ACME", "BOLT"), (), (), "ada", "")
+    assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux))]) == []
+    assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux, other))]) == [acme]
+
+
+def test_a_schedule_of_resets_is_published_when_it_has_changed(tmp_path: Path) -> None:
+    without, daily = demo_venue(), replace(demo_venue(), session_reset="daily 17:00 UTC")
+    told = {name: [*map(encode, configured_entries(without, name))] for name in ("sym-1", "sym-2")}
+    told["sym-1"] += map(encode, missing_scopes(without, "sym-1", []))
+    told["sym-2"] += map(encode, missing_scopes(without, "sym-2", []))
+    for payloads in told.values():
+        payloads.append(encode(limit_set("stall_timeout_ms", 3_000)))
+    assert missing_records(without, told) == {"sym-1": [], "sym-2": []}
+    news = reset_schedule_set("daily 17:00 UTC")
+    assert missing_records(daily, told) == {"sym-1": [news], "sym-2": [news]}
+    told["sym-1"].append(encode(news))
+    assert missing_records(daily, told) == {"sym-1": [], "sym-2": [news]}
+    assert missing_records(without, told) == {"sym-1": [reset_schedule_set("")], "sym-2": []}
+
+
+def test_a_changed_stall_timeout_is_published() -> None:
+    venue = demo_venue()
+    published = {"sym-1": [*map(encode, missing_records(venue, {"sym-1": []})["sym-1"])]}
+    changed = replace(venue, limits={**venue.limits, "stall_timeout_ms": 900})
+    assert missing_records(changed, published) == {"sym-1": [limit_set("stall_timeout_ms", 900)]}
+
+
+def test_the_scope_of_a_copy_that_reads_projections_is_theirs(tmp_path: Path) -> None:
+    text = """
+[projection.desk]
+partition = "user-1"
+copies_participants = ["CRUX"]
+copies_accounts = ["HOUSE"]
+
+[projection.bolts]
+partition = "user-2"
+copies_sessions = ["BOLT-1"]
+
+[[account]]
+name = "HOUSE"
+participant = "ACME"
+
+[process.projector]
+runs = ["projection:desk:a", "projection:bolts:a"]
+"""
+    named = 'comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ncopies_projections = ["desk", "bolts"]'
+    (scope, _) = missing_scopes(load_venue(write_demo(tmp_path, named, append=text)), "sym-1", [])
+    read = (("desk", "ACME"), ("desk", "CRUX"), ("bolts", "BOLT"))
+    assert scope == copy_scope_set("ACME-DC", ("CRUX",), (("HOUSE", "ACME"),), (("BOLT-1", "BOLT"),), CONFIG, "", read)
+    assert decode_reference_data(encode(scope)) == scope
+    assert decode_reference_data(encode(scope[:7])) == scope._replace(projections=())

@@ -1,0 +1,60 @@
+"""How far what was published reaches into the input: what a decision about decoders may still change lies behind it."""
+
+from pathlib import Path
+
+from exchange.decoding.rederive import rederive
+from exchange.records.codec import encode
+from exchange.records.platform.projection import not_projected
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
+from exchange.streams.local.storage.log_reader import open_log
+from exchange.symbol_partition.drop_copy_scope import Scope
+from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, make_projection
+from operations.history.published_output import consequences_end
+from tests.operations.derived_log import write_derived_log
+from tests.operations.written_log import write_log
+
+
+def order(number: int, side: Side) -> bytes:
+    return encode(new_order(1, number, f"C{number}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 10, 1050))
+
+
+def ends(directory: Path) -> tuple[int, int]:
+    log = open_log(directory)
+    return consequences_end(log, "matcher", "sym-1"), consequences_end(log, "partitioner", "sym-1")
+
+
+async def test_a_trade_follows_from_the_taker_and_its_reports_from_the_tape(tmp_path: Path) -> None:
+    orders = [("sym-1", "orders/ACME/ACME-1", None, [order(1, Side.SELL), order(2, Side.BUY)])]
+    await write_log(tmp_path, orders)
+    assert ends(tmp_path) == (0, 0)
+    directory = tmp_path / "derived"
+    directory.mkdir()
+    await write_derived_log(directory, orders)
+    records = [(record.position, record.stream) for record in open_log(directory).records("sym-1")]
+    assert records[-5:] == [(7, "orders/ACME/ACME-1"), (8, "streams"), (9, "tape"), (10, "tape"), (11, "tape")]
+    assert ends(directory) == (8, 12)
+
+
+async def test_a_beacon_follows_from_its_heartbeat(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, [("sym-1", "clock", "a", [TICK_PAYLOAD] * 3)])
+    assert ends(tmp_path) == (0, 13)
+
+
+async def test_a_projection_of_a_scope_follows_from_the_records_that_it_repeats(tmp_path: Path) -> None:
+    orders = [order(1, Side.SELL), order(2, Side.SELL)]
+    await write_derived_log(tmp_path, [("sym-1", "orders/ACME/ACME-1", None, orders), ("sym-1", "clock", "a", [b""])])
+    entry = ProjectionEntry("user-1", "user-1", SCOPE, Scope.of(("ACME",), (), ()).encoded())
+    records = list(open_log(tmp_path).records("user-1"))
+    told = [(record.position, record.stream) for record in records if record.stream != "streams"]
+    assert told == [(1, "sym-1/ACME"), (2, "sym-1/ACME"), (4, "sym-1/*")]
+    derived = [
+        ("user-1", it.stream, "a", [it.payload]) for it in rederive(lambda: make_projection("desk", entry), records)
+    ]
+    for made, end in ((1, 2), (2, 3), (3, 5)):
+        await write_log(tmp_path, derived[:made])
+        assert consequences_end(open_log(tmp_path), "projection.desk", "user-1") == end
+    unread = encode(not_projected("user-1", "sym-1/ACME", 1))
+    await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [unread])])
+    assert consequences_end(open_log(tmp_path), "projection.other", "user-1") == 3
+    assert consequences_end(open_log(tmp_path), "partitioner", "sym-1") == 15

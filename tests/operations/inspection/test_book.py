@@ -1,0 +1,121 @@
+"""The book is what a matcher has after the records below a position: read-only, from the log alone."""
+
+from io import StringIO
+from pathlib import Path
+
+import pytest
+from rich.console import Console
+
+from exchange.records.codec import encode
+from exchange.records.positions import End
+from exchange.records.trading.operator_commands import instrument_halted
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
+from operations.errors import UnreachableError, WrongUseError
+from operations.inspection.book import BookView, PriceLevel, print_book, view_book
+from tests.operations.derived_log import REFDATA
+from tests.operations.venues import demo_venue
+from tests.operations.written_log import write_log
+
+ORDERS = "orders/ACME/ACME-1"
+
+
+def order(number: int, side: Side, quantity: int, price: int) -> bytes:
+    return encode(
+        new_order(1, number, f"C{number}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, quantity, price)
+    )
+
+
+ENTERED = [
+    order(1, Side.BUY, 7, 1040),
+    order(2, Side.SELL, 100, 1060),
+    order(3, Side.SELL, 20, 1060),
+    order(4, Side.SELL, 5, 1055),
+    order(5, Side.BUY, 15, 1060),
+]
+FIRST = 6
+"""Where the first order stands: behind the reference data and the records that bind two streams."""
+
+
+async def write_orders(directory: Path) -> None:
+    halt = encode(instrument_halted("ALFA", "ops", "test"))
+    await write_log(directory, [*REFDATA, ("sym-1", ORDERS, None, ENTERED), ("sym-1", "operator", None, [halt])])
+
+
+def view(
+    directory: Path, symbol: str = "ALFA", as_of: int | None = None, settled: dict[str, End] | None = None
+) -> BookView:
+    return view_book(demo_venue(), directory, settled or {}, symbol, as_of, lambda name, done, total: None)
+
+
+async def test_a_book_is_shown_as_of_any_position(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    bid = PriceLevel("10.40", "7", 1)
+    books = {position: view(tmp_path, as_of=position) for position in (0, FIRST, FIRST + 1, FIRST + 4, FIRST + 5)}
+    assert books == {
+        0: BookView("ALFA", End(0), (), (), halted=False),
+        FIRST: BookView("ALFA", End(FIRST), (), (), halted=False),
+        FIRST + 1: BookView("ALFA", End(FIRST + 1), (bid,), (), halted=False),
+        FIRST + 4: BookView(
+            "ALFA", End(FIRST + 4), (bid,), (PriceLevel("10.55", "5", 1), PriceLevel("10.60", "120", 2)), halted=False
+        ),
+        FIRST + 5: BookView("ALFA", End(FIRST + 5), (bid,), (PriceLevel("10.60", "110", 2),), halted=False),
+    }
+
+
+async def test_the_default_is_the_settled_end(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    assert view(tmp_path).position == FIRST + 7
+    assert view(tmp_path).halted
+    assert view(tmp_path, settled={"sym-1": End(FIRST + 1)}) == view(tmp_path, as_of=FIRST + 1)
+
+
+async def test_json_has_decimal_texts_best_first(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    assert view(tmp_path, as_of=FIRST + 4).to_json() == {
+        "symbol": "ALFA",
+        "position": FIRST + 4,
+        "halted": False,
+        "bids": [{"price": "10.40", "quantity": "7", "orders": 1}],
+        "asks": [{"price": "10.55", "quantity": "5", "orders": 1}, {"price": "10.60", "quantity": "120", "orders": 2}],
+    }
+    assert view(tmp_path).to_json()["halted"] is True
+
+
+async def test_people_see_both_sides_beside_each_other(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    assert [shown(view(tmp_path, as_of=FIRST + 4)), shown(view(tmp_path)), shown(view(tmp_path, "BETA"))] == [
+        [
+            "ALFA at position 10",
+            "orders  quantity    bid    ask  quantity  orders",
+            "     1         7  10.40  10.55         5       1",
+            "                         10.60       120       2",
+        ],
+        [
+            "ALFA at position 13, halted",
+            "orders  quantity    bid    ask  quantity  orders",
+            "     1         7  10.40  10.60       110       2",
+        ],
+        [
+            "BETA at position 13",
+            "orders  quantity      bid      ask  quantity  orders",
+            "                  no bids  no asks",
+        ],
+    ]
+
+
+def shown(book: BookView) -> list[str]:
+    out = StringIO()
+    print_book(book, Console(file=out, width=100))
+    return [line.rstrip() for line in out.getvalue().splitlines()]
+
+
+async def test_what_there_is_no_book_of_is_refused_with_what_is_allowed(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    with pytest.raises(WrongUseError) as unknown:
+        view(tmp_path, "NOPE")
+    assert unknown.value.lines == (f"{demo_venue().file}: no instrument NOPE; allowed: ALFA, BETA",)
+    with pytest.raises(WrongUseError) as beyond:
+        view(tmp_path, as_of=14)
+    assert beyond.value.lines == ("--as-of: 14 is beyond the end of sym-1; allowed: 0 to 13",)
+    with pytest.raises(UnreachableError):
+        view(tmp_path / "none")

@@ -1,0 +1,45 @@
+"""The status for a human: what the venue says, line by line."""
+
+from io import StringIO
+
+from rich.console import Console
+
+from operations.inspection.status import print_status
+
+
+def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
+    status = {
+        "health": {"status": "ok", "checks": []},
+        "processes": [], "partitions": [], "clocks": [], "sessions": [],
+        "decoders": [
+            {"name": "matcher", "partition": "sym-1", "tag": "a", "position": 7, "input_end": 9, "version": "1"}
+        ],
+        "installed_versions": {"matcher": "2"},
+        "history": [{"sequencer": "sequencer", "history": "archive", "free_point": 5, "segments": 3}],
+        "halted": [{"symbol": "X", "partition": "p"}],
+        "refused_logons": [
+            {"time": 1_700_000_000_000_000_000 + 1_000_000_000 * second, "session": session, "reason": "NO ([/x])"}
+            for second, session in enumerate(("[red]\x1b[2J", None, "[red]\x1b[2J", "[red]\x1b[2J"))
+        ],
+    }  # fmt: skip
+    out = StringIO()
+    print_status(status, Console(file=out, width=100))
+    assert [line.rstrip() for line in out.getvalue().splitlines()] == [
+        "health: ok",
+        "decoders",
+        "name     partition  tag  position  behind  version",
+        "matcher  sym-1      a    7         2       1",
+        "installed versions",
+        "decoder  version",
+        "matcher  2",
+        "old history",
+        "sequencer  history  segments",
+        "sequencer  archive  3",
+        "halted instruments",
+        "symbol  partition",
+        "X       p",
+        "refused logons",
+        "last                         times  session       reason",
+        "2023-11-14T22:13:21.000000Z  1      -             NO ([/x])",
+        r"2023-11-14T22:13:23.000000Z  3      [red]\x1b[2J  NO ([/x])",
+    ]

@@ -1,0 +1,239 @@
+"""A trace has every record that an order caused or that named it, and none of another order."""
+
+from io import StringIO
+from pathlib import Path
+
+import pytest
+from rich.console import Console
+
+from exchange.records.codec import decode, encode
+from exchange.records.positions import End
+from exchange.records.trading.operator_commands import cancel_on_behalf
+from exchange.records.trading.order_entry import (
+    OrderType,
+    Side,
+    TimeInForce,
+    cancel_order,
+    new_order,
+    replace_order,
+    sent_again,
+    status_request,
+)
+from exchange.records.trading.reference_data import instrument_added, limit_set, participant_added
+from operations.errors import CheckFailedError, WrongUseError
+from operations.inspection.trace import Traced, print_trace, trace_order
+from tests.operations.derived_log import write_derived_log
+from tests.operations.venues import demo_venue
+from tests.operations.written_log import Writes
+
+ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
+BUY, SELL = Side.BUY, Side.SELL
+
+
+def order(number: int, cl_ord_id: str, side: Side, quantity: int, symbol: str = "ALFA") -> bytes:
+    return encode(new_order(1, number, cl_ord_id, None, symbol, side, OrderType.LIMIT, TimeInForce.DAY, quantity, 1050))
+
+
+def replace(number: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
+    return encode(
+        replace_order(
+            1, number, cl_ord_id, orig_cl_ord_id, None, None, "ALFA", SELL, OrderType.LIMIT, None, quantity, 1050
+        )
+    )
+
+
+ORDERS: Writes = [
+    ("sym-1", ACME, None, [order(1, "A1", SELL, 100), order(2, "A2", SELL, 100)]),  # 6, 7
+    ("sym-1", BOLT, None, [order(1, "A1", BUY, 40)]),  # 9, behind the binding of its stream
+    ("sym-1", ACME, None, [replace(3, "A3", "A1", 90)]),  # 10
+    ("sym-1", ACME, None, [encode(cancel_order(1, 4, "A4", "A1", None, "ALFA", SELL))]),  # 11: by an id it had
+    ("sym-1", ACME, None, [encode(status_request(1, 5, "S1", "A3", None, "ALFA", SELL))]),  # 12
+    ("sym-1", ACME, None, [encode(status_request(1, 6, "S2", "A3", None, "ALFA", BUY))]),  # 13: the wrong side
+    ("sym-1", BOLT, None, [encode(cancel_order(1, 2, "B2", "A1", None, "ALFA", BUY))]),  # 14: BOLT's own A1
+    ("sym-1", "operator", None, [encode(cancel_on_behalf(6, "ops", "asked"))]),  # 16
+    ("sym-1", ACME, None, [encode(cancel_order(1, 7, "A7", "NONE", 6, "ALFA", SELL))]),  # 17: too late
+]
+
+
+def trace(directory: Path, order_id: str, settled: dict[str, End] | None = None) -> list[Traced]:
+    return trace_order(demo_venue(), directory, settled or {}, order_id, lambda name, done, total: None)[0]
+
+
+def outline(traced: list[Traced]) -> list[str]:
+    return [
+        f"{entry.partition} {entry.record.stream} {entry.kind} {entry.exec_id or '-'} "
+        f"{'-' if entry.request is None else ' '.join(map(str, entry.request))}"
+        for entry in traced
+    ]
+
+
+async def test_everything_about_an_order_is_found_in_order(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, ORDERS)
+    answers = [
+        "order_accepted sym-1-6-0 ACME-1 1 1",
+        "trade sym-1-9-1 -",
+        "order_replaced sym-1-10-0 ACME-1 1 3",
+        "cancel_refused - ACME-1 1 4",
+        "order_status - ACME-1 1 5",
+        "status_unknown - ACME-1 1 6",
+        "order_canceled sym-1-16-0 -",
+        "cancel_refused - ACME-1 1 7",
+    ]
+    assert outline(trace(tmp_path, "sym-1-6")) == [
+        f"sym-1 {ACME} new_order - ACME-1 1 1",
+        f"sym-1 {ACME} replace_order - ACME-1 1 3",
+        f"sym-1 {ACME} cancel_order - ACME-1 1 4",
+        f"sym-1 {ACME} status_request - ACME-1 1 5",
+        f"sym-1 {ACME} status_request - ACME-1 1 6",
+        "sym-1 operator cancel_on_behalf - -",
+        f"sym-1 {ACME} cancel_order - ACME-1 1 7",
+        *(f"sym-1 tape {answer}" for answer in answers),
+        *(f"user-1 sym-1/ACME {answer}".replace(" trade ", " fill ") for answer in answers),
+    ]
+
+
+async def test_the_taker_has_its_own_half_and_no_request_of_another_participant(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, ORDERS)
+    traced = trace(tmp_path, "sym-1-9")
+    assert outline(traced) == [
+        f"sym-1 {BOLT} new_order - BOLT-1 1 1",
+        f"sym-1 {BOLT} cancel_order - BOLT-1 1 2",
+        "sym-1 tape order_accepted sym-1-9-0 BOLT-1 1 1",
+        "sym-1 tape trade sym-1-9-2 -",
+        "sym-1 tape cancel_refused - BOLT-1 1 2",
+        "user-2 sym-1/BOLT order_accepted sym-1-9-0 BOLT-1 1 1",
+        "user-2 sym-1/BOLT fill sym-1-9-2 -",
+        "user-2 sym-1/BOLT cancel_refused - BOLT-1 1 2",
+    ]
+    trade = traced[3].fields
+    assert (trade["participant"], trade["last_quantity"], trade["leaves"]) == ("BOLT", 40, 0)
+
+
+def again(request: bytes, may_be_known: bool = False) -> bytes:
+    return encode(sent_again(None, "ALFA", 1, 2, 0, may_be_known, decode(request)))
+
+
+async def test_an_order_that_was_sent_again_is_found_like_any_other(tmp_path: Path) -> None:
+    requests = [
+        again(order(1, "A1", SELL, 100)),  # 6
+        again(replace(2, "A2", "A1", 90)),
+        again(order(3, "A2", SELL, 100), may_be_known=True),
+        again(order(4, "A4", SELL, 100), may_be_known=True),
+    ]
+    await write_derived_log(tmp_path, [("sym-1", ACME, None, requests)])
+    traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-6", lambda name, done, total: None)
+    answers = [
+        "order_accepted sym-1-6-0 ACME-1 1 1",
+        "order_replaced sym-1-7-0 ACME-1 1 2",
+        "order_status - ACME-1 1 3",
+    ]
+    assert outline(traced) == [
+        f"sym-1 {ACME} sent_again - ACME-1 1 1",
+        f"sym-1 {ACME} sent_again - ACME-1 1 2",
+        f"sym-1 {ACME} sent_again - ACME-1 1 3",
+        *(f"sym-1 tape {answer}" for answer in answers),
+        *(f"user-1 sym-1/ACME {answer}" for answer in answers),
+    ]
+    out = StringIO()
+    print_trace(traced[:1], units, Console(file=out))
+    shown = out.getvalue().splitlines()[1]
+    terms = "side=SELL symbol=ALFA order_type=LIMIT time_in_force=DAY quantity=100 price=10.50"
+    assert shown.endswith(f"kind=new_order cl_ord_id=A1 {terms}")
+    with pytest.raises(CheckFailedError) as caught:
+        trace(tmp_path, "sym-1-8")  # was answered with the state of the first
+    assert caught.value.lines == ("sym-1-8: no order has this OrderID",)
+
+
+async def test_an_order_at_the_same_position_of_another_partition_is_another_one(tmp_path: Path) -> None:
+    gama = [encode(instrument_added("GAMA", (1, 2, 1, 0), 1_000)), encode(participant_added("BOLT", "user-2"))]
+    orders = [order(number, f"B{number}", SELL, 10, "GAMA") for number in range(1, 5)]  # 4 to 7
+    await write_derived_log(tmp_path, [*ORDERS[:1], ("sym-2", "refdata", None, gama), ("sym-2", BOLT, None, orders)])
+    assert outline(trace(tmp_path, "sym-1-6")) == [
+        f"sym-1 {ACME} new_order - ACME-1 1 1",
+        "sym-1 tape order_accepted sym-1-6-0 ACME-1 1 1",
+        "user-1 sym-1/ACME order_accepted sym-1-6-0 ACME-1 1 1",
+    ]
+    assert outline(trace(tmp_path, "sym-2-6")) == [
+        f"sym-2 {BOLT} new_order - BOLT-1 1 3",
+        "sym-2 tape order_accepted sym-2-6-0 BOLT-1 1 3",
+        "user-2 sym-2/BOLT order_accepted sym-2-6-0 BOLT-1 1 3",
+    ]
+
+
+async def test_an_id_that_was_forgotten_and_used_again_is_another_order_s(tmp_path: Path) -> None:
+    forget = encode(limit_set("remembered_orders", 1))
+    ended = [
+        encode(new_order(1, n, f"A{n}", None, "ALFA", BUY, OrderType.MARKET, TimeInForce.DAY, 5, None))
+        for n in range(1, 5)
+    ]
+    again = [order(5, "A1", SELL, 9), encode(cancel_order(1, 6, "A6", "A1", None, "ALFA", SELL))]
+    await write_derived_log(tmp_path, [("sym-1", "refdata", None, [forget]), ("sym-1", ACME, None, [*ended, *again])])
+    assert outline(trace(tmp_path, "sym-1-7")) == [
+        f"sym-1 {ACME} new_order - ACME-1 1 1",
+        "sym-1 tape order_accepted sym-1-7-0 ACME-1 1 1",
+        "sym-1 tape order_canceled sym-1-7-1 -",
+        "user-1 sym-1/ACME order_accepted sym-1-7-0 ACME-1 1 1",
+        "user-1 sym-1/ACME order_canceled sym-1-7-1 -",
+    ]
+    assert outline(trace(tmp_path, "sym-1-11"))[1] == f"sym-1 {ACME} cancel_order - ACME-1 1 6"
+
+
+async def test_people_see_prices_and_tools_the_whole_record(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, ORDERS[:1])
+    traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-7", lambda name, done, total: None)
+    out = StringIO()
+    print_trace(traced, units, Console(file=out, width=80))
+    lines = [line.split() for line in out.getvalue().splitlines()]
+    assert [line[:3] + line[4:] for line in lines] == [
+        ["partition", "position", "stream", "kind", "ExecID", "session", "epoch", "MsgSeqNum", "says"],
+        [
+            "sym-1", "7", f"{ACME}[1]", "new_order", "-", "ACME-1", "1", "2", "cl_ord_id=A2", "side=SELL",
+            "symbol=ALFA", "order_type=LIMIT", "time_in_force=DAY", "quantity=100", "price=10.50",
+        ],
+        ["sym-1", "10", "tape[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2"],
+        ["user-1", "2", "sym-1/ACME[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2"],
+    ]  # fmt: skip
+    first = traced[0].to_json()
+    assert {key: first[key] for key in ("partition", "position", "exec_id", "request")} == {
+        "partition": "sym-1", "position": 7, "exec_id": None,
+        "request": {"session": "ACME-1", "session_epoch": 1, "msg_seq_num": 2},
+    }  # fmt: skip
+    assert first["payload"]["price"] == 1050
+
+
+async def test_a_terminal_has_the_columns_that_fit(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, ORDERS[:1])
+    traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-7", lambda name, done, total: None)
+
+    def shown(width: int) -> list[str]:
+        out = StringIO()
+        print_trace(traced, units, Console(file=out, width=width, force_terminal=True, color_system=None))
+        return [line.rstrip() for line in out.getvalue().splitlines()]
+
+    assert shown(80) == [
+        "partition  position  kind            says",
+        "sym-1      7         new_order       cl_ord_id=A2 side=SELL symbol=ALFA",
+        "                                     order_type=LIMIT time_in_force=DAY",
+        "                                     quantity=100 price=10.50",
+        "sym-1      10        order_accepted",
+        "user-1     2         order_accepted",
+    ]
+    assert shown(130)[0].split() == ["partition", "position", "time", "kind", "ExecID", "session", "says"]
+    assert len(shown(300)) == 4
+
+
+async def test_what_is_not_settled_is_not_told(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, ORDERS)
+    settled = {"sym-1": End(10), "user-1": End(0)}
+    assert outline(trace(tmp_path, "sym-1-6", settled)) == [f"sym-1 {ACME} new_order - ACME-1 1 1"]
+
+
+async def test_an_id_that_is_none_is_told_from_one_that_no_order_has(tmp_path: Path) -> None:
+    await write_derived_log(tmp_path, ORDERS)
+    for malformed in ("x", "sym-1", "sym-9-1", "user-1-1", "sym-1-01", "sym-1--1"):
+        with pytest.raises(WrongUseError):
+            trace(tmp_path, malformed)
+    for absent in ("sym-1-0", "sym-1-10", "sym-1-99999", "sym-2-1"):
+        with pytest.raises(CheckFailedError) as caught:
+            trace(tmp_path, absent)
+        assert caught.value.lines == (f"{absent}: no order has this OrderID",)

@@ -1,0 +1,60 @@
+"""A member whose connection broke: it logs on anew and sends again, under its ClOrdID, whatever had no answer."""
+
+import re
+from collections import Counter
+from pathlib import Path
+
+from bench.load_client import LoadClient, LoadSession
+from bench.order_program import OrderProgram
+from exchange.records.codec import decode
+from exchange.records.kinds import Kind
+from exchange.records.trading.trade_tape import STREAM, OrderAccepted
+from exchange.streams.local.storage.log_reader import open_log
+
+CL_ORD_ID = re.compile(r"(?:^|\x01)11=([^\x01]+)\x01")
+ANSWERED = re.compile(rb"\x0111=([^\x01]+)\x01")
+
+
+def without_an_answer(client: LoadClient, program: OrderProgram) -> OrderProgram:
+    """The requests of a run that broke off which were not sent, or not answered: most of them in no book."""
+    rest = OrderProgram(program.prefix, program.sessions)
+    for number, session in enumerate(client.sessions):
+        answered = answered_ids(session)
+        for body, kind in zip(program.bodies[number], program.kinds[number], strict=True):
+            if id_of(body) not in answered:
+                rest.bodies[number].append(body)
+                rest.kinds[number].append(kind)
+                rest.turns.append(number)
+    return rest
+
+
+def answered_ids(session: LoadSession) -> set[str]:
+    """The ClOrdIDs that a session has had any report of."""
+    received = b"".join(chunk for _, chunk in session.arrivals)
+    return {found.decode() for found in ANSWERED.findall(received)}
+
+
+def id_of(body: str) -> str:
+    """ClOrdID(11) of a request."""
+    found = CL_ORD_ID.search(body)
+    assert found is not None
+    return found[1]
+
+
+def order_ids(program: OrderProgram) -> Counter[str]:
+    """The ClOrdIDs of the NewOrderSingle(D) among a program's requests."""
+    return Counter(
+        id_of(body)
+        for bodies, kinds in zip(program.bodies, program.kinds, strict=True)
+        for body, kind in zip(bodies, kinds, strict=True)
+        if kind == ord("D")
+    )
+
+
+def accepted_ids(data: Path) -> Counter[str]:
+    """The ClOrdIDs of all orders that the tapes of a stopped venue have as accepted."""
+    log = open_log(data)
+    tapes = (
+        decode(record.payload) for name in ("sym-1", "sym-2") for record in log.records(name) if record.stream == STREAM
+    )
+    return Counter(OrderAccepted(*fields).cl_ord_id for fields in tapes if fields[0] == Kind.ORDER_ACCEPTED)
