@@ -37,7 +37,7 @@ soak: $(INSTALLED_TEST) system-packages bytecode
 golden: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.golden $(if $(NEW_INPUTS),--new-inputs)
 
-# The matcher against its slow twin for as long as one likes: make oracle STEPS=1000000 SEED=100
+# The matcher against its slow replica for as long as one likes: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)
 	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/exchange/symbol_partition/matching/test_matcher_against_oracle.py
 

@@ -60,7 +60,7 @@ async def _enter(client: LoadClient, orders: int, entered: int) -> int:
 
 async def _read_again(venue: VenueProcess) -> int:
     """How many records the copy that has most to read would read again if it started now."""
-    copies = [copy for name in RESTARTED for copy in (await venue.facts(name))["decoders"]]
+    copies = [copy for name in RESTARTED for copy in (await venue.status(name))["decoders"]]
     return max(copy["position"] - copy["checkpoint"] for copy in copies)
 
 

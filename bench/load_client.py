@@ -188,7 +188,7 @@ class LoadClient:
 
     @classmethod
     async def connect(cls, host: str, port: int, comp_ids: Sequence[str]) -> "LoadClient":
-        """Log all sessions on; LoadError when one is refused."""
+        """Log all sessions on; LoadError when one is rejected."""
         loop = asyncio.get_running_loop()
         sessions: list[LoadSession] = []
         try:

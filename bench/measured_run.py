@@ -39,7 +39,7 @@ class MeasuredRun:
             "orders_per_second": round(reports.orders_per_second),
             "reports": reports.reports,
             "trades": reports.trades,
-            "refused": reports.refused,
+            "rejected": reports.rejected,
             "cpu_us_per_order": self.cpu_per_order(),
             "answer_us": delays(reports),
         }

@@ -123,12 +123,12 @@ async def restart_seconds(venue: VenueProcess, name: str) -> float:
         await asyncio.sleep(0.01)
         try:
             edges = {
-                part["name"]: part["levels"]["sequenced"] for part in (await venue.facts("sequencer"))["partitions"]
+                part["name"]: part["levels"]["sequenced"] for part in (await venue.status("sequencer"))["partitions"]
             }
-            facts = await venue.facts(name)
+            status = await venue.status(name)
         except (OSError, TimeoutError, ValueError):
             continue
-        if facts["pid"] != killed and all(copy["position"] >= edges[copy["partition"]] for copy in facts["decoders"]):
+        if status["pid"] != killed and all(copy["position"] >= edges[copy["partition"]] for copy in status["decoders"]):
             return round(time.monotonic() - start, 3)
     raise VenueError(f"{name} is still behind {RESTART_DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
 

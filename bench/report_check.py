@@ -11,7 +11,7 @@ from bench.load_client import LoadClient, LoadSession
 from bench.order_program import OrderProgram
 
 Fields = dict[bytes, bytes]
-NEW, REFUSED, CANCELED, TRADED = b"0", b"8", b"4", b"F"
+NEW, REJECTED, CANCELED, TRADED = b"0", b"8", b"4", b"F"
 
 
 class ReportError(AssertionError):
@@ -19,7 +19,7 @@ class ReportError(AssertionError):
 
 
 @dataclass(slots=True)
-class OrderState:
+class OrdStatus:
     """An order as its reports tell it."""
 
     symbol: bytes
@@ -33,7 +33,7 @@ class RunReports:
     """A run's outcome. Times are nanoseconds of one clock; `answer_delays` are those of NewOrderSingle(D) only."""
 
     requests: int = 0
-    refused: int = 0
+    rejected: int = 0
     reports: int = 0
     trades: int = 0
     first_send: int = 0
@@ -91,7 +91,7 @@ def check_run(client: LoadClient, program: OrderProgram, trades: bool = True) ->
     """
     result = RunReports(requests=len(program))
     ledger = _Ledger()
-    orders: dict[bytes, tuple[int, OrderState]] = {}
+    orders: dict[bytes, tuple[int, OrdStatus]] = {}
     for number, session in enumerate(client.sessions):
         _read_session(number, session, program, result, orders, ledger)
     result.first_send = min(session.sends[0][0] for session in client.sessions if session.sends)
@@ -111,7 +111,7 @@ def _read_session(
     session: LoadSession,
     program: OrderProgram,
     result: RunReports,
-    orders: dict[bytes, tuple[int, OrderState]],
+    orders: dict[bytes, tuple[int, OrdStatus]],
     ledger: _Ledger,
 ) -> None:
     kinds = program.kinds[number]
@@ -122,16 +122,16 @@ def _read_session(
     for arrived, fields in _reports(session):
         result.reports += 1
         exec_type = fields.get(b"150", b"")
-        if fields[b"35"] == b"9" or b"41" in fields or exec_type in (NEW, REFUSED):
+        if fields[b"35"] == b"9" or b"41" in fields or exec_type in (NEW, REJECTED):
             index = int(fields[b"11"][-6:])
             answered[index] += 1
             result.answers.append((sent_at[index], arrived))
             if kinds[index] == ord("D"):
                 result.answer_delays.append(arrived - sent_at[index])
-        if exec_type == REFUSED:
-            result.refused += 1
+        if exec_type == REJECTED:
+            result.rejected += 1
         elif exec_type == NEW:
-            state = OrderState(fields.get(b"55", b""), fields[b"54"], leaves=int(fields[b"151"]))
+            state = OrdStatus(fields.get(b"55", b""), fields[b"54"], leaves=int(fields[b"151"]))
             orders[fields[b"11"]] = (number, state)
         elif exec_type:
             _follow_order(fields, orders, ledger, result)
@@ -142,7 +142,7 @@ def _read_session(
 
 
 def _follow_order(
-    fields: Fields, orders: dict[bytes, tuple[int, OrderState]], ledger: _Ledger, result: RunReports
+    fields: Fields, orders: dict[bytes, tuple[int, OrdStatus]], ledger: _Ledger, result: RunReports
 ) -> None:
     traded = fields[b"150"] == TRADED
     if traded:

@@ -18,7 +18,7 @@ from typing import Any
 from bench.loopback_ports import HOST, free_port_base
 from bench.network_config import Network
 from bench.venue_config import CONFIG, DROP_COPY_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS
-from exchange.telemetry.status import Facts, ask_facts
+from exchange.telemetry.status import ProcessStatus, fetch_status
 
 OPEN_DEADLINE_S = 60.0
 STOP_DEADLINE_S = 30.0
@@ -42,9 +42,9 @@ class VenueProcess:
         self.order_entry_port = port_base + ORDER_ENTRY_OFFSET
         self.drop_copy_port = port_base + DROP_COPY_OFFSET
 
-    async def facts(self, process: str) -> Facts:
+    async def status(self, process: str) -> ProcessStatus:
         """What a process tells of itself; OSError, TimeoutError or ValueError when it does not answer."""
-        return await ask_facts(self.data / "run" / f"{process}.sock")
+        return await fetch_status(self.data / "run" / f"{process}.sock")
 
     async def processes(self) -> dict[str, int]:
         """Process ids by name, the supervisor `node` included."""
@@ -52,7 +52,7 @@ class VenueProcess:
         return found | {"node": self._supervisor.pid}
 
     async def _supervised(self) -> list[dict[str, Any]]:
-        entries: list[dict[str, Any]] = (await self.facts("node"))["processes"]
+        entries: list[dict[str, Any]] = (await self.status("node"))["processes"]
         return entries
 
     async def wait_until_open(self, without: str = "") -> None:

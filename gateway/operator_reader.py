@@ -8,7 +8,7 @@ from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.reference_data import (
-    CopyScopeSet,
+    DropCopyScopeSet,
     InstrumentAdded,
     LimitSet,
     ParticipantAdded,
@@ -107,7 +107,7 @@ class OperatorReader:
             elif isinstance(added, SessionRemoved):
                 self.sessions.pop(added.session, None)
                 self._on_changed(added.session)
-            elif isinstance(added, CopyScopeSet):
+            elif isinstance(added, DropCopyScopeSet):
                 scope = Scope.of(added.participants, added.accounts, added.sessions, added.projections)
                 self.copy_scopes.setdefault(added.session, []).append((run.sequencing_time, scope))
                 self._on_changed(added.session)

@@ -13,7 +13,7 @@ from exchange.hosting.process import (
     add_partitions,
     freeze_memory,
     run_process,
-    sequencer_facts,
+    sequencer_status,
     serve,
     stream_clients,
 )
@@ -21,23 +21,23 @@ from exchange.hosting.process_config import GatewayEntry, ProcessConfig, Session
 from exchange.records.trading.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.tls import server_context
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from gateway.clock import instant
-from gateway.drop_copy.acceptor import TAKEN_TYPES, CopyAcceptor, CopyTaker
+from gateway.drop_copy.acceptor import TAKEN_TYPES, DropCopyAcceptor, DropCopySessionAcquirer
 from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.echo.acceptor import EchoAcceptor, EchoTaker
+from gateway.echo.acceptor import EchoAcceptor, EchoSessionAcquirer
 from gateway.echo.replies import ECHOED_TYPES
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.operator_reader import OperatorReader, reference_data_known
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
-from gateway.reports.dispatcher import Delivery
+from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.replay_pacer import ReplayPacer
 from gateway.reports.stall_detector import StallDetector
-from gateway.sessions.acquirer import Taker
-from gateway.sessions.context import ServedSession
+from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.context import SessionContext
 from gateway.sessions.credentials import LogonLimits
 from gateway.sessions.journal import Resets
 from gateway.sessions.passwords import first_password
@@ -74,7 +74,11 @@ class Gateway:
         presences = CancelOnDisconnect(config.name, self._clients, self._limits.presence_answer_s)
         taken = ECHOED_TYPES if entry.echoes else _TAKEN
         taking = entry.comp_id, self._clients, entry.symbol_partitions, self._limits, taken
-        taker = EchoTaker(*taking, reset_on_logon=entry.reset_on_logon) if entry.echoes else Taker(*taking)
+        taker = (
+            EchoSessionAcquirer(*taking, reset_on_logon=entry.reset_on_logon)
+            if entry.echoes
+            else SessionAcquirer(*taking)
+        )
         pacer = ReplayPacer(self._limits.replay_loop_percent, lambda: instant().monotonic)
         self.acceptor = (EchoAcceptor if entry.echoes else Acceptor)(
             entry.comp_id,
@@ -91,13 +95,13 @@ class Gateway:
             self._resets_of,
             pacer,
         )
-        self.copies = CopyAcceptor(
+        self.copies = DropCopyAcceptor(
             entry.comp_id,
             self._sessions("drop_copy"),
             self._deliveries,
             self._feed_names,
             self._clients,
-            CopyTaker(entry.comp_id, self._clients, entry.symbol_partitions, self._limits, TAKEN_TYPES),
+            DropCopySessionAcquirer(entry.comp_id, self._clients, entry.symbol_partitions, self._limits, TAKEN_TYPES),
             order_entry,
             presences,
             self._limits,
@@ -106,12 +110,12 @@ class Gateway:
             self._resets_of,
             pacer,
             scopes_of=self._scopes_of,
-            delivery_of=self._delivery_of,
+            dispatcher_of=self._dispatcher_of,
         )
         self._acceptors = {"order_entry": self.acceptor, "drop_copy": self.copies}
         """By purpose of their sessions."""
 
-    def _sessions(self, purpose: str) -> dict[str, ServedSession]:
+    def _sessions(self, purpose: str) -> dict[str, SessionContext]:
         return {
             session.comp_id: self._served(session, self._entry.user_partitions[session.participant])
             for session in self._entry.sessions
@@ -121,23 +125,23 @@ class Gateway:
     def _scopes_of(self, session: SessionEntry) -> ScopeHistory:
         return ScopeHistory(self._references[session.home_partition].copy_scopes.get(session.comp_id, ()))
 
-    def _delivery_of(self, participant: str) -> Delivery | None:
+    def _dispatcher_of(self, participant: str) -> ReportDispatcher | None:
         """What reads a participant's streams, or those that a projection has of it, `ACME/desk`."""
         owner = participant.partition("/")[0]
         partitions = (reader.participants.get(owner, "") for reader in self._references.values())
-        deliveries = (self._deliveries[name] for name in partitions if name in self._deliveries)
-        return next((delivery for delivery in deliveries if delivery.ready.is_set()), None)
+        dispatchers = (self._deliveries[name] for name in partitions if name in self._deliveries)
+        return next((dispatcher for dispatcher in dispatchers if dispatcher.ready.is_set()), None)
 
-    def _delivery(self, user_partition: str) -> Delivery:
-        return Delivery(
+    def _delivery(self, user_partition: str) -> ReportDispatcher:
+        return ReportDispatcher(
             user_partition, self._clients[user_partition], self._feed_names, StallDetector(self._references)
         )
 
-    def _served(self, entry: SessionEntry, user_partition: str) -> ServedSession:
+    def _served(self, entry: SessionEntry, user_partition: str) -> SessionContext:
         throttle = Throttle(self._limits) if entry.options.throttle else None
         committed = entry.options.committed
         level = committed if committed is not None and committed > self._config.settle_level else None
-        return ServedSession(entry, user_partition, throttle=throttle, level=level)
+        return SessionContext(entry, user_partition, throttle=throttle, level=level)
 
     # --- what the operator does at run time
 
@@ -214,7 +218,7 @@ class Gateway:
             if not self.acceptor.listening:
                 continue
             now = instant()
-            detectors = [delivery.stalls for delivery in self._deliveries.values()]
+            detectors = [dispatcher.stalls for dispatcher in self._deliveries.values()]
             stalled = sorted({name for each in detectors for name in each.stalled_partitions(now.monotonic)})
             if stalled and stalled != self._stalled_partitions:
                 log.error("gate closed", stalled_partitions=stalled, limit="stall_timeout_ms")
@@ -260,8 +264,8 @@ class Gateway:
         """
         entry = self._entry
         await reference_data_known(self._references, frozenset(session.participant for session in entry.sessions))
-        for delivery in self._deliveries.values():
-            await delivery.ready.wait()
+        for dispatcher in self._deliveries.values():
+            await dispatcher.ready.wait()
         if self._opening:
             await asyncio.wait(self._opening.values())
         # A gateway that starts during a stall must not accept orders.
@@ -282,7 +286,9 @@ class Gateway:
         acceptors = self._acceptors.values()
         for acceptor in acceptors:
             acceptor.close_port()
-        await asyncio.gather(*(each.log_out_all(SessionRefusal.VENUE_STOPS.text(), _LOGOUT_S) for each in acceptors))
+        await asyncio.gather(
+            *(each.log_out_all(SessionRejectReason.VENUE_STOPS.text(), _LOGOUT_S) for each in acceptors)
+        )
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOGOUT_S):
                 await asyncio.gather(*(acceptor.left() for acceptor in acceptors))
@@ -296,30 +302,30 @@ class Gateway:
         for client in self._distinct:
             await client.close()
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """What the facts socket answers."""
         acceptors = list(self._acceptors.values())
-        refusals: Counter[str] = Counter()
+        rejections: Counter[str] = Counter()
         for acceptor in acceptors:
-            refusals.update(acceptor.refusals())
-        refused = sorted((logon for each in acceptors for logon in each.refused_logons), key=itemgetter("time"))
+            rejections.update(acceptor.rejections())
+        rejected = sorted((logon for each in acceptors for logon in each.rejected_logons), key=itemgetter("time"))
         return {
             "ready": self.acceptor.listening and all(client.connected for client in self._distinct),
-            "sequencers": sequencer_facts(self._config, self._clients),
+            "sequencers": sequencer_status(self._config, self._clients),
             "sessions": [
-                _session_facts(self._config.name, session)
+                _session_status(self._config.name, session)
                 for acceptor in acceptors
                 for session in acceptor.sessions.values()
             ],
-            "refused_logons": refused,
+            "rejected_logons": rejected,
             "refdata": {name: reader.end for name, reader in self._references.items()},
             "operator": {name: reader.commands_end for name, reader in self._references.items()},
-            "user_partitions": {name: delivery.facts() for name, delivery in self._deliveries.items()},
+            "user_partitions": {name: dispatcher.status() for name, dispatcher in self._deliveries.items()},
             "stalled_partitions": self._stalled_partitions,
             "full_ports": [acceptor.port for acceptor in acceptors if acceptor.is_full()],
-            "refusals": dict(refusals),
+            "rejections": dict(rejections),
             "counters": {
-                "logons_refused": sum(acceptor.logons_refused for acceptor in acceptors),
+                "logons_rejected": sum(acceptor.logons_rejected for acceptor in acceptors),
                 "connections": sum(len(acceptor.connections) for acceptor in acceptors),
             },
         }
@@ -329,7 +335,7 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
     """Open the port, serve until told to stop; then Logout to all."""
     assert config.gateway is not None
     gateway = Gateway(config, config.gateway)
-    facts_server = await serve(config, gateway.facts, stop, gateway.grow)
+    status_server = await serve(config, gateway.status, stop, gateway.grow)
     gateway.start()
     loop = asyncio.get_running_loop()
     opening = loop.create_task(gateway.open())
@@ -350,7 +356,7 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
         awake.cancel()
         schedule.cancel()
         stalls.cancel()
-        facts_server.close()
+        status_server.close()
         await gateway.close()
     return 0
 
@@ -366,7 +372,7 @@ def _limits(config: ProcessConfig, kind: type[_Kind]) -> _Kind:
     return kind(**{name: value for name, value in config.limits.items() if name in names})
 
 
-def _session_facts(gateway: str, session: ServedSession) -> Facts:
+def _session_status(gateway: str, session: SessionContext) -> ProcessStatus:
     """Its numbers are null when it has never been at this gateway."""
     next_in, next_out = session.numbers
     return {

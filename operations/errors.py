@@ -28,13 +28,13 @@ class NotProvedError(CommandError):
     exit_code = 4
 
 
-class WrongUseError(CommandError):
+class UsageError(CommandError):
     """The command line or the config asks for something that is not allowed."""
 
     exit_code = 2
 
 
-class ConfigError(WrongUseError):
+class ConfigError(UsageError):
     """A config that no venue can be run from. One line per fault, each with file, key and what is allowed."""
 
 

@@ -26,7 +26,7 @@ def cut_of(checkpoint: Checkpoint) -> Cut:
 class CutSchedule:
     """When a copy takes a cut: between two runs of its input that a multiple of either interval lies between.
 
-    That is a function of the input alone, so twins cut at the same positions and their snapshots can be compared.
+    That is a function of the input alone, so replicas cut at the same positions and their snapshots can be compared.
     """
 
     def __init__(self, records: int, seconds: int) -> None:

@@ -31,7 +31,7 @@ class Decisions(NamedTuple):
     """The decisions that decoders of one kind obey on one partition."""
 
     quarantined: frozenset[int] = frozenset()
-    """Positions of the input that are refused unread."""
+    """Positions of the input that are rejected unread."""
     stretches: tuple[Stretch, ...] = ()
     suspended: bool = False
 

@@ -32,7 +32,7 @@ class Decoder(Protocol):
         """Whether records of this stream are input. A decoder does not read its own output streams."""
 
     def apply(self, record: Record) -> Sequence[Draft]:
-        """The whole consequence of one record. Total: a bad input gives a refusal record, never an exception."""
+        """The whole consequence of one record. Total: a bad input gives a rejection record, never an exception."""
 
     def outputs(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
@@ -42,7 +42,7 @@ class Decoder(Protocol):
         A payload with where it goes. `apply` is this with names, and nothing else.
         """
 
-    def refuse_unread(
+    def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """The whole consequence of a quarantined record: who asked is answered, and nothing else happens.

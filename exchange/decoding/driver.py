@@ -18,7 +18,7 @@ from exchange.streams.local.client import StreamClient
 from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from exchange.streams.local.stream_writer import StreamWriter
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 log = logger()
 
@@ -31,7 +31,7 @@ class DecoderDriver:
 
     `clients` maps each partition to the client of the sequencer that it is homed on. Nothing is read before `start`.
 
-    A record that crashes the decoder crashes it again after every restart, and its twin too. So the copy stands still
+    A record that crashes the decoder crashes it again after every restart, and its replica too. So the copy stands still
     before it, and its process lives on with whatever else it runs, until the operator has decided.
     """
 
@@ -154,7 +154,7 @@ class DecoderDriver:
             return False
         return not isinstance(decision, PositionQuarantined) or decision.position >= self._runner.applied
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """How far this copy has come; `position` and `input_end` are ends. `stopped` says why it stands still.
 
         `checkpoint_hold_ns` is the longest time for which taking a checkpoint has held it up.
@@ -170,7 +170,7 @@ class DecoderDriver:
             "version": decoder.version,
             "rewinds": self._rewinds,
             "stopped": self._stopped,
-            **self._checkpointer.facts(),
+            **self._checkpointer.status(),
             "checkpoint_hold_ns": self._longest_hold_ns,
             "age_ns": time.monotonic_ns() - self._received_ns,
         }

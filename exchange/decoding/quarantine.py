@@ -37,15 +37,15 @@ class _UnderQuarantine:
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         if position in self._positions:
-            return self.refuse_unread(position, stream, stream_position, event_time, sequencing_time, payload)
+            return self.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
         if position > self._last:
             self.outputs = self._decoder.outputs
         return self._decoder.outputs(position, stream, stream_position, event_time, sequencing_time, payload)
 
-    def refuse_unread(
+    def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        return self._decoder.refuse_unread(position, stream, stream_position, event_time, sequencing_time, payload)
+        return self._decoder.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
 
     def snapshot(self) -> Iterator[Part]:
         return self._decoder.snapshot()

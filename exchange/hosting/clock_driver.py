@@ -6,7 +6,7 @@ import time
 from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
 from exchange.streams.local.client import StreamClient
 from exchange.symbol_partition.clock_pair import TICK_INTERVAL_MS, Clock
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 _HALF_NS = TICK_INTERVAL_MS * 1_000_000 // 2
 
@@ -42,7 +42,7 @@ class ClockDriver:
             self._writer.continue_from(position)
             self._client.stage(self._writer, [TICK_PAYLOAD])
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """Which ticks this clock knows of; `position` is the end of its stream."""
         return {
             "name": "clock",

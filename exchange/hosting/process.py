@@ -21,7 +21,7 @@ from exchange.streams.local.storage.disk import Disk
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import last_error, logger, set_up_logging
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import Facts, serve_facts
+from exchange.telemetry.status import ProcessStatus, serve_status
 
 log = logger()
 
@@ -154,7 +154,7 @@ def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
     return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
 
-def sequencer_facts(config: ProcessConfig, clients: dict[str, StreamClient]) -> Facts:
+def sequencer_status(config: ProcessConfig, clients: dict[str, StreamClient]) -> ProcessStatus:
     """Whether each sequencer is connected, and why not."""
     return {
         home.sequencer: {"connected": clients[home.name].connected, "reason": clients[home.name].reason}
@@ -174,11 +174,11 @@ Grow = Callable[[ProcessConfig], Awaitable[None]]
 
 
 async def serve(
-    config: ProcessConfig, facts: Callable[[], Facts], stop: Stop | None = None, grow: Grow | None = None
+    config: ProcessConfig, status: Callable[[], ProcessStatus], stop: Stop | None = None, grow: Grow | None = None
 ) -> "Served":
     """Answer on the process's facts socket; with `grow` also follow the process's config, which may grow."""
     served = Served(config)
-    served.server = await serve_facts(config.facts_path, config.name, lambda: {"config": served.digest} | facts())
+    served.server = await serve_status(config.status_path, config.name, lambda: {"config": served.digest} | status())
     if stop is not None and grow is not None:
         served.following = asyncio.ensure_future(served.follow(stop, grow))
     return served

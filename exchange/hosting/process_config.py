@@ -139,7 +139,7 @@ class ProcessConfig:
         return hashlib.sha256(json.dumps(asdict(self), sort_keys=True).encode()).hexdigest()
 
     @property
-    def facts_path(self) -> Path:
+    def status_path(self) -> Path:
         """The socket on which this process answers its facts."""
         return Path(self.run_dir) / f"{self.name}.sock"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from exchange.hosting.process import Stop, code_of_log_error, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
-from exchange.streams.local.replication.log_follower import Leader, LogCopy
+from exchange.streams.local.replication.log_follower import Leader, LogFollower
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.scrubber import Scrubber
 from exchange.streams.log_error import LogError
@@ -21,7 +21,7 @@ async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) ->
     """Open the copy of the log and follow the sequencer until told to stop. The exit code."""
     place, limits = config.committers[config.name], stream_limits(config)
     try:
-        copy = LogCopy(Path(place.directory), limits, disk)
+        copy = LogFollower(Path(place.directory), limits, disk)
     except (LogError, OSError) as error:
         log.error("log cannot be used", reason=reason_of(error))
         if isinstance(error, OSError) and error.errno == ENOSPC:
@@ -32,7 +32,7 @@ async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) ->
     async def grow(_: ProcessConfig) -> None:
         """The log says itself which partitions it has."""
 
-    facts_server = await serve(config, copy.facts, stop, grow)
+    status_server = await serve(config, copy.status, stop, grow)
     scrubbing = asyncio.ensure_future(Scrubber(lambda: copy.log.reader, limits.scrub_bytes_per_s).run())
     freeze_memory()
     try:
@@ -45,7 +45,7 @@ async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) ->
     finally:
         scrubbing.cancel()
         server.close()
-        facts_server.close()
+        status_server.close()
     copy.close()
     return 0
 

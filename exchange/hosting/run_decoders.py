@@ -16,7 +16,7 @@ from exchange.hosting.process import (
     add_partitions,
     freeze_memory,
     run_process,
-    sequencer_facts,
+    sequencer_status,
     serve,
     stream_clients,
 )
@@ -27,7 +27,7 @@ from exchange.streams.local.client import StreamClient
 from exchange.symbol_partition.decoders import decoders_with
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 log = logger()
 
@@ -45,11 +45,11 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
     freeze_memory()
     starting = asyncio.ensure_future(decoders.start(drivers.values()))
 
-    def facts() -> Facts:
+    def status() -> ProcessStatus:
         return {
             "ready": starting.done() and all(client.connected for client in distinct),
-            "sequencers": sequencer_facts(config, clients),
-            "decoders": [driver.facts() for driver in drivers.values()],
+            "sequencers": sequencer_status(config, clients),
+            "decoders": [driver.status() for driver in drivers.values()],
             "halted": [instrument for driver in drivers.values() for instrument in _halted(driver)],
         }
 
@@ -60,7 +60,7 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
         drivers.update(gained)
         await decoders.start(gained.values())
 
-    server = await serve(config, facts, stop, grow)
+    server = await serve(config, status, stop, grow)
     try:
         await stop.wait([decoders.over, *(client.failed for client in distinct)], starting)
         await decoders.finish(config.limits["stop_grace_ms"] / 2000)
@@ -127,7 +127,7 @@ class _Decoders:
             await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=patience_s)
 
 
-def _halted(driver: Driver) -> list[Facts]:
+def _halted(driver: Driver) -> list[ProcessStatus]:
     """The instruments that a matcher holds halted; other roles have none."""
     if not isinstance(driver, DecoderDriver) or not isinstance(driver.decoder, Matcher):
         return []

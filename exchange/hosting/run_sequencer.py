@@ -62,10 +62,10 @@ async def run_sequencer(
         await sequencer.begin(_homed_here(told), AccessTable(told.access))
         retainer.retention = _retention(told)
 
-    facts_server = await serve(config, lambda: sequencer.facts() | {"retention": retainer.facts()}, stop, grow)
+    status_server = await serve(config, lambda: sequencer.status() | {"retention": retainer.status()}, stop, grow)
     freeze_memory()
     await asyncio.wait((stop.requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
-    facts_server.close()
+    status_server.close()
     for server in servers:
         server.close()
     retaining.cancel()
@@ -145,7 +145,7 @@ async def _listen(sequencer: Sequencer, address: SequencerAddress) -> list[async
         tls = handshake_s = None
         if address.tls is not None:
             tls, handshake_s = streams_context(address.tls, server_side=True), HELLO_S
-            watch_handshakes(tls, lambda why: sequencer.peer_refused(f"TLS handshake failed: {why}", None))
+            watch_handshakes(tls, lambda why: sequencer.peer_rejected(f"TLS handshake failed: {why}", None))
         servers.append(
             await loop.create_server(
                 lambda: Peer(sequencer), address.tcp_host, address.tcp_port, ssl=tls, ssl_handshake_timeout=handshake_s

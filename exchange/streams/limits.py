@@ -8,15 +8,15 @@ class StreamLimits:
     """All in bytes, counts or milliseconds as their names say; every consequence is logged with the peer's name."""
 
     frame_bytes: int = 16 * 1024 * 1024
-    """Longest frame on an internal socket. A longer one: that peer is refused with a reason and disconnected."""
+    """Longest frame on an internal socket. A longer one: that peer is rejected with a reason and disconnected."""
     record_bytes: int = 256 * 1024
-    """Longest payload of one record. A longer one: the publish is refused and the peer disconnected."""
+    """Longest payload of one record. A longer one: the publish is rejected and the peer disconnected."""
     block_bytes: int = 1024 * 1024
     """A block is closed when its runs reach this size, so one turn of the loop may write several."""
     streams_per_partition: int = 100_000
-    """Names bound in one partition. Opening one more is refused."""
+    """Names bound in one partition. Opening one more is rejected."""
     stream_name_bytes: int = 128
-    """Longest name of a stream. Opening a longer one is refused. A reader is told all names in one frame."""
+    """Longest name of a stream. Opening a longer one is rejected. A reader is told all names in one frame."""
     unsettled_tail_bytes: int = 64 * 1024 * 1024
     """Appended but not yet synced, over all partitions. At the limit the sequencer stops reading from publishers."""
     segment_bytes: int = 64 * 1024 * 1024

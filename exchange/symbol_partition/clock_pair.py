@@ -13,7 +13,7 @@ class Clock:
     """Learns the end in the middle between two ticks and publishes there at the tick.
 
     Both clocks tick at the same multiples of the interval. Had one clock learned the end at the tick itself, it would
-    sometimes see its twin's tick of this very instant, publish behind it, and time would pass twice as fast.
+    sometimes see its replica's tick of this very instant, publish behind it, and time would pass twice as fast.
     """
 
     def __init__(self) -> None:

@@ -7,18 +7,18 @@ from typing import Any
 from exchange.records.kinds import Kind
 from exchange.records.platform.projection import projected_user_stream
 from exchange.records.trading.reference_data import Owned
-from exchange.records.trading.reject_reasons import REFUSED_AT_THE_GATE
+from exchange.records.trading.reject_reasons import REJECTED_AT_THE_GATE
 from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
+    CancelRejected,
     MassCanceled,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
-    OrderRefused,
+    OrderRejected,
     OrderReplaced,
     OrderRestated,
-    ReplaceRefused,
+    ReplaceRejected,
 )
 from exchange.records.trading.user_feed import Fill, NotDelivered
 
@@ -27,20 +27,22 @@ _SESSION = 5
 _REQUESTER = 6
 _COPIED: Mapping[int, Any] = {
     int(Kind.ORDER_ACCEPTED): OrderAccepted,
-    int(Kind.ORDER_REFUSED): OrderRefused,
+    int(Kind.ORDER_REJECTED): OrderRejected,
     int(Kind.ORDER_REPLACED): OrderReplaced,
     int(Kind.ORDER_CANCELED): OrderCanceled,
     int(Kind.ORDER_EXPIRED): OrderExpired,
     int(Kind.ORDER_RESTATED): OrderRestated,
     int(Kind.FILL): Fill,
-    int(Kind.CANCEL_REFUSED): CancelRefused,
-    int(Kind.REPLACE_REFUSED): ReplaceRefused,
+    int(Kind.CANCEL_REJECTED): CancelRejected,
+    int(Kind.REPLACE_REJECTED): ReplaceRejected,
 }
 """What happens to orders. A status answer tells only whoever asked, and a tick is no event of anybody's."""
 COPIED_KINDS = frozenset(_COPIED)
 _ACCOUNTS = {kind: record._fields.index("account") for kind, record in _COPIED.items()}
 """By copied kind: where the account stands."""
-_REFUSALS = {kind: record._fields.index("refusal") for kind, record in _COPIED.items() if "refusal" in record._fields}
+_REJECTIONS = {
+    kind: record._fields.index("reject_reason") for kind, record in _COPIED.items() if "reject_reason" in record._fields
+}
 _CHANGES = frozenset((int(Kind.ORDER_CANCELED), int(Kind.ORDER_REPLACED)))
 """The kinds that another session than the order's own may have asked for."""
 _MASS_CANCELED = int(Kind.MASS_CANCELED)
@@ -75,7 +77,7 @@ class Scope:
         sessions: Iterable[Iterable[str]],
         projections: Iterable[Iterable[str]] = (),
     ) -> "Scope":
-        """The scope of a CopyScopeSet's fields, or of what `encoded` gave."""
+        """The scope of a DropCopyScopeSet's fields, or of what `encoded` gave."""
         owned = (frozenset(map(_owned, pairs)) for pairs in (accounts, sessions, projections))
         return cls(frozenset(participants), *owned)
 
@@ -113,13 +115,13 @@ class Scope:
     def told_as(self, fields: tuple[Any, ...]) -> str | None:
         """The session whose report on a record is copied; None: the record is not copied.
 
-        It is the one that entered the order, or that asked for what was refused. Only a scope that has no more of an
+        It is the one that entered the order, or that asked for what was rejected. Only a scope that has no more of an
         event than the session that asked for it gets the report of that one.
         """
         kind = fields[0]
         account_at = _ACCOUNTS.get(kind)
-        if account_at is None or (kind in _REFUSALS and fields[_REFUSALS[kind]] in REFUSED_AT_THE_GATE):
-            return None  # what is refused at the gate never was an order
+        if account_at is None or (kind in _REJECTIONS and fields[_REJECTIONS[kind]] in REJECTED_AT_THE_GATE):
+            return None  # what is rejected at the gate never was an order
         participant: str = fields[_PARTICIPANT]
         session: str = fields[_SESSION]
         if participant in self.participants:  # the usual case

@@ -1,6 +1,6 @@
 """The rules a request must pass, without state: what a gateway writes, and what an order may ask for.
 
-Refusals are named in the order of `Refusal`'s members: of several that hold, the first is given (architecture,
+Rejections are named in the order of `RejectReason`'s members: of several that hold, the first is given (architecture,
 rule 10).
 """
 
@@ -11,15 +11,20 @@ from typing import Any, Protocol
 from msgpack import unpackb
 
 from exchange.records.kinds import Kind
-from exchange.records.trading.connection_state import DisconnectCompleted, GatewayAlive, SessionGone, SessionPresent
+from exchange.records.trading.connection_state import (
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
+)
 from exchange.records.trading.order_entry import BOOK_SIDES, SIDE_CODES, OrderType, TimeInForce
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 
 LARGEST_INT = 2**63 - 1
 """No int in a record is larger, except a Notional, so that any reader can keep it in 64 bits, signed."""
 
 LONGEST_PAYLOAD = 65_536
-"""Bytes of one input payload. A longer one is refused unread: no text in a record can be longer than its payload.
+"""Bytes of one input payload. A longer one is rejected unread: no text in a record can be longer than its payload.
 
 The longest tell which accounts a drop copy has: a back office may have thousands.
 """
@@ -31,7 +36,7 @@ FILL_OR_KILL = int(TimeInForce.FILL_OR_KILL)
 
 _TIMES_IN_FORCE = tuple(int(time_in_force) for time_in_force in TimeInForce)
 _RESTING_TIMES_IN_FORCE = (None, int(TimeInForce.DAY), GOOD_TILL_CANCEL)
-_REFUSAL_NUMBERS = tuple(int(refusal) for refusal in Refusal)
+_REJECTION_NUMBERS = tuple(int(reject_reason) for reject_reason in RejectReason)
 _NOTHING = (0,)
 
 
@@ -46,12 +51,12 @@ _HEAD = (int, int, int)
 """Kind, session epoch, MsgSeqNum."""
 _REPLACE_ORDER = _types(*_HEAD, str, str, _INT_OR_NONE, _STR_OR_NONE, str, int, int, *[_INT_OR_NONE] * 3)
 _STATUS_REQUEST = _types(*_HEAD, _STR_OR_NONE, str, _INT_OR_NONE, str, int)
-_UNACCEPTABLE_ORDER = _types(*_HEAD, str, _STR_OR_NONE, str, int, int, str)
-_UNACCEPTABLE_REQUEST = _types(*_HEAD, str, str, _INT_OR_NONE, str, int, int, str)
+_INVALID_ORDER = _types(*_HEAD, str, _STR_OR_NONE, str, int, int, str)
+_INVALID_REQUEST = _types(*_HEAD, str, str, _INT_OR_NONE, str, int, int, str)
 _MASS_REQUEST = _types(*_HEAD, str, int, _STR_OR_NONE, _INT_OR_NONE, bool, tuple, _INT_OR_NONE, str)
 _PRESENCES: Mapping[int, tuple[type, ...]] = {
-    int(Kind.SESSION_PRESENT): (*_HEAD, int, str, int, bool, int, bool),
-    int(Kind.SESSION_GONE): (*_HEAD, int, bool),
+    int(Kind.SESSION_CONNECTED): (*_HEAD, int, str, int, bool, int, bool),
+    int(Kind.SESSION_DISCONNECTED): (*_HEAD, int, bool),
     int(Kind.DISCONNECT_COMPLETED): (*_HEAD, int, bool),
 }
 _GATEWAY_ALIVE = (int, int)
@@ -135,36 +140,36 @@ def is_status_request(fields: tuple[Any, ...]) -> bool:
     return _has_types(fields, _STATUS_REQUEST) and fields[7] in SIDE_CODES
 
 
-def is_unacceptable_order(fields: tuple[Any, ...]) -> bool:
-    """Whether the fields are those of an UnacceptableOrder that a gateway can have written."""
-    return _has_types(fields, _UNACCEPTABLE_ORDER) and _is_refused(*fields[-3:-1])
+def is_invalid_order(fields: tuple[Any, ...]) -> bool:
+    """Whether the fields are those of an InvalidOrder that a gateway can have written."""
+    return _has_types(fields, _INVALID_ORDER) and _is_rejected(*fields[-3:-1])
 
 
-def is_unacceptable_request(fields: tuple[Any, ...]) -> bool:
-    """Whether the fields are those of an UnacceptableCancel or an UnacceptableReplace, which are alike."""
-    return _has_types(fields, _UNACCEPTABLE_REQUEST) and _is_refused(*fields[-3:-1])
+def is_invalid_request(fields: tuple[Any, ...]) -> bool:
+    """Whether the fields are those of an InvalidCancel or an InvalidReplace, which are alike."""
+    return _has_types(fields, _INVALID_REQUEST) and _is_rejected(*fields[-3:-1])
 
 
 def is_mass_request(fields: tuple[Any, ...]) -> bool:
     """Whether the fields are those of a MassCancel or a MassStatusRequest, which are alike."""
     if not _has_types(fields, _MASS_REQUEST):
         return False
-    scope, _, side, _, targets, refusal, _ = fields[4:]
+    scope, _, side, _, targets, reject_reason, _ = fields[4:]
     return (
         0 <= scope <= LARGEST_INT
         and (side is None or side in BOOK_SIDES)
         and all(type(target) is str for target in targets)
-        and (refusal is None or refusal in _REFUSAL_NUMBERS)
+        and (reject_reason is None or reject_reason in _REJECTION_NUMBERS)
     )
 
 
-def decode_presence(fields: tuple[Any, ...]) -> SessionPresent | SessionGone | DisconnectCompleted | None:
+def decode_presence(fields: tuple[Any, ...]) -> SessionConnected | SessionDisconnected | DisconnectCompleted | None:
     """The record about a session's presence that a gateway has written with these fields, None if it is none."""
     if type(fields[0]) is not int or tuple(map(type, fields)) != _PRESENCES.get(fields[0]) or not _are_counts(fields):
         return None
-    if fields[0] == Kind.SESSION_PRESENT:
-        return SessionPresent(*fields)
-    return SessionGone(*fields) if fields[0] == Kind.SESSION_GONE else DisconnectCompleted(*fields)
+    if fields[0] == Kind.SESSION_CONNECTED:
+        return SessionConnected(*fields)
+    return SessionDisconnected(*fields) if fields[0] == Kind.SESSION_DISCONNECTED else DisconnectCompleted(*fields)
 
 
 def decode_gateway_alive(payload: bytes) -> GatewayAlive | None:
@@ -190,58 +195,58 @@ def has_head(fields: tuple[Any, ...]) -> bool:
     return bool(0 <= fields[1] <= LARGEST_INT and 0 <= fields[2] <= LARGEST_INT)
 
 
-def _is_refused(side: int, refusal: int) -> bool:
+def _is_rejected(side: int, reject_reason: int) -> bool:
     # The side is only passed on here.
-    return 0 <= side <= LARGEST_INT and refusal in _REFUSAL_NUMBERS
+    return 0 <= side <= LARGEST_INT and reject_reason in _REJECTION_NUMBERS
 
 
-def refusal_of_terms(
+def validate_terms(
     order_type: int, time_in_force: int, price: int | None, quantity: int, limits: Limits
-) -> Refusal | None:
-    """Why an order for a known instrument is refused, None if it is not.
+) -> RejectReason | None:
+    """Why an order for a known instrument is rejected, None if it is not.
 
     `price` in ticks, `quantity` in lots. A market order's price is not looked at: it has none.
     """
     if order_type == LIMIT:
         if time_in_force not in _TIMES_IN_FORCE:
-            return Refusal.UNSUPPORTED_TIME_IN_FORCE
+            return RejectReason.UNSUPPORTED_TIME_IN_FORCE
         if price is None:
-            return Refusal.PRICE_MISSING
+            return RejectReason.PRICE_MISSING
         if not 0 < price <= LARGEST_INT:
-            return Refusal.PRICE_MALFORMED
+            return RejectReason.PRICE_MALFORMED
     elif order_type != MARKET:
-        return Refusal.UNSUPPORTED_ORDER_TYPE
+        return RejectReason.UNSUPPORTED_ORDER_TYPE
     elif time_in_force not in _TIMES_IN_FORCE:
-        return Refusal.UNSUPPORTED_TIME_IN_FORCE
+        return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     if quantity <= 0:
-        return Refusal.QUANTITY_MALFORMED
+        return RejectReason.QUANTITY_MALFORMED
     if quantity > limits.largest_order:
-        return Refusal.QUANTITY_TOO_LARGE
+        return RejectReason.QUANTITY_TOO_LARGE
     return None
 
 
-def refusal_of_replacement_terms(
+def validate_replacement_terms(
     order_type: int, time_in_force: int | None, price: int | None, quantity: int | None, limits: Limits
-) -> Refusal | None:
-    """Why new terms for an order of a known instrument are refused, None if they are not.
+) -> RejectReason | None:
+    """Why new terms for an order of a known instrument are rejected, None if they are not.
 
     What is replaced rests in the book, so that its new terms must be able to: a limit, good for the day or till
     canceled. `time_in_force`, `price` and `quantity` are None when the order keeps its own.
     """
     if order_type != LIMIT:
-        return Refusal.UNSUPPORTED_ORDER_TYPE
+        return RejectReason.UNSUPPORTED_ORDER_TYPE
     if time_in_force not in _RESTING_TIMES_IN_FORCE:
-        return Refusal.UNSUPPORTED_TIME_IN_FORCE
+        return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
     price = 1 if price is None else price
     quantity = 1 if quantity is None else quantity
-    return refusal_of_terms(order_type, GOOD_TILL_CANCEL, price, quantity, limits)
+    return validate_terms(order_type, GOOD_TILL_CANCEL, price, quantity, limits)
 
 
-def refusal_of_the_moment(price: int | None, limits: Limits) -> Refusal | None:
+def validate_the_moment(price: int | None, limits: Limits) -> RejectReason | None:
     """Why nothing of this price may enter the book now, None if it may. A market order has no price to judge."""
     if limits.halted:
-        return Refusal.INSTRUMENT_HALTED
+        return RejectReason.INSTRUMENT_HALTED
     if price is not None and not limits.lowest_price <= price <= limits.highest_price:
-        return Refusal.PRICE_OUTSIDE_BAND
+        return RejectReason.PRICE_OUTSIDE_BAND
     return None

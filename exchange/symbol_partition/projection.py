@@ -101,7 +101,7 @@ class Projection:
         self._projected += 1
         return ((self._destination_of(stream), self._republished(stream, stream_position, sequencing_time, payload)),)
 
-    def refuse_unread(
+    def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Say that it may be missing; see exchange.decoding.decoder.Decoder."""
@@ -139,7 +139,7 @@ class ScopeProjection(Projection):
 
     def reads(self, stream: str) -> bool:
         """The user streams of whoever the scope names, and the ticks, by which a gateway sees how far this has come."""
-        return self._scope.reads(stream) or stream.partition("/")[2] == user_feed.EVERYBODY
+        return self._scope.reads(stream) or stream.partition("/")[2] == user_feed.ALL_PARTICIPANTS
 
     def _destination_of(self, stream: str) -> Destination:
         destination = self._destinations.get(stream)
@@ -180,7 +180,7 @@ def _is_of_kind(fields: tuple[Any, ...], name: str) -> bool:
 
 
 def _is_told(fields: tuple[Any, ...], scope: Scope) -> bool:
-    return fields[0] == Kind.BEACON or scope.tells_of(fields)
+    return fields[0] == Kind.FEED_HEARTBEAT or scope.tells_of(fields)
 
 
 _MATCHES: Mapping[str, Callable[[tuple[Any, ...], Any], bool]] = {

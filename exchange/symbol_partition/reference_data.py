@@ -11,8 +11,8 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import (
     NO_OPTIONS,
     AccountAdded,
-    CopyScopeSet,
     DayEndSet,
+    DropCopyScopeSet,
     InstrumentAdded,
     LimitSet,
     ParticipantAdded,
@@ -35,7 +35,7 @@ ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | Sess
 """What can be added."""
 
 
-Changeable = SessionRemoved | CopyScopeSet | ResetScheduleSet
+Changeable = SessionRemoved | DropCopyScopeSet | ResetScheduleSet
 """What else can be said: a later record takes the place of an earlier one."""
 
 
@@ -57,8 +57,8 @@ def decode_reference_data(payload: bytes) -> ReferenceData | Changeable | None:
         return SessionRemoved(*fields)
     if kind == Kind.ACCOUNT_ADDED and _is_account(fields):
         return AccountAdded(*fields)
-    if kind == Kind.COPY_SCOPE_SET and _is_copy_scope(fields):
-        return CopyScopeSet(*fields)
+    if kind == Kind.DROP_COPY_SCOPE_SET and _is_copy_scope(fields):
+        return DropCopyScopeSet(*fields)
     if kind == Kind.RESET_SCHEDULE_SET and tuple(map(type, fields)) == (int, str, str, str):
         return ResetScheduleSet(*fields)
     return None

@@ -16,7 +16,7 @@ from exchange.records.kinds import Kind
 from exchange.records.record import Destination, Draft, Outputs, Record
 from exchange.records.trading import heartbeat, reference_data, trade_tape
 from exchange.records.trading.reference_data import ParticipantAdded
-from exchange.records.trading.user_feed import EVERYBODY, Liquidity, beacon, not_delivered, user_stream
+from exchange.records.trading.user_feed import ALL_PARTICIPANTS, Liquidity, beacon, not_delivered, user_stream
 from exchange.symbol_partition.order_rules import decode_input
 from exchange.symbol_partition.reference_data import decode_reference_data
 
@@ -34,9 +34,9 @@ _FORWARDED = tuple(
     map(
         int,
         (
-            Kind.ORDER_ACCEPTED, Kind.ORDER_CANCELED, Kind.ORDER_REPLACED, Kind.ORDER_EXPIRED, Kind.ORDER_REFUSED,
-            Kind.CANCEL_REFUSED, Kind.REPLACE_REFUSED, Kind.ORDER_STATUS, Kind.STATUS_UNKNOWN, Kind.MASS_CANCELED,
-            Kind.MASS_STATUS_TOLD, Kind.PRESENCE_TOLD, Kind.ORDER_LISTED, Kind.ORDER_RESTATED,
+            Kind.ORDER_ACCEPTED, Kind.ORDER_CANCELED, Kind.ORDER_REPLACED, Kind.ORDER_EXPIRED, Kind.ORDER_REJECTED,
+            Kind.CANCEL_REJECTED, Kind.REPLACE_REJECTED, Kind.ORDER_STATUS, Kind.STATUS_UNKNOWN, Kind.MASS_CANCELED,
+            Kind.MASS_STATUS_REPORTED, Kind.CONNECTION_STATE_REPORTED, Kind.ORDER_LISTED, Kind.ORDER_RESTATED,
         ),
     )
 )  # fmt: skip
@@ -65,7 +65,7 @@ class UserPartitioner:
 
     def apply(self, record: Record) -> Sequence[Draft]:
         """What one record tells participants; nothing for one that is malformed or concerns no known participant."""
-        return [Draft(*delivery, payload) for delivery, payload in self.outputs(*record)]
+        return [Draft(*dispatcher, payload) for dispatcher, payload in self.outputs(*record)]
 
     def outputs(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
@@ -79,12 +79,12 @@ class UserPartitioner:
             self._take_reference_data(payload)
         return ()
 
-    def refuse_unread(
+    def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Tell every participant that something was not delivered; see exchange.decoding.decoder.Decoder."""
         told = encode(not_delivered(position))
-        return [(delivery, told) for delivery in self._deliveries.values()]
+        return [(dispatcher, told) for dispatcher in self._deliveries.values()]
 
     def _deliver(self, payload: bytes) -> Outputs:
         try:
@@ -101,10 +101,10 @@ class UserPartitioner:
         if kind not in _FORWARDED or len(fields) <= _PARTICIPANT:
             return ()
         participant = fields[_PARTICIPANT]
-        delivery = self._deliveries.get(participant) if type(participant) is str else None
-        if delivery is None:
+        dispatcher = self._deliveries.get(participant) if type(participant) is str else None
+        if dispatcher is None:
             return ()
-        return ((delivery, payload),)
+        return ((dispatcher, payload),)
 
     def _deliver_fills(self, trade: tuple[Any, ...]) -> Outputs:
         if len(trade) != _TRADE_FIELDS or type(trade[2]) is not int:
@@ -114,8 +114,8 @@ class UserPartitioner:
         for half, liquidity in ((maker, _ADDED), (taker, _REMOVED)):
             if type(half) is not tuple or len(half) not in _HALF_FIELDS or type(half[0]) is not str:
                 return ()
-            delivery = self._deliveries.get(half[0])
-            if delivery is not None:
+            dispatcher = self._deliveries.get(half[0])
+            if dispatcher is not None:
                 # The order of the fields is that of Fill; a half gives those from its participant to its notional,
                 # with the instrument between its account and its side.
                 (
@@ -131,7 +131,7 @@ class UserPartitioner:
                     payload = encode(fill)
                 except (ValueError, OverflowError):  # nested deeper, or larger, than any record of ours
                     return ()
-                outputs.append((delivery, payload))
+                outputs.append((dispatcher, payload))
             ordinal += 1
         return outputs
 
@@ -150,7 +150,7 @@ class UserPartitioner:
 
     def _add_participant(self, participant: str, user_partition: str) -> None:
         self._deliveries[participant] = (user_partition, user_stream(self._partition, participant))
-        self._beacons[user_partition, user_stream(self._partition, EVERYBODY)] = None
+        self._beacons[user_partition, user_stream(self._partition, ALL_PARTICIPANTS)] = None
 
     def snapshot(self) -> Iterator[Part]:
         """Each participant's user partition, in creation order."""

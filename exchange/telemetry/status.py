@@ -15,32 +15,32 @@ from typing import Any, cast
 
 from exchange.unix_sockets import listen_unix, unix_address
 
-Facts = dict[str, Any]
+ProcessStatus = dict[str, Any]
 
 
-class FactsProtocol(asyncio.Protocol):
+class StatusProtocol(asyncio.Protocol):
     """Writes the document and closes; ignores whatever arrives."""
 
-    def __init__(self, facts: Callable[[], Facts]) -> None:
-        self._facts = facts
+    def __init__(self, status: Callable[[], ProcessStatus]) -> None:
+        self._status = status
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast(asyncio.WriteTransport, transport)
-        transport.write(json.dumps(self._facts()).encode())
+        transport.write(json.dumps(self._status()).encode())
         transport.close()
 
 
-async def serve_facts(path: Path, name: str, facts: Callable[[], Facts]) -> asyncio.Server:
-    """Answer on `path` with the common facts (name, pid, times, memory, CPU) and those of `facts`."""
+async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus]) -> asyncio.Server:
+    """Answer on `path` with the common facts (name, pid, times, memory, CPU) and those of `status`."""
     started = time.time_ns()
 
-    def document() -> Facts:
-        return common_facts(name, started) | facts()
+    def document() -> ProcessStatus:
+        return common_status(name, started) | status()
 
-    return await listen_unix(lambda: FactsProtocol(document), path)
+    return await listen_unix(lambda: StatusProtocol(document), path)
 
 
-def common_facts(name: str, started: int) -> Facts:
+def common_status(name: str, started: int) -> ProcessStatus:
     """What every process can say: times in nanoseconds UTC, resident memory in bytes, CPU in microseconds."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return {
@@ -58,7 +58,7 @@ def _resident_bytes() -> int:
         return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-async def ask_facts(path: Path, timeout_s: float | None = 2.0) -> Facts:
+async def fetch_status(path: Path, timeout_s: float | None = 2.0) -> ProcessStatus:
     """The facts of one process. OSError or TimeoutError when it does not answer, ValueError when not with JSON."""
     async with asyncio.timeout(timeout_s):
         with unix_address(path) as address:
@@ -67,5 +67,5 @@ async def ask_facts(path: Path, timeout_s: float | None = 2.0) -> Facts:
             document = await reader.read(-1)
         finally:
             writer.close()
-    facts: Facts = json.loads(document)
-    return facts
+    status: ProcessStatus = json.loads(document)
+    return status

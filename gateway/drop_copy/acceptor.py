@@ -8,17 +8,17 @@ from typing import Any, NamedTuple
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode
-from exchange.records.platform.session_journal import Occasion
+from exchange.records.platform.session_journal import StateChangeReason
 from exchange.records.positions import Nanoseconds
 from exchange.records.trading.order_entry import order_stream
-from exchange.records.trading.reject_reasons import Refusal
-from exchange.streams.local.client import ClaimRefusedError, StreamClient
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.streams.local.client import ClaimRejectedError, StreamClient
 from exchange.streams.local.stream_writer import OwnedWriter
 from exchange.streams.log_error import LogError
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import ask_for_messages
-from gateway.drop_copy.dispatcher import AnyReplay, CatchingUpCopies, CopyDelivery
-from gateway.drop_copy.encoder import APPLICATION_TYPES, asked_participant, question_about, refused
+from gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher, DropCopyReplayer
+from gateway.drop_copy.encoder import APPLICATION_TYPES, asked_participant, question_about, rejected
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.drop_copy.trade_replay import Replay, ask_for_trades
 from gateway.fix.codec.messages import ApplicationMessage, Message
@@ -32,20 +32,20 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import Instant
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import Event, LoggedOn
 from gateway.order_entry.converter import SessionReject
-from gateway.reports.dispatcher import Delivery
-from gateway.reports.replayer import CatchingUp
-from gateway.sessions.acquirer import Taker
-from gateway.sessions.context import Connection, Ownership, ServedSession
-from gateway.sessions.journal import Standing
+from gateway.reports.dispatcher import ReportDispatcher
+from gateway.reports.replayer import Replayer
+from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.context import Connection, OwnedSession, SessionContext
+from gateway.sessions.journal import JournalState
 from gateway.sessions.journal_reader import read_records
 from gateway.transport.acceptor import Acceptor
 from gateway.transport.fix_connection import FixConnection
 
 TAKEN_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
-"""All are looked at, to be refused as what they are: a session says of most that nobody supports them."""
+"""All are looked at, to be rejected as what they are: a session says of most that nobody supports them."""
 
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: b"568", APPLICATION_MESSAGE_REQUEST: b"1346"}
 """Requests for what was, and the tag of the id that their answers repeat."""
@@ -63,15 +63,15 @@ class _Question(NamedTuple):
     payload: bytes
 
 
-class CopyTaker(Taker):
+class DropCopySessionAcquirer(SessionAcquirer):
     """Takes drop copies over: they have no order streams, but for those of questions, from the first question on."""
 
     async def _orders_of(
-        self, entry: SessionEntry, incarnation: int, partitions: Sequence[str]
+        self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
     ) -> dict[str, OwnedWriter]:
         return {}
 
-    def _was_of_another(self, entry: SessionEntry, standing: Standing) -> bool:
+    def _was_of_another(self, entry: SessionEntry, standing: JournalState) -> bool:
         """What it may be told is a matter of its scopes."""
         return False
 
@@ -80,54 +80,54 @@ class CopyTaker(Taker):
         return TAKEN_TYPES | {APPLICATION_MESSAGE_REQUEST} if is_extended else TAKEN_TYPES
 
 
-class CopyAcceptor(Acceptor):
+class DropCopyAcceptor(Acceptor):
     """Everything that the connections of the drop-copy port share: `shared` as for any Acceptor.
 
-    `scopes_of` gives the scopes of a session, `delivery_of` what reads the user partition of a participant.
+    `scopes_of` gives the scopes of a session, `dispatcher_of` what reads the user partition of a participant.
     """
 
     def __init__(
         self,
         *shared: Any,
         scopes_of: Callable[[SessionEntry], ScopeHistory],
-        delivery_of: Callable[[str], Delivery | None],
+        dispatcher_of: Callable[[str], ReportDispatcher | None],
     ) -> None:
         super().__init__(*shared)
         self._scopes_of = scopes_of
-        self._delivery_of = delivery_of
-        self._copies: dict[str, CopyDelivery] = {}
+        self._dispatcher_of = dispatcher_of
+        self._copies: dict[str, DropCopyDispatcher] = {}
         """By session, of those that have been here."""
 
     def connection(self) -> FixConnection:
         """See Acceptor."""
-        return CopyConnection(self)
+        return DropCopyConnection(self)
 
-    async def _take(self, session: ServedSession, begin_string: str, is_wanted: bool) -> Ownership:
+    async def _take(self, session: SessionContext, begin_string: str, is_wanted: bool) -> OwnedSession:
         owned = await super()._take(session, begin_string, is_wanted)
         scopes = self._scopes_of(session.entry)
         if scopes.latest.projections:
             session.in_flight = 0  # nobody looks for answers to an earlier connection's questions
-        self._copies[session.name] = CopyDelivery(session, scopes, self._delivery_of)
+        self._copies[session.name] = DropCopyDispatcher(session, scopes, self._dispatcher_of)
         return owned
 
-    def is_owed(self, session: ServedSession, owned: Ownership) -> bool:
+    def is_owed(self, session: SessionContext, owned: OwnedSession) -> bool:
         """See Acceptor."""
         copies = self._copies[session.name]
         is_behind = any(map(copies.is_behind, copies.feeds()))
         return owned.fix.lacks_receipt or owned.journal.standing.made is not None or is_behind
 
-    def present(self, session: ServedSession) -> dict[str, int]:
+    def present(self, session: SessionContext) -> dict[str, int]:
         """A drop copy is owed everything since it was set up, whether anybody has ever logged on or not."""
         return {}
 
-    def serving(self, session: ServedSession) -> CopyDelivery:
+    def serving(self, session: SessionContext) -> DropCopyDispatcher:
         """See Acceptor."""
         return self._copies[session.name]
 
-    def catching_up(self, session: ServedSession, connection: Connection) -> CatchingUp:
+    def catching_up(self, session: SessionContext, connection: Connection) -> Replayer:
         """See Acceptor."""
-        return CatchingUpCopies(
-            self.serving(session), session, connection, self.deliveries[session.user_partition], self.journal_client,
+        return DropCopyReplayer(
+            self.serving(session), session, connection, self.dispatchers[session.user_partition], self.journal_client,
             self.levels, self.limits.unsettled_numbers, self.pacer,
         )  # fmt: skip
 
@@ -143,12 +143,12 @@ class CopyAcceptor(Acceptor):
                 session.connection.serve()
 
 
-class CopyConnection(FixConnection):
+class DropCopyConnection(FixConnection):
     """A connection on the drop-copy port."""
 
-    _acceptor: CopyAcceptor
+    _acceptor: DropCopyAcceptor
 
-    def __init__(self, acceptor: CopyAcceptor) -> None:
+    def __init__(self, acceptor: DropCopyAcceptor) -> None:
         super().__init__(acceptor)
         self._beat: asyncio.TimerHandle | None = None
         self._asking: asyncio.Task[None] | None = None
@@ -157,22 +157,22 @@ class CopyConnection(FixConnection):
         self._asked: dict[OwnedWriter, tuple[int, int]] = {}
         """The last question that an order stream had when it was claimed, of those in `Ownership.orders`."""
 
-    def _act(self, session: ServedSession, owned: Ownership, events: list[Event], now: Instant) -> None:
+    def _act(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
         for event in events:
             if isinstance(event, ApplicationMessage):
                 self._take_request(session, owned, event, now)
             else:
                 self._session_event(session, owned, event)
 
-    def _session_event(self, session: ServedSession, owned: Ownership, event: Event) -> None:
+    def _session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
         super()._session_event(session, owned, event)
         if isinstance(event, LoggedOn):
             self._beat_later(session)
 
-    def _journal(self, owned: Ownership) -> None:
+    def _journal(self, owned: OwnedSession) -> None:
         super()._journal(owned)
         if self._session is not None and self._acceptor.serving(self._session).sent.take_state_due():
-            self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.say(Occasion.KEPT)])
+            self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.say(StateChangeReason.KEPT)])
 
     def _let_go(self, reason: str) -> None:
         if self._beat is not None:
@@ -184,50 +184,54 @@ class CopyConnection(FixConnection):
 
     # --- what is asked
 
-    def _take_request(self, session: ServedSession, owned: Ownership, asked: ApplicationMessage, now: Instant) -> None:
+    def _take_request(
+        self, session: SessionContext, owned: OwnedSession, asked: ApplicationMessage, now: Instant
+    ) -> None:
         if asked.msg_type not in APPLICATION_TYPES:
-            self._refuse_request(owned, asked, SessionRefusal.NOT_ON_A_DROP_COPY, now)
+            self._reject_request(owned, asked, SessionRejectReason.NOT_ON_A_DROP_COPY, now)
         elif asked.msg_type in _REQUEST_IDS:
             self._take_replay_request(session, owned, asked, now)
         else:
             self._take_question(session, owned, asked, now)
 
     def _take_replay_request(
-        self, session: ServedSession, owned: Ownership, asked: ApplicationMessage, now: Instant
+        self, session: SessionContext, owned: OwnedSession, asked: ApplicationMessage, now: Instant
     ) -> None:
         id_tag, longest = _REQUEST_IDS[asked.msg_type], self._acceptor.limits.identifier_bytes
         if len(asked.fields[id_tag]) > longest:
             detail = f"longer than {longest} bytes"
-            self._reject(session, owned, asked, SessionReject(SessionRefusal.VALUE_INCORRECT, id_tag, detail), now)
+            self._reject(session, owned, asked, SessionReject(SessionRejectReason.VALUE_INCORRECT, id_tag, detail), now)
             return
         copies = self._acceptor.serving(session)
         answer = self._replay(copies, asked)
         if not isinstance(answer, Replay):
-            owned.fix.send_made(*answer, now)
+            owned.fix.send_stored(*answer, now)
             return
         copies.begin_replay(answer, now)
         if copies.replay is answer:
             copies.suspend(session)
             self.serve()
 
-    def _replay(self, copies: CopyDelivery, asked: ApplicationMessage) -> AnyReplay | Message:
+    def _replay(self, copies: DropCopyDispatcher, asked: ApplicationMessage) -> AnyReplay | Message:
         scopes, under_way = copies.sent.scopes, copies.replay is not None
         if asked.msg_type == APPLICATION_MESSAGE_REQUEST:
             return ask_for_messages(asked, scopes, copies.sent_ends(), under_way)
         return ask_for_trades(asked.fields, scopes, copies.told_ends(), under_way, copies.sent.dialect)
 
-    def _refuse_request(
-        self, owned: Ownership, asked: ApplicationMessage, refusal: SessionRefusal, now: Instant
+    def _reject_request(
+        self, owned: OwnedSession, asked: ApplicationMessage, reject_reason: SessionRejectReason, now: Instant
     ) -> None:
-        owned.fix.refusals[refusal.name] += 1
-        owned.fix.send_made(*refused(asked, refusal), now)
+        owned.fix.rejections[reject_reason.name] += 1
+        owned.fix.send_stored(*rejected(asked, reject_reason), now)
 
-    def _take_question(self, session: ServedSession, owned: Ownership, asked: ApplicationMessage, now: Instant) -> None:
+    def _take_question(
+        self, session: SessionContext, owned: OwnedSession, asked: ApplicationMessage, now: Instant
+    ) -> None:
         """OrderStatusRequest(H) or OrderMassStatusRequest(AF): matchers answer them from their books."""
         scope = self._acceptor.serving(session).sent.scopes.latest
         participant = asked_participant(asked.fields, scope)
-        if isinstance(participant, SessionRefusal):
-            self._refuse_request(owned, asked, participant, now)
+        if isinstance(participant, SessionRejectReason):
+            self._reject_request(owned, asked, participant, now)
             return
         home, order_entry = session.entry.home_partition, self._acceptor.order_entry
         routed = (
@@ -249,25 +253,25 @@ class CopyConnection(FixConnection):
             self._asking = self._acceptor.run(self, self._ask(session, owned))
 
     def _list_orders(
-        self, session: ServedSession, asked: ApplicationMessage, now: Instant
+        self, session: SessionContext, asked: ApplicationMessage, now: Instant
     ) -> tuple[tuple[str, ...], bytes] | SessionReject:
         questions = self._acceptor.serving(session).sent.questions
-        refusal: Refusal | None = Refusal.THROTTLED
+        reject_reason: RejectReason | None = RejectReason.THROTTLED
         if questions.being_listed(now.monotonic) < self._acceptor.limits.mass_status_requests:
             questions.list_asked_for((asked.session_epoch, asked.msg_seq_num), now.monotonic)
-            refusal = None
+            reject_reason = None
         return self._acceptor.order_entry.convert_mass_request(
-            session.entry.home_partition, asked, whole_participant=True, refusal=refusal
+            session.entry.home_partition, asked, whole_participant=True, reject_reason=reject_reason
         )
 
-    async def _ask(self, session: ServedSession, owned: Ownership) -> None:
+    async def _ask(self, session: SessionContext, owned: OwnedSession) -> None:
         """Write questions into order streams, which are claimed for the first of them.
 
         A gateway that dies before has not asked. What another one has asked everywhere before it died is not asked
         again: the answer stands in what the session is sent anyway. Not so where it has read projections.
         """
         copies = self._acceptor.serving(session)
-        with suppress(ClaimRefusedError):  # another gateway has the session by now
+        with suppress(ClaimRejectedError):  # another gateway has the session by now
             while self._questions:
                 question = self._questions[0]
                 writers = [await self._order_stream(session, owned, question, target) for target in question.targets]
@@ -287,25 +291,25 @@ class CopyConnection(FixConnection):
         self.release("questions")
 
     async def _order_stream(
-        self, session: ServedSession, owned: Ownership, question: _Question, target: str
+        self, session: SessionContext, owned: OwnedSession, question: _Question, target: str
     ) -> OwnedWriter:
         key = f"{target}/{question.participant}"
         if key not in owned.orders:
             client, stream = self._acceptor.clients[target], order_stream(question.participant, session.name)
-            writer = await client.own(target, stream, owned.journal_writer.incarnation)
+            writer = await client.own(target, stream, owned.journal_writer.fencing_token)
             self._asked[writer] = await _last_asked(client, writer)
             owned.orders[key] = writer
         return owned.orders[key]
 
     # --- the beacon
 
-    def _beat_later(self, session: ServedSession) -> None:
+    def _beat_later(self, session: SessionContext) -> None:
         if self._beat is not None:
             self._beat.cancel()
         if session.entry.options.beacon_s:
             self._beat = self._loop.call_later(session.entry.options.beacon_s, self._send_beacon, session)
 
-    def _send_beacon(self, session: ServedSession) -> None:
+    def _send_beacon(self, session: SessionContext) -> None:
         """Only when the client reads: else it would be late, which is what its absence says."""
         self._beat_later(session)
         if session.owned is not None and not self._held and self._writable.is_set():

@@ -21,14 +21,14 @@ from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.application_sequencing import (
     RETRANSMISSION,
     ApplicationRequest,
-    ApplicationRequestRefusal,
+    ApplicationRequestRejection,
     RangeAnswer,
     ResponseError,
     ResponseType,
     SequenceRange,
     parse_application_request,
     request_answered,
-    request_refused,
+    request_rejected,
     resend_completed,
 )
 from gateway.messages.news import Lost, lost_part
@@ -97,7 +97,7 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
             if found or not self._answers:
                 self._said.append(resend_completed(self._request, {name: end for name, _, end in stretches}.items()))
         except RemovedMeanwhileError:
-            self._said.append(request_refused(self._request, ApplicationRequestRefusal.HISTORY_REMOVED))
+            self._said.append(request_rejected(self._request, ApplicationRequestRejection.HISTORY_REMOVED))
 
     def _acknowledgement(self, is_served: bool, messages: int | None, lost: Sequence[Lost]) -> Message:
         answers = [
@@ -109,7 +109,7 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
             response = ResponseType.PROCESSED
         elif all(answer.error is ResponseError.NO_SUCH_APPLICATION for answer in answers):
             response = ResponseType.NO_SUCH_APPLICATION
-        text = f"{ApplicationRequestRefusal.HISTORY_REMOVED.name}: {', '.join(map(lost_part, lost))}" if lost else ""
+        text = f"{ApplicationRequestRejection.HISTORY_REMOVED.name}: {', '.join(map(lost_part, lost))}" if lost else ""
         return request_answered(self._request, response, messages, answers, text)
 
     def _first_kept(self, name: str, first: int, end: int) -> Steps[int]:
@@ -176,11 +176,13 @@ def _lacks(answer: RangeAnswer, lost: Iterable[Lost]) -> bool:
 def ask_for_messages(
     message: ApplicationMessage, scope: Scope | ScopeHistory, ends: Mapping[str, StreamEnd], under_way: bool
 ) -> ApplicationReplay | Message:
-    """The replay that an ApplicationMessageRequest(BW) asks for, or the BX that refuses it.
+    """The replay that an ApplicationMessageRequest(BW) asks for, or the BX that rejects it.
 
     `ends` as for an ApplicationReplay. `under_way` says that the session's last replay is not over.
     """
-    request, refusal = parse_application_request(message)
-    if refusal is None and under_way and request.request_type == RETRANSMISSION:
-        refusal = ApplicationRequestRefusal.REPLAY_UNDER_WAY
-    return ApplicationReplay(request, scope, ends) if refusal is None else request_refused(request, refusal)
+    request, reject_reason = parse_application_request(message)
+    if reject_reason is None and under_way and request.request_type == RETRANSMISSION:
+        reject_reason = ApplicationRequestRejection.REPLAY_UNDER_WAY
+    return (
+        ApplicationReplay(request, scope, ends) if reject_reason is None else request_rejected(request, reject_reason)
+    )

@@ -15,41 +15,43 @@ from exchange.records.trading.user_feed import tick_stream
 from exchange.streams.log_error import HistoryRemovedError
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies
-from gateway.drop_copy.feed_state import Copies, CopiesSent
+from gateway.drop_copy.feed_state import Copies, DropCopyFeedState
 from gateway.drop_copy.pending_requests import AwaitedAnswers
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.drop_copy.trade_replay import TradeReplay
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
-from gateway.reports.dispatcher import Batch, Delivery, Feed, Records, send_reports
+from gateway.reports.dispatcher import Batch, Feed, Records, ReportDispatcher, send_reports
 from gateway.reports.history_reader import ReadBack
 from gateway.reports.recipients import cause_of
-from gateway.reports.replayer import CatchingUp, back_of
-from gateway.sessions.context import Ownership, ServedSession
+from gateway.reports.replayer import Replayer, back_of
+from gateway.sessions.context import OwnedSession, SessionContext
 
 _TIME = 3
 AnyReplay = TradeReplay | ApplicationReplay
 
 
-class CopyDelivery:
-    """Serves one drop copy from its takeover on. `delivery_of` gives what reads a participant's user partition."""
+class DropCopyDispatcher:
+    """Serves one drop copy from its takeover on. `dispatcher_of` gives what reads a participant's user partition."""
 
     def __init__(
-        self, session: ServedSession, scopes: ScopeHistory, delivery_of: Callable[[str], Delivery | None]
+        self, session: SessionContext, scopes: ScopeHistory, dispatcher_of: Callable[[str], ReportDispatcher | None]
     ) -> None:
         assert session.owned is not None
         journal, options = session.owned.journal, session.entry.options
-        self.sent = CopiesSent(session.name, scopes, options.beacon_s > 0, journal.standing.copies, options.dialect)
+        self.sent = DropCopyFeedState(
+            session.name, scopes, options.beacon_s > 0, journal.standing.copies, options.dialect
+        )
         self.replay: AnyReplay | None = None
         """What is being sent once more because it was asked for."""
         self.beacon_due = False
         """Whether a beacon waits until nothing is owed."""
         self.awaited = AwaitedAnswers(session.name, self.sent.questions)
-        self.delivery_of = delivery_of
+        self.dispatcher_of = dispatcher_of
         self._session = session
-        self._owned: Ownership = session.owned
-        self._live_at: list[tuple[Delivery, str]] = []
+        self._owned: OwnedSession = session.owned
+        self._live_at: list[tuple[ReportDispatcher, str]] = []
         """The participants that are copied live, and what reads them."""
         journal.copies = self.sent.state
 
@@ -72,7 +74,7 @@ class CopyDelivery:
         """Say what a feed's records from position `first` on answer."""
         said, answered = self.awaited.take(feed.name, first, records)
         for answer in said:
-            self._owned.fix.send_made(*answer, now)
+            self._owned.fix.send_stored(*answer, now)
         for _ in range(answered):
             self._session.answered()
 
@@ -82,43 +84,43 @@ class CopyDelivery:
         return [feed for name in participants for feed in self._feeds_of(name)]
 
     def _feeds_of(self, participant: str) -> Sequence[Feed]:
-        delivery = self.delivery_of(participant)
-        return () if delivery is None else delivery.feeds(participant)
+        dispatcher = self.dispatcher_of(participant)
+        return () if dispatcher is None else dispatcher.feeds(participant)
 
     def send_beacon(self, now: Instant) -> None:
         """Say how much there has been, now or as soon as nothing is owed: a beacon must not run ahead of the copies."""
         self.beacon_due = not self.is_current()
         if not self.beacon_due:
-            self._owned.fix.send_passing(*self._beacon(now), now)
+            self._owned.fix.send_transient(*self._beacon(now), now)
 
     def _beacon(self, now: Instant) -> Message:
         """How much there has been of each stream in scope, and when its symbol partition last gave a sign of life."""
         last_ticks = {
-            feed.name: delivery.last_ticks[tick_stream(feed.name)]
+            feed.name: dispatcher.last_ticks[tick_stream(feed.name)]
             for participant in self.sent.scopes.read_participants()
-            if (delivery := self.delivery_of(participant)) is not None
-            for feed in delivery.feeds(participant)
-            if tick_stream(feed.name) in delivery.last_ticks
+            if (dispatcher := self.dispatcher_of(participant)) is not None
+            for feed in dispatcher.feeds(participant)
+            if tick_stream(feed.name) in dispatcher.last_ticks
         }
         return self.sent.beacon(last_ticks, now.wall)
 
-    def begin(self, session: ServedSession) -> None:
+    def begin(self, session: SessionContext) -> None:
         """From here on the session is sent what arrives."""
         session.live = True
         for participant in self.sent.scopes.read_participants():
-            delivery = self.delivery_of(participant)
-            if delivery is not None:
-                delivery.copies_of(participant)[session] = self
-                self._live_at.append((delivery, participant))
+            dispatcher = self.dispatcher_of(participant)
+            if dispatcher is not None:
+                dispatcher.copies_of(participant)[session] = self
+                self._live_at.append((dispatcher, participant))
 
-    def suspend(self, session: ServedSession) -> None:
+    def suspend(self, session: SessionContext) -> None:
         """From here on the session is not served live; what comes is owed as read positions."""
         if session.live:
             session.live = False
             read = self._owned.journal.standing.read
-            for delivery, participant in self._live_at:
-                del delivery.copies_of(participant)[session]
-                read |= {feed.name: feed.end for feed in delivery.feeds(participant)}
+            for dispatcher, participant in self._live_at:
+                del dispatcher.copies_of(participant)[session]
+                read |= {feed.name: feed.end for feed in dispatcher.feeds(participant)}
             self._live_at.clear()
 
     def is_current(self) -> bool:
@@ -162,10 +164,10 @@ class CopyDelivery:
                     number, message.positions, message.messages, now, repeated=True, replayed=True
                 )
             else:
-                self._owned.fix.send_made(*message, now)
+                self._owned.fix.send_stored(*message, now)
 
     def arrived(self, feed: Feed, first: int, records: Records, reports: list[Message | None], now: Instant) -> None:
-        """Records for a session that is served live; see CopyReader."""
+        """Records for a session that is served live; see DropCopyReader."""
         self.send(feed, first, records, reports, first, now)
 
     def send(
@@ -185,7 +187,7 @@ class CopyDelivery:
                 msg_type, body = sent
                 # Made of one of these records: it may have been sent if the first may have been.
                 is_doubtful = cause_of(records[0]) < doubtful
-                self._owned.fix.send_made(msg_type, POSS_RESEND + body if is_doubtful else body, now)
+                self._owned.fix.send_stored(msg_type, POSS_RESEND + body if is_doubtful else body, now)
             elif sent.positions:
                 send_reports(feed, Batch(session, *sent), now)
         while self.sent.answered:
@@ -193,13 +195,13 @@ class CopyDelivery:
             session.answered()
 
 
-class CatchingUpCopies(CatchingUp):
+class DropCopyReplayer(Replayer):
     """Serves a drop copy on one connection until it can be served live."""
 
-    def __init__(self, copies: CopyDelivery, *catching_up: Any) -> None:
+    def __init__(self, copies: DropCopyDispatcher, *catching_up: Any) -> None:
         super().__init__(*catching_up)
         self._copies = copies
-        self._replayed: dict[Delivery, ReadBack] = {}
+        self._replayed: dict[ReportDispatcher, ReadBack] = {}
         """Apart from what is owed, which is read elsewhere in the same streams meanwhile."""
 
     def _begin(self) -> None:
@@ -209,12 +211,12 @@ class CatchingUpCopies(CatchingUp):
         return self._copies.feeds()
 
     def _back(self, stream: str) -> ReadBack:
-        return back_of(self._backs, self._delivery_of(stream))
+        return back_of(self._backs, self._dispatcher_of(stream))
 
-    def _delivery_of(self, stream: str) -> Delivery:
-        delivery = self._copies.delivery_of(stream.partition("/")[2])
-        assert delivery is not None, "what was sent was read"
-        return delivery
+    def _dispatcher_of(self, stream: str) -> ReportDispatcher:
+        dispatcher = self._copies.dispatcher_of(stream.partition("/")[2])
+        assert dispatcher is not None, "what was sent was read"
+        return dispatcher
 
     def _is_ahead(self) -> bool:
         """Nor is a copy served live that looks for answers."""
@@ -292,7 +294,7 @@ class CatchingUpCopies(CatchingUp):
         if replay.reading is not None:
             stream, first, most = replay.reading
             try:
-                payloads = await back_of(self._replayed, self._delivery_of(stream)).records(stream, first, most)
+                payloads = await back_of(self._replayed, self._dispatcher_of(stream)).records(stream, first, most)
             except HistoryRemovedError:
                 payloads = None
             if self._copies.replay is not replay or self._owned.fix.resending or not self._owned.fix.established:

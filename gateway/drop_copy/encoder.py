@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import MassScope, scoped_question
+from exchange.records.trading.order_entry import MassScope, scoped_status_request
 from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import MassAnswer
 from exchange.symbol_partition.drop_copy_scope import Scope
@@ -29,16 +29,16 @@ from gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.messages.execution_report import RENDERERS
 from gateway.sessions.mass_requests import KEPT_BYTES, MassRequests
 
 APPLICATION_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)
 )
-"""What a drop-copy session takes. Anything else that FIX 4.4 has is refused as NOT_ON_A_DROP_COPY.
+"""What a drop-copy session takes. Anything else that FIX 4.4 has is rejected as NOT_ON_A_DROP_COPY.
 
-An ApplicationMessageRequest comes only in the extended dialect: in the strict one the session refuses it itself.
+An ApplicationMessageRequest comes only in the extended dialect: in the strict one the session rejects it itself.
 """
 
 _SESSION = 5
@@ -162,8 +162,8 @@ class MassCancelCopies:
             self._of_session[session].restore(requests, 0)
 
 
-def asked_participant(fields: Fields, scope: Scope) -> str | SessionRefusal:
-    """The participant whose orders a status request, H or AF, on a drop copy is about; or why it is refused.
+def asked_participant(fields: Fields, scope: Scope) -> str | SessionRejectReason:
+    """The participant whose orders a status request, H or AF, on a drop copy is about; or why it is rejected.
 
     One of those that anything in scope belongs to. DeliverToCompID(128) names one of several.
     """
@@ -172,7 +172,7 @@ def asked_participant(fields: Fields, scope: Scope) -> str | SessionRefusal:
     if named is None and len(owners) == 1:
         return next(iter(owners))
     participant = "" if named is None else named.decode("latin-1")
-    return participant if participant in owners else SessionRefusal.NOT_IN_SCOPE
+    return participant if participant in owners else SessionRejectReason.NOT_IN_SCOPE
 
 
 def question_about(participant: str, scope: Scope, asked: ApplicationMessage, payload: bytes) -> bytes:
@@ -181,11 +181,11 @@ def question_about(participant: str, scope: Scope, asked: ApplicationMessage, pa
         return payload
     accounts = tuple(sorted(account for account, owner in scope.accounts if owner == participant))
     sessions = tuple(sorted(session for session, owner in scope.sessions if owner == participant))
-    return encode(scoped_question(asked.session_epoch, asked.msg_seq_num, accounts, sessions, payload))
+    return encode(scoped_status_request(asked.session_epoch, asked.msg_seq_num, accounts, sessions, payload))
 
 
-def refused(message: ApplicationMessage, refusal: SessionRefusal) -> Message:
+def rejected(message: ApplicationMessage, reject_reason: SessionRejectReason) -> Message:
     """BusinessMessageReject(j) of a message that a drop copy does not take, or not so."""
     return BUSINESS_MESSAGE_REJECT, b"45=%d\x01372=%b\x01380=%d\x0158=%b\x01" % (
-        message.msg_seq_num, message.msg_type, refusal.reason, refusal.text().encode("latin-1"),
+        message.msg_seq_num, message.msg_type, reject_reason.reason, reject_reason.text().encode("latin-1"),
     )  # fmt: skip

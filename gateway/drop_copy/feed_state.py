@@ -35,7 +35,7 @@ class Copies(NamedTuple):
     causes: list[int]
 
 
-class CopiesSent:
+class DropCopyFeedState:
     """Of the session `name`, in a dialect. With `counts` the totals of a beacon are kept."""
 
     def __init__(self, name: str, scopes: ScopeHistory, counts: bool, state: tuple[Any, ...], dialect: str) -> None:

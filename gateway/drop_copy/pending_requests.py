@@ -14,9 +14,9 @@ from gateway.sessions.mass_requests import MassRequests
 
 _SESSION = 5
 _QUESTION = slice(6, 8)
-_MASS_STATUS_TOLD = int(Kind.MASS_STATUS_TOLD)
+_MASS_STATUS_REPORTED = int(Kind.MASS_STATUS_REPORTED)
 _ORDER_LISTED = int(Kind.ORDER_LISTED)
-_KINDS = (int(Kind.ORDER_STATUS), int(Kind.STATUS_UNKNOWN), _ORDER_LISTED, _MASS_STATUS_TOLD)
+_KINDS = (int(Kind.ORDER_STATUS), int(Kind.STATUS_UNKNOWN), _ORDER_LISTED, _MASS_STATUS_REPORTED)
 
 
 class AwaitedAnswers:
@@ -41,7 +41,7 @@ class AwaitedAnswers:
         for fields in records:
             if fields[0] not in _KINDS or fields[_SESSION] != self._session or fields[_QUESTION] not in self._open:
                 continue
-            if fields[0] == _MASS_STATUS_TOLD:
+            if fields[0] == _MASS_STATUS_REPORTED:
                 last = self._lists.take(stream.symbol_partition, fields, 0)
                 if last is None:
                     continue

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from exchange.symbol_partition.drop_copy_scope import COPIED_KINDS, NO_SCOPE, Scope
-from gateway.reports.recipients import REFUSED_AT
+from gateway.reports.recipients import REJECTED_AT
 
 _TIME = 3
 _SESSION = 5
@@ -63,7 +63,7 @@ class ScopeHistory:
         # The first is the oldest: in a stream time does not go back.
         if not records or not {fields[0] for fields in records} <= COPIED_KINDS or records[0][_TIME] < self._since:
             return False
-        return all(scope.in_scope(fields) for fields in records if fields[0] in REFUSED_AT)
+        return all(scope.in_scope(fields) for fields in records if fields[0] in REJECTED_AT)
 
     def told_as(self, fields: tuple[Any, ...]) -> str | None:
         """As Scope.told_as, by the scope of the record's time; but of a projection all was sent that it has."""

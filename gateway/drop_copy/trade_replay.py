@@ -1,7 +1,7 @@
 """Trades of a drop copy once more, from the user streams: beyond what FIX numbers reach. Pure.
 
 A driver does this, and may let live copies go between:
-    replay = ask_for_trades(message.fields, scope, ends, under_way)   # or the message that refuses the request
+    replay = ask_for_trades(message.fields, scope, ends, under_way)   # or the message that rejects the request
     send(replay.start())
     while replay.reading is not None:
         send(replay.received(read(replay.reading)))
@@ -26,10 +26,10 @@ from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.trade_capture import (
     TradeRequest,
-    TradeRequestRefusal,
+    TradeRequestRejection,
     parse_trade_request,
     request_accepted,
-    request_refused,
+    request_rejected,
     trade_capture_report,
 )
 
@@ -156,14 +156,14 @@ class TradeReplay(Replay[Message]):
                     removed.append(f"{name} is kept from {kept_from + 1} on")
                 found.append((yield from self._count(name, first, end)))
             trades = sum(stretch.wanted for stretch in found)
-            text = f"{TradeRequestRefusal.HISTORY_REMOVED.name}: {', '.join(removed)}" if removed else ""
+            text = f"{TradeRequestRejection.HISTORY_REMOVED.name}: {', '.join(removed)}" if removed else ""
             self._said.append(request_accepted(self._request, trades, text))
             left = trades
             for stretch in found:
                 yield from self._tell(stretch, trades, left)
                 left -= stretch.wanted
         except RemovedMeanwhileError:
-            self._said.append(request_refused(self._request, TradeRequestRefusal.HISTORY_REMOVED))
+            self._said.append(request_rejected(self._request, TradeRequestRejection.HISTORY_REMOVED))
 
     def _first_wanted(self, name: str, end: int) -> Steps[tuple[int, int]]:
         """(a position before which nothing is wanted, the position before which nothing is kept)."""
@@ -222,7 +222,7 @@ def ask_for_trades(
     under_way: bool,
     dialect: str = Dialect.STRICT,
 ) -> TradeReplay | Message:
-    """The replay that a TradeCaptureReportRequest(AD) asks for, or the AQ that refuses it.
+    """The replay that a TradeCaptureReportRequest(AD) asks for, or the AQ that rejects it.
 
     `ends` are those of the user streams that the scope reads. `under_way` says that the session's last replay is not
     over: a session has one at a time.
@@ -230,5 +230,5 @@ def ask_for_trades(
     request = parse_trade_request(fields)
     if isinstance(request, TradeRequest) and not under_way:
         return TradeReplay(request, scope, ends, dialect)
-    refusal = request if isinstance(request, TradeRequestRefusal) else TradeRequestRefusal.REPLAY_UNDER_WAY
-    return request_refused(TradeRequest(fields[b"568"], fields[b"569"]), refusal)
+    reject_reason = request if isinstance(request, TradeRequestRejection) else TradeRequestRejection.REPLAY_UNDER_WAY
+    return request_rejected(TradeRequest(fields[b"568"], fields[b"569"]), reject_reason)

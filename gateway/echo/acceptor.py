@@ -7,23 +7,23 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.platform.session_journal import Occasion
+from exchange.records.platform.session_journal import StateChangeReason
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.echo.replies import ECHOED_TYPES, SeenOrders, answer
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.wire_format import OURS, Rendering
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.instant import Instant
 from gateway.fix.session.events import Event
 from gateway.fix.session.session import Session
-from gateway.sessions.acquirer import Taker
-from gateway.sessions.context import Ownership, ServedSession
-from gateway.sessions.credentials import CredentialCheck, LogonLimits
-from gateway.sessions.journal import Standing
+from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.context import OwnedSession, SessionContext
+from gateway.sessions.credentials import Authenticator, LogonLimits
+from gateway.sessions.journal import JournalState
 from gateway.transport.acceptor import Acceptor
 from gateway.transport.fix_connection import FixConnection
 
 
-class EchoTaker(Taker):
+class EchoSessionAcquirer(SessionAcquirer):
     """Takes sessions over that enter no orders: `shared` as for any Taker.
 
     The numbers of those in `reset_on_logon` begin again at each Logon.
@@ -34,19 +34,19 @@ class EchoTaker(Taker):
         self._reset_on_logon = reset_on_logon
 
     async def _orders_of(
-        self, entry: SessionEntry, incarnation: int, partitions: Sequence[str]
+        self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
     ) -> dict[str, OwnedWriter]:
         return {}
 
     async def _standing(
         self, entry: SessionEntry, writer: OwnedWriter, present: Mapping[str, int]
-    ) -> tuple[Standing, Occasion]:
+    ) -> tuple[JournalState, StateChangeReason]:
         standing, occasion = await super()._standing(entry, writer, present)
         if entry.comp_id not in self._reset_on_logon or not writer.next:
             return standing, occasion
-        anew = Standing(standing.session_epoch + 1, read=dict(present), proven_read=dict(present))
+        anew = JournalState(standing.session_epoch + 1, read=dict(present), proven_read=dict(present))
         anew.proven_place, anew.obeyed = writer.next, standing.obeyed
-        return anew, Occasion.RESET
+        return anew, StateChangeReason.RESET
 
     def _session_type(self, entry: SessionEntry) -> type[Session]:
         return _ExpectedReset if entry.comp_id in self._reset_on_logon else _EchoSession
@@ -68,11 +68,11 @@ class _EchoSession(Session):
         msg_type: bytes,
         body: bytes,
         now: Instant,
-        rendering: Rendering | None = None,
+        wire_format: WireFormat | None = None,
     ) -> bool:
         """See Session."""
-        rendering = OURS if msg_type in ECHOED_TYPES else rendering
-        return super().send_again(generation, msg_seq_num, sending_time, msg_type, body, now, rendering)
+        wire_format = CANONICAL if msg_type in ECHOED_TYPES else wire_format
+        return super().send_again(generation, msg_seq_num, sending_time, msg_type, body, now, wire_format)
 
 
 class _ExpectedReset(_EchoSession):
@@ -83,7 +83,7 @@ class _ExpectedReset(_EchoSession):
         return False
 
 
-class _Anybody(CredentialCheck):
+class _Anybody(Authenticator):
     """Lets everybody in: there is nothing to protect."""
 
     async def find_fault(
@@ -94,7 +94,7 @@ class _Anybody(CredentialCheck):
         address: str,
         queued: Callable[[], None],
     ) -> str:
-        """See CredentialCheck."""
+        """See Authenticator."""
         return ""
 
 
@@ -110,7 +110,7 @@ class EchoAcceptor(Acceptor):
         """See Acceptor."""
         return EchoConnection(self)
 
-    def seen(self, session: ServedSession) -> SeenOrders:
+    def seen(self, session: SessionContext) -> SeenOrders:
         """The orders of a session, over all its connections."""
         return self._seen.setdefault(session.name, SeenOrders())
 
@@ -120,7 +120,7 @@ class EchoConnection(FixConnection):
 
     _acceptor: EchoAcceptor
 
-    def _act(self, session: ServedSession, owned: Ownership, events: list[Event], now: Instant) -> None:
+    def _act(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
         seen = self._acceptor.seen(session)
         for event in events:
             if not isinstance(event, ApplicationMessage):
@@ -129,4 +129,4 @@ class EchoConnection(FixConnection):
             self._acceptor.requests += 1
             body = answer(event, seen)
             if body is not None:
-                owned.fix.send_made(event.msg_type, body, now)
+                owned.fix.send_stored(event.msg_type, body, now)

@@ -54,10 +54,10 @@ class Limits:
     """Largest distance of the peer's SendingTime(52) from our clock. Larger: Reject 373=10, Logout and close."""
 
     heart_bt_int_min_s: int = 1
-    """Smallest HeartBtInt(108). Below: the logon is refused with a Logout that says so."""
+    """Smallest HeartBtInt(108). Below: the logon is rejected with a Logout that says so."""
 
     heart_bt_int_max_s: int = 300
-    """Largest HeartBtInt(108). Above: the logon is refused with a Logout that says so."""
+    """Largest HeartBtInt(108). Above: the logon is rejected with a Logout that says so."""
 
     identifier_bytes: int = 64
     """Longest ClOrdID(11), OrigClOrdID(41), OrderID(37), OrdStatusReqID(790), Account(1) or Symbol(55).
@@ -99,28 +99,28 @@ class Limits:
     """How long a mass cancel or mass status request waits for all partitions. Longer: it is answered in part first."""
 
     mass_status_requests: int = 5
-    """Mass status requests of a session being answered at once. More: refused as THROTTLED."""
+    """Mass status requests of a session being answered at once. More: rejected as THROTTLED."""
 
     presence_answer_s: int = 2
     """How long a Logon waits for partitions to agree on the last disconnect. Longer: silent ones follow the others."""
 
     throttle_orders: int = 100_000
-    """Orders and replacements that a session may send in each throttle_window_ms. More: refused as THROTTLED."""
+    """Orders and replacements that a session may send in each throttle_window_ms. More: rejected as THROTTLED."""
 
     throttle_window_ms: int = 1_000
     """The time for `throttle_orders`."""
 
     throttle_burst: int = 100_000
-    """Orders and replacements that may come at once. More: refused as THROTTLED."""
+    """Orders and replacements that may come at once. More: rejected as THROTTLED."""
 
     throttle_mass_requests: int = 10
-    """Mass cancels and mass status requests in each throttle_window_ms. More: refused as THROTTLED, never a Logout."""
+    """Mass cancels and mass status requests in each throttle_window_ms. More: rejected as THROTTLED, never a Logout."""
 
     throttle_breaches: int = 1_000
-    """Orders refused as THROTTLED without a throttle_window_ms between them. One more: Logout, saying so, and close."""
+    """Orders rejected as THROTTLED without a throttle_window_ms between them. One more: Logout, saying so, and close."""
 
     throttle_ban_s: int = 10
-    """How long after such a Logout the session's Logons are refused, saying so."""
+    """How long after such a Logout the session's Logons are rejected, saying so."""
 
 
 DEFAULT_LIMITS = Limits()

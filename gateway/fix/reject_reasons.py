@@ -1,7 +1,7 @@
-"""Every refusal that a member can get from the venue, in one table.
+"""Every rejection that a member can get from the venue, in one table.
 
-The name of a refusal is its code. It stands at the front of Text(58) as `CODE: sentence`, sometimes with what the
-message itself said in brackets; it labels the metric, and docs/refusals.md is made of this file. It lies beside the FIX
+The name of a rejection is its code. It stands at the front of Text(58) as `CODE: sentence`, sometimes with what the
+message itself said in brackets; it labels the metric, and docs/rejects.md is made of this file. It lies beside the FIX
 session because the values of 102, 103, 373 and 380 are those of FIX 4.4, which no record and no decoder knows.
 """
 
@@ -22,8 +22,8 @@ SILENCE: Final = b""
 
 
 @unique
-class SessionRefusal(Enum):
-    """What a session refuses by itself: (MsgType that says so, 373 or 380, sentence, remedy).
+class SessionRejectReason(Enum):
+    """What a session rejects by itself: (MsgType that says so, 373 or 380, sentence, remedy).
 
     Braces of a sentence are filled in. The logons come in the order in which they are judged.
     """
@@ -74,7 +74,7 @@ class SessionRefusal(Enum):
         SILENCE, NO_REASON, "the venue could not answer the Logon within {} s",
         "Log on again: a part of the venue is starting, or away.",
     )  # fmt: skip
-    LOGON_REFUSED = (
+    LOGON_REJECTED = (
         LOGOUT, NO_REASON, "credentials do not match",
         "Check Username(553), which may be absent, and Password(554). Only the first failure gets a Logout; "
         "later ones are closed without a reply until a Logon succeeds.",
@@ -122,7 +122,7 @@ class SessionRefusal(Enum):
         "The engine's store is another session's, or the venue's: ask the operator, or reset with 141=Y.",
     )  # fmt: skip
     TOO_MANY_BREACHES = (
-        LOGOUT, NO_REASON, "more than {} orders were refused as THROTTLED",
+        LOGOUT, NO_REASON, "more than {} orders were rejected as THROTTLED",
         "Wait for `throttle_ban_s` before the next Logon, and send less.",
     )  # fmt: skip
     MSG_SEQ_NUM_MISSING = (LOGOUT, NO_REASON, "MsgSeqNum(34) is missing or no number", "Number every message.")
@@ -162,7 +162,7 @@ class SessionRefusal(Enum):
     )  # fmt: skip
     SESSION_REMOVED = (
         LOGOUT, NO_REASON, "the operator has withdrawn the session, or its password",
-        "Ask the operator. Until the session is added again, a Logon is refused as UNKNOWN_SENDER_COMP_ID.",
+        "Ask the operator. Until the session is added again, a Logon is rejected as UNKNOWN_SENDER_COMP_ID.",
     )  # fmt: skip
 
     INVALID_TAG_NUMBER = (
@@ -231,15 +231,15 @@ def format_reject_text(code: str, sentence: str, detail: str) -> str:
 
 
 def code_of(text: str) -> str:
-    """The code at the front of a refusal's text."""
+    """The code at the front of a rejection's text."""
     return text.partition(":")[0]
 
 
 LOGOUT_REQUIRED: Final = frozenset(
     (
-        SessionRefusal.MSG_SEQ_NUM_TOO_LOW.name,
-        SessionRefusal.RESET_NEEDS_34_1.name,
-        SessionRefusal.INVALID_LOGON_OPTION.name,
+        SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.name,
+        SessionRejectReason.RESET_NEEDS_34_1.name,
+        SessionRejectReason.INVALID_LOGON_OPTION.name,
     )
 )
 """Logon reject codes that get a Logout even if reports are unacknowledged: the peer needs the text (decision 28)."""

@@ -31,8 +31,8 @@ _LONGEST_APPL_ID = 64
 
 
 @unique
-class ApplicationRequestRefusal(Enum):
-    """Why a whole request is refused. The name is the code at the front of Text(58)."""
+class ApplicationRequestRejection(Enum):
+    """Why a whole request is rejected. The name is the code at the front of Text(58)."""
 
     UNSUPPORTED_APPL_REQ_TYPE = "ApplReqType(1347) must be 0, 2 or 3, as new copies come by themselves"
     UNSUPPORTED_CRITERION = "messages are chosen by 1351 with 1355, 1182 and 1183"
@@ -87,23 +87,23 @@ class ApplicationRequest(NamedTuple):
 
 def parse_application_request(
     message: ApplicationMessage,
-) -> tuple[ApplicationRequest, ApplicationRequestRefusal | None]:
-    """What a BW with its required tags asks for, and why it is refused, if so."""
+) -> tuple[ApplicationRequest, ApplicationRequestRejection | None]:
+    """What a BW with its required tags asks for, and why it is rejected, if so."""
     fields = message.fields
     answer_id = b"%d-%d" % (message.session_epoch, message.msg_seq_num)
     request = ApplicationRequest(answer_id, fields[b"1346"], fields[b"1347"])
     if request.request_type not in _REQUEST_TYPES:
-        return request, ApplicationRequestRefusal.UNSUPPORTED_APPL_REQ_TYPE
+        return request, ApplicationRequestRejection.UNSUPPORTED_APPL_REQ_TYPE
     # A criterion that is passed over would bring messages that nobody has asked for.
     if not _TAGS.issuperset(fields):
-        return request, ApplicationRequestRefusal.UNSUPPORTED_CRITERION
+        return request, ApplicationRequestRejection.UNSUPPORTED_CRITERION
     ranges = _ranges(fields)
-    if isinstance(ranges, ApplicationRequestRefusal):
+    if isinstance(ranges, ApplicationRequestRejection):
         return request, ranges
     return request._replace(ranges=ranges), None
 
 
-def _ranges(fields: Fields) -> tuple[SequenceRange, ...] | ApplicationRequestRefusal:
+def _ranges(fields: Fields) -> tuple[SequenceRange, ...] | ApplicationRequestRejection:
     ranges: list[SequenceRange] = []
     for field in fields.get(APPL_IDS, b"").split(SOH)[1:-1]:
         tag, _, value = field.partition(b"=")
@@ -114,17 +114,19 @@ def _ranges(fields: Fields) -> tuple[SequenceRange, ...] | ApplicationRequestRef
         elif tag == b"1183":
             ranges[-1] = ranges[-1]._replace(end=whole_number(value, _NUMBER_DIGITS))
         else:
-            return ApplicationRequestRefusal.UNSUPPORTED_CRITERION
+            return ApplicationRequestRejection.UNSUPPORTED_CRITERION
     if len(ranges) > _MOST_RANGES:
-        return ApplicationRequestRefusal.TOO_MANY_RANGES
+        return ApplicationRequestRejection.TOO_MANY_RANGES
     if all(len(name) <= _LONGEST_APPL_ID and 0 < begin <= (end or begin) for name, begin, end in ranges):
         return tuple(ranges)
-    return ApplicationRequestRefusal.MALFORMED_RANGE
+    return ApplicationRequestRejection.MALFORMED_RANGE
 
 
-def request_refused(request: ApplicationRequest, refusal: ApplicationRequestRefusal) -> tuple[bytes, bytes]:
-    """(MsgType, body) of the BX that refuses a whole request."""
-    return request_answered(request, ResponseType.NOT_AVAILABLE, None, (), f"{refusal.name}: {refusal.sentence}")
+def request_rejected(request: ApplicationRequest, reject_reason: ApplicationRequestRejection) -> tuple[bytes, bytes]:
+    """(MsgType, body) of the BX that rejects a whole request."""
+    return request_answered(
+        request, ResponseType.NOT_AVAILABLE, None, (), f"{reject_reason.name}: {reject_reason.sentence}"
+    )
 
 
 def request_answered(

@@ -13,10 +13,10 @@ from typing import Any, Final
 from exchange.records.codec import Notional
 from exchange.records.decimal_text import decimal_text
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import SIDE_CODES
 from exchange.records.trading.reference_data import Units
-from exchange.records.trading.reject_reasons import REFUSED_AT_THE_GATE
+from exchange.records.trading.reject_reasons import REJECTED_AT_THE_GATE
 from exchange.records.trading.routes import split_route
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.dictionary.tags import (
@@ -28,16 +28,16 @@ from gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REQUEST,
 )
 from gateway.fix.reject_reasons import OTHER
-from gateway.messages.order_rejects import REQUEST_REFUSALS, UNKNOWN_ORDER, request_refusal_text
+from gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, request_rejection_text
 
 # ExecRestatementReason(378): 8 is an act of the market; for a remainder there is none but "other" (FIX 4.4 vol. 2).
 _ENDS: Final[dict[int, bytes]] = {
-    EndReason.IMMEDIATE_REMAINDER: b"378=99\x0158=IMMEDIATE_REMAINDER: "
+    CancelReason.IMMEDIATE_REMAINDER: b"378=99\x0158=IMMEDIATE_REMAINDER: "
     b"what an immediate or cancel order could not trade at once\x01",
-    EndReason.MARKET_REMAINDER: b"378=99\x0158=MARKET_REMAINDER: what a market order could not trade at once\x01",
-    EndReason.FILL_OR_KILL: b"378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
-    EndReason.OPERATOR: b"378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
-    EndReason.CANCEL_ON_DISCONNECT: b"378=99\x0158=CANCEL_ON_DISCONNECT: "
+    CancelReason.MARKET_REMAINDER: b"378=99\x0158=MARKET_REMAINDER: what a market order could not trade at once\x01",
+    CancelReason.FILL_OR_KILL: b"378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
+    CancelReason.OPERATOR: b"378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
+    CancelReason.CANCEL_ON_DISCONNECT: b"378=99\x0158=CANCEL_ON_DISCONNECT: "
     b"the session that entered the order was disconnected\x01",
 }
 """Why an order ended that no member has canceled."""
@@ -47,9 +47,9 @@ AVG_PX_DECIMALS: Final = 8
 
 _TEXTS_KEPT: Final = 16_384
 _SESSION: Final = 5
-_REPLACE_REFUSED: Final = int(Kind.REPLACE_REFUSED)
+_REPLACE_REJECTED: Final = int(Kind.REPLACE_REJECTED)
 _ORDER_LISTED: Final = int(Kind.ORDER_LISTED)
-_MASS_CANCEL: Final = int(EndReason.MASS_CANCEL)
+_MASS_CANCEL: Final = int(CancelReason.MASS_CANCEL)
 
 
 class _Texts(dict[Any, bytes]):
@@ -233,13 +233,13 @@ def _restated(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[
 
 def _status(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
     kind, _, _, transact_time, _, _, _, _, request_id, order_position, cl_ord_id, account, symbol, units = fields[:14]
-    side, order_type, time_in_force, quantity, price, cumulative, leaves, notional, order_state = fields[14:]
+    side, order_type, time_in_force, quantity, price, cumulative, leaves, notional, ord_status = fields[14:]
     texts = _texts[units]
     # ExecID is 0 where nothing has been executed (FIX 4.4 vol. 4, ExecutionReport).
     return EXECUTION_REPORT, (
         b"37=%b-%d\x0117=0\x01150=I\x0139=%X\x0111=%b\x01%b%b38=%b\x01%b151=%b\x0114=%b\x016=%b\x0160=%b\x01"
     ) % (
-        partition, order_position, order_state, cl_ord_id.encode("latin-1"),
+        partition, order_position, ord_status, cl_ord_id.encode("latin-1"),
         b"584=%b\x01" % request_id.encode("latin-1") if kind == _ORDER_LISTED else _request_id_field(request_id),
         _kind_texts[account, symbol, side, order_type, time_in_force], texts.quantities[quantity],
         texts.price_fields[price], texts.quantities[leaves], texts.quantities[cumulative],
@@ -248,13 +248,13 @@ def _status(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[by
 
 
 def _status_unknown(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, _, _, transact_time, _, _, _, _, request_id, cl_ord_id, symbol, side, refusal = fields
+    _, _, _, transact_time, _, _, _, _, request_id, cl_ord_id, symbol, side, reject_reason = fields
     return EXECUTION_REPORT, (
         b"37=NONE\x0117=0\x01150=I\x0139=8\x01103=%d\x0111=%b\x01%b55=%b\x0154=%b\x01151=0\x0114=0\x016=0\x01"
         b"60=%b\x0158=%b\x01"
     ) % (
         UNKNOWN_ORDER, cl_ord_id.encode("latin-1"), _request_id_field(request_id), symbol.encode("latin-1"),
-        _side_code(side), _time_texts[transact_time], _refusal_text(refusal, ""),
+        _side_code(side), _time_texts[transact_time], _rejection_text(reject_reason, ""),
     )  # fmt: skip
 
 
@@ -267,12 +267,12 @@ def _request_id_field(request_id: str | None) -> bytes:
     return b"" if request_id is None else b"790=%b\x01" % request_id.encode("latin-1")
 
 
-def _refused(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
+def _rejected(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
     _, cause, ordinal, transact_time, _, _, _, _, cl_ord_id, account, symbol, units, side = fields[:13]
-    order_type, time_in_force, quantity, price, refusal, detail = fields[13:]
-    if refusal in REFUSED_AT_THE_GATE:
-        return _refused_at_the_gate(NEW_ORDER_SINGLE, fields, refusal, detail)
-    reason = REQUEST_REFUSALS[refusal].ord_rej_reason
+    order_type, time_in_force, quantity, price, reject_reason, detail = fields[13:]
+    if reject_reason in REJECTED_AT_THE_GATE:
+        return _rejected_at_the_gate(NEW_ORDER_SINGLE, fields, reject_reason, detail)
+    reason = REJECT_MAPPINGS[reject_reason].ord_rej_reason
     if units is None:
         terms = b"%b55=%b\x0154=%b\x01" % (_account_field(account), symbol.encode("latin-1"), _side_code(side))
     else:
@@ -282,31 +282,33 @@ def _refused(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[b
         b"37=%b-%d\x0117=%b-%d-%d\x01150=8\x0139=8\x01103=%d\x0111=%b\x01%b151=0\x0114=0\x016=0\x0160=%b\x0158=%b\x01"
     ) % (
         partition, cause, partition, cause, ordinal, OTHER if reason is None else reason, cl_ord_id.encode("latin-1"),
-        terms, _time_texts[transact_time], _refusal_text(refusal, detail),
+        terms, _time_texts[transact_time], _rejection_text(reject_reason, detail),
     )  # fmt: skip
 
 
-def _request_refused(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
+def _request_rejected(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
     (
-        kind, _, _, transact_time, _, _, _, _, cl_ord_id, orig_cl_ord_id, order_position, order_state, account, refusal,
+        kind, _, _, transact_time, _, _, _, _, cl_ord_id, orig_cl_ord_id, order_position, ord_status, account, reject_reason,
         detail,
     ) = fields  # fmt: skip
-    if refusal in REFUSED_AT_THE_GATE:
-        msg_type = ORDER_CANCEL_REPLACE_REQUEST if kind == _REPLACE_REFUSED else ORDER_CANCEL_REQUEST
-        return _refused_at_the_gate(msg_type, fields, refusal, detail)
-    reason = REQUEST_REFUSALS[refusal].cxl_rej_reason
+    if reject_reason in REJECTED_AT_THE_GATE:
+        msg_type = ORDER_CANCEL_REPLACE_REQUEST if kind == _REPLACE_REJECTED else ORDER_CANCEL_REQUEST
+        return _rejected_at_the_gate(msg_type, fields, reject_reason, detail)
+    reason = REJECT_MAPPINGS[reject_reason].cxl_rej_reason
     # An unknown order has OrderID NONE and OrdStatus 8 (FIX 4.4 vol. 4, OrderCancelReject). OrigClOrdID is required
     # there, also in the answer to a request that had only an OrderID.
     return ORDER_CANCEL_REJECT, b"37=%b\x0111=%b\x0141=%b\x0139=%X\x01%b434=%d\x01102=%d\x0160=%b\x0158=%b\x01" % (
         b"NONE" if order_position is None else b"%b-%d" % (partition, order_position), cl_ord_id.encode("latin-1"),
-        orig_cl_ord_id.encode("latin-1") or b"NONE", 8 if order_state is None else order_state,
-        _account_field(account), 2 if kind == _REPLACE_REFUSED else 1, OTHER if reason is None else reason,
-        _time_texts[transact_time], _refusal_text(refusal, detail),
+        orig_cl_ord_id.encode("latin-1") or b"NONE", 8 if ord_status is None else ord_status,
+        _account_field(account), 2 if kind == _REPLACE_REJECTED else 1, OTHER if reason is None else reason,
+        _time_texts[transact_time], _rejection_text(reject_reason, detail),
     )  # fmt: skip
 
 
-def _refused_at_the_gate(msg_type: bytes, fields: tuple[Any, ...], refusal: int, detail: str) -> tuple[bytes, bytes]:
-    """What never came to be an order, or a replacement, is no news of one: the message is refused, and its id is free.
+def _rejected_at_the_gate(
+    msg_type: bytes, fields: tuple[Any, ...], reject_reason: int, detail: str
+) -> tuple[bytes, bytes]:
+    """What never came to be an order, or a replacement, is no news of one: the message is rejected, and its id is free.
 
     BusinessRejectReason(380) is "other": FIX 4.4 has none for a throttle.
     """
@@ -315,7 +317,7 @@ def _refused_at_the_gate(msg_type: bytes, fields: tuple[Any, ...], refusal: int,
         msg_seq_num,
         msg_type,
         cl_ord_id.encode("latin-1"),
-        _refusal_text(refusal, detail),
+        _rejection_text(reject_reason, detail),
     )
 
 
@@ -356,20 +358,20 @@ _time_texts = _Texts(timestamp_text)
 """TransactTime(60): the reports of one block share it."""
 
 
-def _refusal_text(refusal: int, detail: str) -> bytes:
-    return request_refusal_text(refusal, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
+def _rejection_text(reject_reason: int, detail: str) -> bytes:
+    return request_rejection_text(reject_reason, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
 
 
 RENDERERS: Final[dict[int, Callable[[tuple[Any, ...], bytes, str], tuple[bytes, bytes]]]] = {
     int(Kind.ORDER_ACCEPTED): _accepted,
     int(Kind.FILL): _filled,
     int(Kind.ORDER_CANCELED): _canceled,
-    int(Kind.ORDER_REFUSED): _refused,
+    int(Kind.ORDER_REJECTED): _rejected,
     int(Kind.ORDER_REPLACED): _replaced,
     int(Kind.ORDER_EXPIRED): _expired,
     int(Kind.ORDER_RESTATED): _restated,
-    int(Kind.CANCEL_REFUSED): _request_refused,
-    _REPLACE_REFUSED: _request_refused,
+    int(Kind.CANCEL_REJECTED): _request_rejected,
+    _REPLACE_REJECTED: _request_rejected,
     int(Kind.ORDER_STATUS): _status,
     _ORDER_LISTED: _status,
     int(Kind.STATUS_UNKNOWN): _status_unknown,

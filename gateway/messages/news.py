@@ -19,7 +19,7 @@ from gateway.messages.application_sequencing import still_alive
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
 _MILLISECOND = 1_000_000
 _FILL = int(Kind.FILL)
-_WITHOUT_EXEC_ID = (int(Kind.CANCEL_REFUSED), int(Kind.REPLACE_REFUSED))
+_WITHOUT_EXEC_ID = (int(Kind.CANCEL_REJECTED), int(Kind.REPLACE_REJECTED))
 
 
 class TotalsState(NamedTuple):

@@ -25,7 +25,7 @@ _LIQUIDITY = {b"1": b"LIQUIDITY_ADDED", b"2": b"LIQUIDITY_REMOVED"}
 
 
 @unique
-class TradeRequestRefusal(Enum):
+class TradeRequestRejection(Enum):
     """Why no trades are sent: (TradeRequestResult(749), sentence). The name is the code at the front of Text(58)."""
 
     UNSUPPORTED_TRADE_REQUEST_TYPE = (8, "TradeRequestType(569) must be 0 or 1")
@@ -69,26 +69,26 @@ class TradeRequest(NamedTuple):
         )
 
 
-def parse_trade_request(fields: Fields) -> TradeRequest | TradeRequestRefusal:
-    """What an AD with its required tags asks for, or why it is refused."""
+def parse_trade_request(fields: Fields) -> TradeRequest | TradeRequestRejection:
+    """What an AD with its required tags asks for, or why it is rejected."""
     request = TradeRequest(fields[b"568"], fields[b"569"])
     if request.request_type not in (b"0", b"1"):
-        return TradeRequestRefusal.UNSUPPORTED_TRADE_REQUEST_TYPE
+        return TradeRequestRejection.UNSUPPORTED_TRADE_REQUEST_TYPE
     if fields.get(b"263", b"0") != b"0":
-        return TradeRequestRefusal.NO_SUBSCRIPTION
+        return TradeRequestRejection.NO_SUBSCRIPTION
     # A criterion that is passed over would bring trades that nobody has asked for.
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):
-        return TradeRequestRefusal.UNSUPPORTED_CRITERION
+        return TradeRequestRejection.UNSUPPORTED_CRITERION
     if DATES in fields:
         span = _time_span(fields[DATES])
         if span is None:
-            return TradeRequestRefusal.MALFORMED_DATES
+            return TradeRequestRejection.MALFORMED_DATES
         request = request._replace(since=span[0], until=span[1])
     if b"55" in fields:
         request = request._replace(symbol=fields[b"55"].decode("latin-1"))
     if b"17" in fields or b"880" in fields:
         named = _named(fields.get(b"17"), fields.get(b"880"))
-        return TradeRequestRefusal.MALFORMED_ID if named is None else request._replace(**named)
+        return TradeRequestRejection.MALFORMED_ID if named is None else request._replace(**named)
     return request
 
 
@@ -130,10 +130,10 @@ def _named(exec_id: bytes | None, trade_id: bytes | None) -> dict[str, Any] | No
     return {**named, "ordinal" if trade_id is None else "number": int(last)}
 
 
-def request_refused(request: TradeRequest, refusal: TradeRequestRefusal) -> tuple[bytes, bytes]:
-    """(MsgType, body) of the AQ that refuses a request."""
-    text = f"{refusal.name}: {refusal.sentence}"
-    return _acknowledgement(request, refusal.result, _REJECTED, b"", text)
+def request_rejected(request: TradeRequest, reject_reason: TradeRequestRejection) -> tuple[bytes, bytes]:
+    """(MsgType, body) of the AQ that rejects a request."""
+    text = f"{reject_reason.name}: {reject_reason.sentence}"
+    return _acknowledgement(request, reject_reason.result, _REJECTED, b"", text)
 
 
 def request_accepted(request: TradeRequest, trades: int, text: str) -> tuple[bytes, bytes]:

@@ -1,27 +1,27 @@
 """What becomes of a member's message before it is written: which partitions get which record, or why none does. Pure.
 
-Whatever is refused here could be judged differently when it comes again, so it is a record that the matcher refuses
-(architecture, sessions: refusals). Only a message that breaks FIX is answered by the session, with Reject(3).
+Whatever is rejected here could be judged differently when it comes again, so it is a record that the matcher rejects
+(architecture, sessions: rejections). Only a message that breaks FIX is answered by the session, with Reject(3).
 """
 
 from collections.abc import Collection
 
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import with_route
-from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.codec.routing import routed_back
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
 from gateway.order_entry.converter import MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.sessions.context import ServedSession
+from gateway.sessions.context import SessionContext
 from gateway.sessions.throttle import Verdict
 
 Record = tuple[tuple[str, ...], bytes]
 """The symbol partitions that are to get it, and its payload."""
 
 
-def let_through(
+def admit(
     order_entry: OrderEntry,
-    session: ServedSession,
+    session: SessionContext,
     message: ApplicationMessage,
     asked_until: int,
     now: int,
@@ -39,26 +39,26 @@ def let_through(
         is_resend = message.msg_seq_num <= asked_until and message.fields.get(b"43") == b"Y"
         verdict = session.throttle.judge(message.msg_type, is_resend, now)
     passes = verdict is Verdict.PASSES and has_room
-    refusal = None if passes else Refusal.THROTTLED
+    reject_reason = None if passes else RejectReason.THROTTLED
     home = session.entry.home_partition
     if message.msg_type in MASS_REQUEST_TYPES:
         of_all = session.entry.options.mass_cancel == "participant"
-        asked = order_entry.convert_mass_request(home, message, of_all, refusal)
+        asked = order_entry.convert_mass_request(home, message, of_all, reject_reason)
         return _with_way_back(order_entry, message, asked), False
-    if stalled and refusal is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
+    if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
         routed = order_entry.convert(home, message)
         if not isinstance(routed, SessionReject) and routed[0] in stalled:
-            refusal = Refusal.GATE_CLOSED
-    if isinstance(message, UnusualOrder):
-        outcome = order_entry.convert_unusual(home, message, session.entry.options.stale_after_s, refusal)
-    elif refusal is not None:
-        outcome = order_entry.refuse(home, message, refusal)
+            reject_reason = RejectReason.GATE_CLOSED
+    if isinstance(message, SlowPathRequest):
+        outcome = order_entry.convert_unusual(home, message, session.entry.options.stale_after_s, reject_reason)
+    elif reject_reason is not None:
+        outcome = order_entry.reject(home, message, reject_reason)
     else:
         outcome = order_entry.convert(home, message)
     if isinstance(outcome, SessionReject):
         return outcome, False
     record = (outcome[0],), outcome[1]
-    return _with_way_back(order_entry, message, record), verdict is Verdict.REFUSED_WITH_LOGOUT
+    return _with_way_back(order_entry, message, record), verdict is Verdict.REJECTED_WITH_LOGOUT
 
 
 def _with_way_back(

@@ -14,9 +14,9 @@ from exchange.streams.local.client import StreamClient
 from exchange.streams.local.stream_writer import OwnedWriter
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import Fields
-from gateway.reports.dispatcher import Delivery
-from gateway.sessions.connection_state import ConnectionEnd, DisconnectTerms, SessionPresence
-from gateway.sessions.context import Ownership, ServedSession
+from gateway.reports.dispatcher import ReportDispatcher
+from gateway.sessions.connection_state import ConnectionEnd, DisconnectTerms, SessionConnectionState
+from gateway.sessions.context import OwnedSession, SessionContext
 
 _TICKS_PER_SECOND = 10
 _RENEWAL_S = 1.0
@@ -34,7 +34,9 @@ class CancelOnDisconnect:
         self._patience_s = patience_s
         self._renewing: dict[str, asyncio.Task[None]] = {}
 
-    async def begin(self, session: ServedSession, owned: Ownership, logon: Fields, delivery: Delivery) -> None:
+    async def begin(
+        self, session: SessionContext, owned: OwnedSession, logon: Fields, dispatcher: ReportDispatcher
+    ) -> None:
         """Say that the session is here, and wait until nothing of its last disconnect is undecided.
 
         A drop copy enters no orders, whatever its Logon says: it has no presence.
@@ -50,18 +52,22 @@ class CancelOnDisconnect:
             return
         standing.cancels = terms.cancels
         self._say_that_we_run(owned.orders)
-        owned.presence = presence = SessionPresence(owned.orders, terms, owned.journal_writer.incarnation)
+        owned.presence = presence = SessionConnectionState(owned.orders, terms, owned.journal_writer.fencing_token)
         self._write(owned, presence.begin(self._gateway, self._life, *owned.last_received))
-        with delivery.watched(session):
-            await self._agreed(session, owned, presence, delivery)
+        with dispatcher.watched(session):
+            await self._agreed(session, owned, presence, dispatcher)
 
     async def _agreed(
-        self, session: ServedSession, owned: Ownership, presence: SessionPresence, delivery: Delivery
+        self,
+        session: SessionContext,
+        owned: OwnedSession,
+        presence: SessionConnectionState,
+        dispatcher: ReportDispatcher,
     ) -> None:
         loop = asyncio.get_running_loop()
         patience = loop.time() + self._patience_s
         while not presence.agreed:
-            moved = delivery.next_move()
+            moved = dispatcher.next_move()
             self._complete(owned, presence)
             left = patience - loop.time()
             if left <= 0:
@@ -70,11 +76,11 @@ class CancelOnDisconnect:
                 return
             await asyncio.wait((moved,), timeout=left)
 
-    def _complete(self, owned: Ownership, presence: SessionPresence, waited: bool = False) -> None:
+    def _complete(self, owned: OwnedSession, presence: SessionConnectionState, waited: bool = False) -> None:
         for partition, payload in presence.completions(*owned.last_received, waited):
             self._clients[partition].stage(owned.orders[partition], [payload])
 
-    def extend(self, owned: Ownership, gained: Mapping[str, OwnedWriter]) -> None:
+    def extend(self, owned: OwnedSession, gained: Mapping[str, OwnedWriter]) -> None:
         """Say that a session is here in symbol partitions that the venue has gained since its logon."""
         if owned.presence is None:
             return
@@ -84,12 +90,12 @@ class CancelOnDisconnect:
             owned.presence.extend(partition)
             self._clients[partition].stage(writer, [payload])
 
-    def end(self, owned: Ownership, end: ConnectionEnd) -> None:
+    def end(self, owned: OwnedSession, end: ConnectionEnd) -> None:
         """Say that the session's connection has ended, and how."""
         if owned.presence is not None:
             self._write(owned, owned.presence.end(end, *owned.last_received))
 
-    def _write(self, owned: Ownership, payload: bytes) -> None:
+    def _write(self, owned: OwnedSession, payload: bytes) -> None:
         for partition, writer in owned.orders.items():
             self._clients[partition].stage(writer, [payload])
 

@@ -1,7 +1,7 @@
 """Orders and requests on them (D, F, G and H) into records of a session's order streams. Pure.
 
 The gateway routes and converts, and never answers an order itself: what it cannot route or convert goes as a record to
-a symbol partition, whose matcher refuses it (architecture, refusals). Only a message that breaks FIX 4.4 is answered by
+a symbol partition, whose matcher rejects it (architecture, rejections). Only a message that breaks FIX 4.4 is answered by
 the session, with Reject(3). Text travels byte for byte, one character a byte (Latin-1).
 """
 
@@ -16,23 +16,23 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
+    InvalidRequest,
     MassScope,
     OrderType,
     Side,
     TimeInForce,
-    UnacceptableRequest,
     cancel_order,
+    invalid_cancel,
+    invalid_order,
+    invalid_replace,
     mass_cancel,
     mass_status_request,
     replace_order,
     sent_again,
     status_request,
-    unacceptable_cancel,
-    unacceptable_order,
-    unacceptable_replace,
 )
 from exchange.records.trading.reference_data import Units
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.fields import (
     DECIMAL_DIGITS,
     MAX_ECHO_BYTES,
@@ -43,7 +43,7 @@ from gateway.fix.codec.fields import (
     parse_units,
     whole_number,
 )
-from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.codec.order_tags import ZERO, term_not_offered
 from gateway.fix.codec.routing import ROUTING_TAGS
 from gateway.fix.dictionary.tags import (
@@ -56,7 +56,7 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import DEFAULT_LIMITS
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 
 APPLICATION_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
@@ -72,7 +72,7 @@ _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _ORDER_TYPES = {b"%d" % order_type: int(order_type) for order_type in OrderType}
 _TIMES_IN_FORCE = {b"%d" % time_in_force: int(time_in_force) for time_in_force in TimeInForce}
 _LIMIT = int(OrderType.LIMIT)
-# What is replaced rests: refused here, another type or time comes before a fault of the price (docs/rules.md).
+# What is replaced rests: rejected here, another type or time comes before a fault of the price (docs/rules.md).
 _RESTING_ORDER_TYPES = {b"%d" % _LIMIT: _LIMIT}
 _RESTING_TIMES_IN_FORCE = {b"%d" % time: int(time) for time in (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)}
 _NEW_ORDER = int(Kind.NEW_ORDER)
@@ -85,7 +85,7 @@ _NUMBERS_KEPT = 16_384
 class SessionReject:
     """The message breaks FIX 4.4: to be answered with Reject(3). `tag` is RefTagID(371); `detail` may be empty."""
 
-    refusal: SessionRefusal
+    reject_reason: SessionRejectReason
     tag: bytes
     detail: str
 
@@ -110,20 +110,22 @@ class _Listing(NamedTuple):
     """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
 
 
-class _NumberRefusals(NamedTuple):
+class _NumberRejections(NamedTuple):
     """What is said of a price or a quantity that cannot be converted."""
 
-    missing: Refusal
-    malformed: Refusal
-    off_unit: Refusal
+    missing: RejectReason
+    malformed: RejectReason
+    off_unit: RejectReason
     unit: bytes
 
 
-_PRICE_REFUSALS = _NumberRefusals(Refusal.PRICE_MISSING, Refusal.PRICE_MALFORMED, Refusal.PRICE_OFF_TICK, b"tick")
-_QUANTITY_REFUSALS = _NumberRefusals(
-    Refusal.QUANTITY_MISSING, Refusal.QUANTITY_MALFORMED, Refusal.QUANTITY_OFF_LOT, b"lot"
+_PRICE_REJECTIONS = _NumberRejections(
+    RejectReason.PRICE_MISSING, RejectReason.PRICE_MALFORMED, RejectReason.PRICE_OFF_TICK, b"tick"
 )
-_WRONG_SIDE = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
+_QUANTITY_REJECTIONS = _NumberRejections(
+    RejectReason.QUANTITY_MISSING, RejectReason.QUANTITY_MALFORMED, RejectReason.QUANTITY_OFF_LOT, b"lot"
+)
+_WRONG_SIDE = SessionReject(SessionRejectReason.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
 _SCOPES = {
     ORDER_MASS_CANCEL_REQUEST: (b"530", {b"%X" % scope: scope for scope in range(1, 13)}),
     ORDER_MASS_STATUS_REQUEST: (b"585", {b"%d" % scope: scope for scope in range(1, 11)}),
@@ -132,12 +134,12 @@ _SCOPES = {
 _REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790")
 
 
-class _UnacceptableError(Exception):
+class _InvalidError(Exception):
     """Leaves this file as a record."""
 
-    def __init__(self, refusal: Refusal, value: bytes = b"", explanation: bytes = b"") -> None:
-        super().__init__(refusal.name)
-        self.refusal = refusal
+    def __init__(self, reject_reason: RejectReason, value: bytes = b"", explanation: bytes = b"") -> None:
+        super().__init__(reject_reason.name)
+        self.reject_reason = reject_reason
         self.detail = b"; ".join(filter(None, (value[:MAX_ECHO_BYTES], explanation))).decode("latin-1")
 
 
@@ -160,7 +162,7 @@ class OrderEntry:
         """(symbol partition, record payload) of one of APPLICATION_TYPES, or the Reject(3) it deserves.
 
         The session has checked that the required tags are there and that TransactTime(60) is one. An order or a
-        replacement with a term that is `not_offered` is refused. Raises ValueError for another MsgType: the session has
+        replacement with a term that is `not_offered` is rejected. Raises ValueError for another MsgType: the session has
         none.
         """
         msg_type = message.msg_type
@@ -178,21 +180,21 @@ class OrderEntry:
         return self._status(home_partition, message)
 
     def convert_unusual(
-        self, home_partition: str, order: UnusualOrder, stale_after_s: int, refusal: Refusal | None = None
+        self, home_partition: str, order: SlowPathRequest, stale_after_s: int, reject_reason: RejectReason | None = None
     ) -> tuple[str, bytes] | SessionReject:
         """As `convert`, of an order or a replacement that was sent before, or has terms that are not offered.
 
-        `stale_after_s` is the age in seconds above which the matcher refuses what comes again; 0: none. The session has
-        checked that this has an OrigSendingTime(122). With a `refusal` the gateway does not let it through, as in
-        `refuse`: the matcher still has to know that it may have come before, and then tells what became of it.
+        `stale_after_s` is the age in seconds above which the matcher rejects what comes again; 0: none. The session has
+        checked that this has an OrigSendingTime(122). With a `reject_reason` the gateway does not let it through, as in
+        `reject`: the matcher still has to know that it may have come before, and then tells what became of it.
         """
         fields = order.fields
         is_again = fields.get(b"43") == b"Y"
         first_sent = parse_timestamp(fields[b"122"]) if is_again else None
-        if refusal is None:
+        if reject_reason is None:
             routed = self.convert(home_partition, order, term_not_offered(order.msg_type, fields))
         else:
-            routed = self.refuse(home_partition, order, refusal)
+            routed = self.reject(home_partition, order, reject_reason)
         may_be_known = order.msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
         if isinstance(routed, SessionReject) or not (is_again or may_be_known):
             return routed
@@ -210,12 +212,12 @@ class OrderEntry:
             )
         )
 
-    def refuse(
-        self, home_partition: str, message: ApplicationMessage, refusal: Refusal, detail: str = ""
+    def reject(
+        self, home_partition: str, message: ApplicationMessage, reject_reason: RejectReason, detail: str = ""
     ) -> tuple[str, bytes] | SessionReject:
-        """A NewOrderSingle(D) or a replacement (G) that the gateway does not let through, for the matcher to refuse.
+        """A NewOrderSingle(D) or a replacement (G) that the gateway does not let through, for the matcher to reject.
 
-        `refusal` is one of REFUSED_AT_THE_GATE. The record goes where the message itself would have gone: there a
+        `reject_reason` is one of REJECTED_AT_THE_GATE. The record goes where the message itself would have gone: there a
         resend of it, which might be let through, is found to be sequenced already (architecture, sessions).
         Raises ValueError for another MsgType: nothing else is held up.
         """
@@ -224,23 +226,23 @@ class OrderEntry:
             return routed
         partition, _ = routed
         if message.msg_type == ORDER_CANCEL_REPLACE_REQUEST:
-            return _refused_by(partition, unacceptable_replace, message, refusal, detail)
+            return _rejected_by(partition, invalid_replace, message, reject_reason, detail)
         if message.msg_type == NEW_ORDER_SINGLE:
-            return partition, _refused_order(message, refusal, detail)
-        raise ValueError(f"MsgType {message.msg_type!r} is not refused at the gate")
+            return partition, _rejected_order(message, reject_reason, detail)
+        raise ValueError(f"MsgType {message.msg_type!r} is not rejected at the gate")
 
     def convert_mass_request(
         self,
         home_partition: str,
         message: ApplicationMessage,
         whole_participant: bool = False,
-        refusal: Refusal | None = None,
+        reject_reason: RejectReason | None = None,
     ) -> tuple[tuple[str, ...], bytes] | SessionReject:
         """(symbol partitions, the payload that each of them is to get) of one of MASS_REQUEST_TYPES, or its Reject(3).
 
-        `whole_participant` is the session's entitlement to speak for all of its participant's sessions. With `refusal`,
-        one of REFUSED_AT_THE_GATE, every partition refuses it that would have answered, for the reason that `refuse`
-        gives; what cannot be routed is refused by the home partition.
+        `whole_participant` is the session's entitlement to speak for all of its participant's sessions. With `reject_reason`,
+        one of REJECTED_AT_THE_GATE, every partition rejects it that would have answered, for the reason that `reject`
+        gives; what cannot be routed is rejected by the home partition.
         """
         msg_seq_num, msg_type, fields, session_epoch = message
         reject = self._fault_of_mass_request(msg_type, fields)
@@ -253,16 +255,16 @@ class OrderEntry:
         targets, detail = tuple(self._references), ""
         try:
             if scope not in tuple(MassScope):
-                raise _UnacceptableError(Refusal.UNSUPPORTED_SCOPE, fields[scope_tag])
+                raise _InvalidError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
                 targets = ((self._listings.get(fields[b"55"]) or self._find(fields[b"55"])).partition,)
             _check_side(fields)
             if not_offered := term_not_offered(msg_type, fields):
-                raise _UnacceptableError(Refusal.UNSUPPORTED_TERM, explanation=not_offered)
-        except _UnacceptableError as error:
+                raise _InvalidError(RejectReason.UNSUPPORTED_TERM, explanation=not_offered)
+        except _InvalidError as error:
             targets = (home_partition,)
-            if refusal is None:
-                refusal, detail = error.refusal, error.detail
+            if reject_reason is None:
+                reject_reason, detail = error.reject_reason, error.detail
         request = (mass_cancel if cancels else mass_status_request)(
             session_epoch,
             msg_seq_num,
@@ -272,7 +274,7 @@ class OrderEntry:
             _SIDES.get(fields.get(b"54", b"")),
             whole_participant,
             targets,
-            refusal,
+            reject_reason,
             detail,
         )
         return targets, encode(request)
@@ -280,11 +282,11 @@ class OrderEntry:
     def _fault_of_mass_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         tag, scopes = _SCOPES[msg_type]
         if fields[tag] not in scopes:
-            return SessionReject(SessionRefusal.VALUE_INCORRECT, tag, "1 or 7")
+            return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, "1 or 7")
         if b"54" in fields and fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
         if scopes[fields[tag]] == MassScope.SYMBOL and b"55" not in fields:
-            return SessionReject(SessionRefusal.REQUIRED_TAG_MISSING, b"55", "")
+            return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"55", "")
         identifiers = (b"11", b"584", b"55")
         if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in identifiers):
             return self._too_long(fields, identifiers)
@@ -317,8 +319,8 @@ class OrderEntry:
                 order_type, time_in_force, quantity, price = _terms(
                     fields, listing, _ORDER_TYPES, _TIMES_IN_FORCE, not_offered
                 )
-        except _UnacceptableError as error:
-            return home_partition, _refused_order(message, error.refusal, error.detail)
+        except _InvalidError as error:
+            return home_partition, _rejected_order(message, error.reject_reason, error.detail)
         # The order of the fields is that of NewOrder.
         order = (
             _NEW_ORDER, session_epoch, msg_seq_num, cl_ord_id_text, account_text, listing.symbol, side, order_type,
@@ -334,7 +336,7 @@ class OrderEntry:
             return self._too_long(fields, _REQUEST_IDENTIFIERS)
         # FIX 4.4 requires OrigClOrdID, but an OrderID says all that it could.
         if msg_type != ORDER_STATUS_REQUEST and b"41" not in fields and b"37" not in fields:
-            return SessionReject(SessionRefusal.REQUIRED_TAG_MISSING, b"41", "")
+            return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
         return None
 
     def _cancel(self, home_partition: str, message: ApplicationMessage) -> tuple[str, bytes]:
@@ -345,9 +347,9 @@ class OrderEntry:
             listing = self._listings.get(symbol) or self._find(symbol)
             partition = listing.partition
             _check_side(fields)
-        except _UnacceptableError as error:
+        except _InvalidError as error:
             partition = self._partition_of(fields, partition)
-            return _refused_by(partition, unacceptable_cancel, message, error.refusal, error.detail)
+            return _rejected_by(partition, invalid_cancel, message, error.reject_reason, error.detail)
         partition = self._partition_of(fields, listing.partition)
         return partition, encode(
             cancel_order(
@@ -373,8 +375,8 @@ class OrderEntry:
             order_type, time_in_force, quantity, price = _terms(
                 fields, listing, _RESTING_ORDER_TYPES, _RESTING_TIMES_IN_FORCE, not_offered, is_replace=True
             )
-        except _UnacceptableError as error:
-            return _refused_by(partition, unacceptable_replace, message, error.refusal, error.detail)
+        except _InvalidError as error:
+            return _rejected_by(partition, invalid_replace, message, error.reject_reason, error.detail)
         account = fields.get(b"1")
         return partition, encode(
             replace_order(
@@ -398,7 +400,7 @@ class OrderEntry:
         symbol, request_id = fields[b"55"], fields.get(b"790")
         try:
             partition = (self._listings.get(symbol) or self._find(symbol)).partition
-        except _UnacceptableError:
+        except _InvalidError:
             partition = home_partition
         partition = self._partition_of(fields, partition)
         return partition, encode(
@@ -429,7 +431,7 @@ class OrderEntry:
 
     def _too_long(self, fields: Fields, tags: Sequence[bytes]) -> SessionReject:
         tag = next(tag for tag in tags if len(fields.get(tag, b"")) > self._identifier_bytes)
-        return SessionReject(SessionRefusal.VALUE_INCORRECT, tag, f"longer than {self._identifier_bytes} bytes")
+        return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {self._identifier_bytes} bytes")
 
     def _find(self, symbol: bytes) -> _Listing:
         """Where a symbol trades. Only known symbols are remembered, so that strange ones cost no memory."""
@@ -443,38 +445,38 @@ class OrderEntry:
         upper = symbol.upper()
         if any(upper.decode("latin-1") in reference.instruments for reference in self._references.values()):
             symbol = b"%b; %b is one" % (symbol, upper)
-        raise _UnacceptableError(Refusal.UNKNOWN_SYMBOL, symbol)
+        raise _InvalidError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
-def _refused_order(message: ApplicationMessage, refusal: Refusal, detail: str) -> bytes:
-    """A NewOrderSingle(D) for a matcher to refuse."""
+def _rejected_order(message: ApplicationMessage, reject_reason: RejectReason, detail: str) -> bytes:
+    """A NewOrderSingle(D) for a matcher to reject."""
     msg_seq_num, _, fields, session_epoch = message
     account = fields.get(b"1")
     return encode(
-        unacceptable_order(
+        invalid_order(
             session_epoch,
             msg_seq_num,
             fields[b"11"].decode("latin-1"),
             None if account is None else account.decode("latin-1"),
             fields[b"55"].decode("latin-1"),
             _FIX_SIDES[fields[b"54"]],
-            refusal,
+            reject_reason,
             detail,
         )
     )
 
 
-def _refused_by(
+def _rejected_by(
     partition: str,
-    unacceptable: Callable[..., UnacceptableRequest],
+    invalid: Callable[..., InvalidRequest],
     message: ApplicationMessage,
-    refusal: Refusal,
+    reject_reason: RejectReason,
     detail: str,
 ) -> tuple[str, bytes]:
-    """A cancel or a replacement for the matcher of `partition` to refuse."""
+    """A cancel or a replacement for the matcher of `partition` to reject."""
     msg_seq_num, _, fields, session_epoch = message
     return partition, encode(
-        unacceptable(
+        invalid(
             session_epoch,
             msg_seq_num,
             fields[b"11"].decode("latin-1"),
@@ -482,7 +484,7 @@ def _refused_by(
             order_position(fields.get(b"37"), partition),
             fields[b"55"].decode("latin-1"),
             _FIX_SIDES[fields[b"54"]],
-            refusal,
+            reject_reason,
             detail,
         )
     )
@@ -496,34 +498,34 @@ def _terms(
     not_offered: bytes | None,
     is_replace: bool = False,
 ) -> tuple[int, int, int | None, int | None]:
-    """(order type, time in force, lots, ticks or None). Refusals come in the order of `Refusal`'s members.
+    """(order type, time in force, lots, ticks or None). Rejections come in the order of `RejectReason`'s members.
 
     A replace request may omit Price(44) and OrderQty(38). An omitted value is returned as None.
     """
     _check_side(fields)
     order_type = order_types.get(fields[b"40"])
     if order_type is None:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_ORDER_TYPE, fields[b"40"], _list_allowed(order_types))
+        raise _InvalidError(RejectReason.UNSUPPORTED_ORDER_TYPE, fields[b"40"], _list_allowed(order_types))
     # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
     time_in_force = times_in_force.get(fields.get(b"59", b"0"))
     if time_in_force is None:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"], _list_allowed(times_in_force))
+        raise _InvalidError(RejectReason.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"], _list_allowed(times_in_force))
     not_offered = not_offered or _find_conflict(fields, listing, order_type)
     if not_offered is not None:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_TERM, explanation=not_offered)
+        raise _InvalidError(RejectReason.UNSUPPORTED_TERM, explanation=not_offered)
     mantissa, decimals, lot_mantissa, lot_decimals = listing.units
     price = quantity = None
     if order_type == _LIMIT and (b"44" in fields or not is_replace):
-        price = _units_of(fields.get(b"44"), mantissa, decimals, listing.ticks, _PRICE_REFUSALS)
+        price = _units_of(fields.get(b"44"), mantissa, decimals, listing.ticks, _PRICE_REJECTIONS)
     if b"38" in fields or not is_replace:
-        quantity = _units_of(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REFUSALS)
+        quantity = _units_of(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REJECTIONS)
     return order_type, time_in_force, quantity, price
 
 
 def _check_side(fields: Fields) -> None:
     side = fields.get(b"54")
     if side is not None and side not in _SIDES:
-        raise _UnacceptableError(Refusal.UNSUPPORTED_SIDE, side, _list_allowed(_SIDES))
+        raise _InvalidError(RejectReason.UNSUPPORTED_SIDE, side, _list_allowed(_SIDES))
 
 
 def _list_allowed(values: Mapping[bytes, int]) -> bytes:
@@ -542,23 +544,23 @@ def _find_conflict(fields: Fields, listing: _Listing, order_type: int) -> bytes 
 
 
 def _units_of(
-    text: bytes | None, mantissa: int, decimals: int, known: dict[bytes, int], refusals: _NumberRefusals
+    text: bytes | None, mantissa: int, decimals: int, known: dict[bytes, int], rejections: _NumberRejections
 ) -> int:
     """A positive decimal text as a number of units; `known` holds what texts read before meant."""
     if text is None:
-        raise _UnacceptableError(refusals.missing)
+        raise _InvalidError(rejections.missing)
     number = known.get(text)
     if number is not None:
         return number
     try:
         number = parse_units(text, mantissa, decimals)
     except NotANumberError:
-        raise _UnacceptableError(refusals.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
+        raise _InvalidError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
     except OffUnitError:
-        unit_size = b"%b size %b" % (refusals.unit, decimal_text(mantissa, decimals))
-        raise _UnacceptableError(refusals.off_unit, text, unit_size) from None
+        unit_size = b"%b size %b" % (rejections.unit, decimal_text(mantissa, decimals))
+        raise _InvalidError(rejections.off_unit, text, unit_size) from None
     if not number:
-        raise _UnacceptableError(refusals.malformed, text, _ALLOWED_NUMBERS_TEXT)
+        raise _InvalidError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
     return _keep(known, text, number)
 
 

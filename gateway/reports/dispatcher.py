@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.records.trading.user_feed import EVERYBODY, Beacon, tick_stream, user_stream
+from exchange.records.trading.user_feed import ALL_PARTICIPANTS, FeedHeartbeat, tick_stream, user_stream
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.local.client import StreamClient
 from exchange.streams.local.protocol.block_reader import BlockReader, ReadGapError, ReadRun
@@ -25,9 +25,9 @@ from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
 from gateway.messages.execution_report import RENDERERS, render
-from gateway.reports.recipients import REFUSED_AT, TAKEN_IN, recipients, refusal_code
+from gateway.reports.recipients import REJECTED_AT, TAKEN_IN, recipients, rejection_code
 from gateway.reports.stall_detector import StallDetector
-from gateway.sessions.context import ServedSession
+from gateway.sessions.context import SessionContext
 
 Records = Sequence[tuple[Any, ...]]
 """Decoded, kind first."""
@@ -49,9 +49,9 @@ class Feed:
         name: str,
         number: int,
         end: StreamPosition,
-        live: dict[str, ServedSession],
-        watched: dict[str, ServedSession],
-        copies: "dict[ServedSession, CopyReader]",
+        live: dict[str, SessionContext],
+        watched: dict[str, SessionContext],
+        copies: "dict[SessionContext, DropCopyReader]",
     ) -> None:
         self.name = name
         self.number = number
@@ -67,7 +67,7 @@ class Feed:
         self.symbol_partition = self.symbol_partition_name.encode("latin-1")
 
 
-class CopyReader(Protocol):
+class DropCopyReader(Protocol):
     """A drop copy that is sent what arrives."""
 
     def arrived(self, feed: Feed, first: int, records: Records, reports: list[Message | None], now: Instant) -> None:
@@ -77,7 +77,7 @@ class CopyReader(Protocol):
 class TakenIn(NamedTuple):
     """A record for the session that is no report."""
 
-    session: ServedSession
+    session: SessionContext
     position: int
     fields: tuple[Any, ...]
 
@@ -85,13 +85,13 @@ class TakenIn(NamedTuple):
 class Batch(NamedTuple):
     """Reports of one stream to one session, (MsgType, body) each, with their stream positions and causes."""
 
-    session: ServedSession
+    session: SessionContext
     positions: list[int]
     messages: list[tuple[bytes, bytes]]
     causes: list[int]
 
 
-class Delivery:
+class ReportDispatcher:
     """Reads one user partition for the sessions of its participants.
 
     `feed_names` are the names of all streams that this gateway reads, by the numbers that sessions are given for them.
@@ -110,13 +110,13 @@ class Delivery:
         self._now: Instant | None = None
         """When the present block has come: all of it is sent at one moment."""
         self._next_move: asyncio.Future[None] | None = None
-        self._live: dict[str, dict[str, ServedSession]] = {}
-        self._watched: dict[str, dict[str, ServedSession]] = {}
-        self._copies: dict[str, dict[ServedSession, CopyReader]] = {}
+        self._live: dict[str, dict[str, SessionContext]] = {}
+        self._watched: dict[str, dict[str, SessionContext]] = {}
+        self._copies: dict[str, dict[SessionContext, DropCopyReader]] = {}
         self._feeds: dict[str, Feed] = {}
         self._feeds_of: dict[str, list[Feed]] = {}
         self._feed_names = feed_names
-        self._touched: dict[ServedSession, None] = {}
+        self._touched: dict[SessionContext, None] = {}
         client.subscribe(self)
 
     # --- the reader of the user partition
@@ -168,8 +168,8 @@ class Delivery:
 
     def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
         partition = feed.symbol_partition_name
-        if feed.name == user_stream(partition, EVERYBODY):  # projections repeat heartbeats, possibly much later
-            tick_time = Beacon(*decode(payload)).sequencing_time
+        if feed.name == user_stream(partition, ALL_PARTICIPANTS):  # projections repeat heartbeats, possibly much later
+            tick_time = FeedHeartbeat(*decode(payload)).sequencing_time
             self.stalls.on_heartbeat(partition, tick_time, sequencing_time, time.monotonic_ns())
 
     def level_passed(self, end: End) -> None:
@@ -214,16 +214,16 @@ class Delivery:
         """The streams of a participant, from each symbol partition that ever told it something."""
         return self._feeds_of.get(participant, ())
 
-    def copies_of(self, participant: str) -> dict[ServedSession, CopyReader]:
+    def copies_of(self, participant: str) -> dict[SessionContext, DropCopyReader]:
         """The drop copies of a participant that are served live: whoever adds one is sent what arrives."""
         return self._copies.setdefault(participant, {})
 
-    def begin(self, session: ServedSession) -> None:
+    def begin(self, session: SessionContext) -> None:
         """From here on the session is sent what arrives."""
         session.live = True
         self._live.setdefault(session.entry.participant, {})[session.name] = session
 
-    def suspend(self, session: ServedSession) -> None:
+    def suspend(self, session: SessionContext) -> None:
         """From here on the session is not served live; what comes is owed as read positions."""
         if session.live:
             session.live = False
@@ -234,7 +234,7 @@ class Delivery:
                 read[feed.name] = feed.end
 
     @contextmanager
-    def watched(self, session: ServedSession) -> Iterator[None]:
+    def watched(self, session: SessionContext) -> Iterator[None]:
         """So long a session that is not served yet is told what matchers say of its presences."""
         watched = self._watched.setdefault(session.entry.participant, {})
         watched[session.name] = session
@@ -243,7 +243,7 @@ class Delivery:
         finally:
             del watched[session.name]
 
-    def facts(self) -> dict[str, int]:
+    def status(self) -> dict[str, int]:
         """How far the user partition has been read; an end."""
         return {"position": self.block_reader.end}
 
@@ -251,13 +251,13 @@ class Delivery:
 def _tell_presences(feed: Feed, payloads: Sequence[bytes]) -> None:
     symbol_partition = feed.symbol_partition_name
     for fields in map(decode, payloads):
-        session = feed.watched.get(fields[5]) if fields[0] == Kind.PRESENCE_TOLD else None
+        session = feed.watched.get(fields[5]) if fields[0] == Kind.CONNECTION_STATE_REPORTED else None
         if session is not None and session.owned is not None and session.owned.presence is not None:
             session.owned.presence.told(symbol_partition, fields)
 
 
 def reports_of(
-    feed: Feed, records: Records, first: int, sessions: Mapping[str, ServedSession]
+    feed: Feed, records: Records, first: int, sessions: Mapping[str, SessionContext]
 ) -> Collection[Batch | TakenIn]:
     """The reports of a feed's records from position `first` on to `sessions`, whose requests they answer.
 
@@ -286,8 +286,8 @@ def reports_of(
             batch.causes.append(fields[1])
             if answered_epoch is not None and position >= session.repeated_below(feed.name):
                 session.answered()
-                if kind in REFUSED_AT:
-                    session.refusals[refusal_code(fields)] += 1
+                if kind in REJECTED_AT:
+                    session.rejections[rejection_code(fields)] += 1
     return [*before, *batches.values()] if before else batches.values()
 
 

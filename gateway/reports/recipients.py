@@ -1,15 +1,15 @@
-"""Whom a user record is reported to, whose request it answers, and what it refuses. Pure."""
+"""Whom a user record is reported to, whose request it answers, and what it rejects. Pure."""
 
 from typing import Any
 
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
+    CancelRejected,
     OrderCanceled,
-    OrderRefused,
-    ReplaceRefused,
+    OrderRejected,
+    ReplaceRejected,
     StatusUnknown,
 )
 
@@ -17,24 +17,24 @@ _SESSION = 5
 _ANSWERED_EPOCH = 6
 _REQUESTER = 6
 _REQUESTER_EPOCH = 7
-_OF_THE_FEED = (int(Kind.BEACON), int(Kind.NOT_DELIVERED))
+_OF_THE_FEED = (int(Kind.FEED_HEARTBEAT), int(Kind.NOT_DELIVERED))
 """Kinds that say how complete a feed is: no report of them."""
 _FILL = int(Kind.FILL)
-REFUSED_AT = {
-    int(Kind.ORDER_REFUSED): OrderRefused._fields.index("refusal"),
-    int(Kind.CANCEL_REFUSED): CancelRefused._fields.index("refusal"),
-    int(Kind.REPLACE_REFUSED): ReplaceRefused._fields.index("refusal"),
-    int(Kind.STATUS_UNKNOWN): StatusUnknown._fields.index("refusal"),
+REJECTED_AT = {
+    int(Kind.ORDER_REJECTED): OrderRejected._fields.index("reject_reason"),
+    int(Kind.CANCEL_REJECTED): CancelRejected._fields.index("reject_reason"),
+    int(Kind.REPLACE_REJECTED): ReplaceRejected._fields.index("reject_reason"),
+    int(Kind.STATUS_UNKNOWN): StatusUnknown._fields.index("reject_reason"),
 }
-"""The kinds that refuse a request, and where their `refusal` stands."""
-_ANSWERS_TO_MANY = (int(Kind.MASS_CANCELED), int(Kind.MASS_STATUS_TOLD))
-_ANSWERS = frozenset((int(Kind.ORDER_ACCEPTED), int(Kind.ORDER_STATUS), *REFUSED_AT, *_ANSWERS_TO_MANY))
-TAKEN_IN = frozenset((*_ANSWERS_TO_MANY, int(Kind.PRESENCE_TOLD)))
+"""The kinds that reject a request, and where their `reject_reason` stands."""
+_ANSWERS_TO_MANY = (int(Kind.MASS_CANCELED), int(Kind.MASS_STATUS_REPORTED))
+_ANSWERS = frozenset((int(Kind.ORDER_ACCEPTED), int(Kind.ORDER_STATUS), *REJECTED_AT, *_ANSWERS_TO_MANY))
+TAKEN_IN = frozenset((*_ANSWERS_TO_MANY, int(Kind.CONNECTION_STATE_REPORTED)))
 """Kinds that are no report by themselves: the session's gateway takes them in, and says something when it knows all
 (gateway.sessions.mass_requests), or writes what follows (gateway.sessions.connection_state)."""
 _ORDER_CANCELED = int(Kind.ORDER_CANCELED)
 _REASON = OrderCanceled._fields.index("reason")
-_MASS_CANCEL = int(EndReason.MASS_CANCEL)
+_MASS_CANCEL = int(CancelReason.MASS_CANCEL)
 _CHANGES = frozenset((_ORDER_CANCELED, int(Kind.ORDER_REPLACED)))
 
 
@@ -62,6 +62,6 @@ def cause_of(fields: tuple[Any, ...]) -> int:
     return 0 if fields[0] == Kind.NOT_PROJECTED else int(fields[1])
 
 
-def refusal_code(fields: tuple[Any, ...]) -> str:
-    """The code of the refusal that a record of one of the kinds REFUSED_AT tells of."""
-    return Refusal(fields[REFUSED_AT[fields[0]]]).name
+def rejection_code(fields: tuple[Any, ...]) -> str:
+    """The code of the rejection that a record of one of the kinds REJECTED_AT tells of."""
+    return RejectReason(fields[REJECTED_AT[fields[0]]]).name

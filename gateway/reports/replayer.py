@@ -11,7 +11,7 @@ from typing import Any
 
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
-from exchange.records.platform.session_journal import Occasion, Use
+from exchange.records.platform.session_journal import StateChangeReason, Use
 from exchange.records.positions import StreamPosition
 from exchange.records.trading.order_entry import MassScope
 from exchange.records.trading.trade_tape import MassAnswer
@@ -21,25 +21,25 @@ from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
-from gateway.fix.dictionary.wire_format import Rendering
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.dictionary.wire_format import WireFormat
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import ResendRange
 from gateway.messages.application_sequencing import ANSWERS_TO_ASK_FOR_AGAIN
 from gateway.messages.execution_report import render
 from gateway.messages.news import Lost, journal_lost_news, never_sent_news
-from gateway.reports.dispatcher import Delivery, Feed, Records, deliver, reports_of
+from gateway.reports.dispatcher import Feed, Records, ReportDispatcher, deliver, reports_of
 from gateway.reports.history_reader import ReadBack
 from gateway.reports.levels import Levels
 from gateway.reports.recipients import cause_of
 from gateway.reports.removed_messages import RemovedMessages
 from gateway.reports.replay_pacer import ReplayPacer
-from gateway.sessions.context import Connection, Ownership, ServedSession
+from gateway.sessions.context import Connection, OwnedSession, SessionContext
 from gateway.sessions.journal_reader import UNKNOWN, Run, first_kept, used_between, used_from
 
 log = logger()
 
 _OF_THE_PAST = ANSWERS_TO_ASK_FOR_AGAIN | {REJECT, BUSINESS_MESSAGE_REJECT}
-"""Not owed after a reset: a refusal names what it refuses by a number, which stands for something else by then."""
+"""Not owed after a reset: a rejection names what it rejects by a number, which stands for something else by then."""
 _SCOPE = MassAnswer._fields.index("scope")
 _EVERYTHING = 2**63
 _LEVELS_MOVE_S = 0.02
@@ -48,7 +48,7 @@ _RECORDS_PER_TURN = 100
 """Records read back for one session between two checks of its socket and of the pacer."""
 
 
-class CatchingUp:
+class Replayer:
     """Serves one session on one connection until it can be served live.
 
     One that waits for more committers than others do is served in this way all along, and each symbol partition's
@@ -57,9 +57,9 @@ class CatchingUp:
 
     def __init__(
         self,
-        session: ServedSession,
+        session: SessionContext,
         connection: Connection,
-        delivery: Delivery,
+        dispatcher: ReportDispatcher,
         journal_client: StreamClient,
         levels: Levels,
         unsettled_numbers: int,
@@ -67,11 +67,11 @@ class CatchingUp:
     ) -> None:
         assert session.owned is not None
         self._session = session
-        self._owned: Ownership = session.owned
+        self._owned: OwnedSession = session.owned
         self._connection = connection
-        self._delivery = delivery
+        self._delivery = dispatcher
         self._journal_client = journal_client
-        self._backs: dict[Delivery, ReadBack] = {}
+        self._backs: dict[ReportDispatcher, ReadBack] = {}
         self._missing: dict[str, range] = {}
         """By user stream: the last range of positions that a resend found removed or lost."""
         self._levels = levels
@@ -86,7 +86,7 @@ class CatchingUp:
             await self._pacer.meter(self._catch_up())
         except LogError as error:
             log.warning("reports cannot be read", session=self._session.name, reason=str(error))
-            self._owned.fix.logout(SessionRefusal.REPORTS_UNREADABLE.text(), instant())
+            self._owned.fix.logout(SessionRejectReason.REPORTS_UNREADABLE.text(), instant())
             self._connection.write_out()
 
     async def _catch_up(self) -> None:
@@ -161,8 +161,8 @@ class CatchingUp:
         )  # fmt: skip
         sent = 0
         async with aclosing(self._messages_of(runs, asked)) as messages:
-            async for rendering, message in messages:
-                if not owned.fix.send_again(asked.generation, *message, instant(), rendering):
+            async for wire_format, message in messages:
+                if not owned.fix.send_again(asked.generation, *message, instant(), wire_format):
                     return
                 sent += 1
                 if sent % _RECORDS_PER_TURN == 0:
@@ -172,7 +172,7 @@ class CatchingUp:
 
     async def _messages_of(
         self, runs: AsyncIterator[Run], asked: ResendRange
-    ) -> AsyncGenerator[tuple[Rendering | None, tuple[int, int, bytes, bytes]], None]:
+    ) -> AsyncGenerator[tuple[WireFormat | None, tuple[int, int, bytes, bytes]], None]:
         """(MsgSeqNum, first sending time, MsgType, body) of the messages in a range that are sent again.
 
         Each with how it was written, None for what is said for the first time.
@@ -180,7 +180,7 @@ class CatchingUp:
         Those whose history was removed are one News that takes the first of their numbers.
         """
         lost: RemovedMessages | None = None
-        async for first, sending_time, run, rendering in runs:
+        async for first, sending_time, run, wire_format in runs:
             if first > asked.end:
                 break
             if run[0] == UNKNOWN:
@@ -192,7 +192,7 @@ class CatchingUp:
                     continue
                 kept: Message | None = (run[1], run[2])
                 if position is not None:
-                    kept = await self._kept_report(run, position, rendering.dialect)
+                    kept = await self._kept_report(run, position, wire_format.dialect)
                 if kept is None:
                     assert position is not None  # what a gateway made is in the journal itself
                     lost = lost or RemovedMessages(msg_seq_num, sending_time)
@@ -201,7 +201,7 @@ class CatchingUp:
                 if lost is not None:
                     yield None, lost.message()
                     lost = None
-                yield rendering, (msg_seq_num, sending_time, *kept)
+                yield wire_format, (msg_seq_num, sending_time, *kept)
         if lost is not None:
             yield None, lost.message()
 
@@ -236,9 +236,9 @@ class CatchingUp:
             if standing.made != made or not fix.established:
                 return  # after another reset more is owed
             if run[0] == UNKNOWN:
-                fix.send_made(*journal_lost_news(), instant())
+                fix.send_stored(*journal_lost_news(), instant())
             elif run[0] == Use.MADE and run[1] not in _OF_THE_PAST:
-                fix.send_made(run[1], POSS_RESEND + run[2].removeprefix(POSS_RESEND), instant())
+                fix.send_stored(run[1], POSS_RESEND + run[2].removeprefix(POSS_RESEND), instant())
             else:
                 continue
             sent += 1
@@ -255,7 +255,9 @@ class CatchingUp:
             self._connection.write_out()  # journals their numbers, which the state must not come before
             if fix.established:
                 writer, journal = self._owned.journal_writer, self._owned.journal
-                self._journal_client.stage(writer, [journal.say(Occasion.KEPT)])  # or the next gateway sends them, too
+                self._journal_client.stage(
+                    writer, [journal.say(StateChangeReason.KEPT)]
+                )  # or the next gateway sends them, too
 
     def _repeats_reports(self) -> bool:
         """Whether reports from before a reset are to come again: what tells of them together comes behind them."""
@@ -306,7 +308,7 @@ class CatchingUp:
         """These records up to the end of a list of the session's orders, while such lists are awaited."""
         if self._owned.mass_requests.awaits_orders:
             for place, fields in enumerate(records, 1):
-                if fields[0] == Kind.MASS_STATUS_TOLD and fields[_SCOPE] == MassScope.AT_LOGON:
+                if fields[0] == Kind.MASS_STATUS_REPORTED and fields[_SCOPE] == MassScope.AT_LOGON:
                     return records[:place]
         return records
 
@@ -327,7 +329,7 @@ class CatchingUp:
             return first  # a resend or a reset came in between; the range is read again
         if kept > unsent:
             log.warning("reports skipped", session=self._session.name, stream=stream, first=unsent, end=kept)
-            fix.send_made(*never_sent_news(Lost(stream, unsent, kept - 1)), instant())
+            fix.send_stored(*never_sent_news(Lost(stream, unsent, kept - 1)), instant())
             self._connection.write_out()  # journals the News before any state that has skipped the range
             standing.read[stream] = kept
         return kept
@@ -348,9 +350,9 @@ class CatchingUp:
         return self._delivery.feeds(self._session.entry.participant)
 
 
-def back_of(backs: dict[Delivery, ReadBack], delivery: Delivery) -> ReadBack:
+def back_of(backs: dict[ReportDispatcher, ReadBack], dispatcher: ReportDispatcher) -> ReadBack:
     """What reads a user partition back, of those that there are for a purpose."""
-    back = backs.get(delivery)
+    back = backs.get(dispatcher)
     if back is None:
-        back = backs[delivery] = ReadBack(delivery.client, delivery)
+        back = backs[dispatcher] = ReadBack(dispatcher.client, dispatcher)
     return back

@@ -12,20 +12,20 @@ from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import Occasion, SessionState
+from exchange.records.platform.session_journal import SessionState, StateChangeReason
 from exchange.records.positions import Epoch
 from exchange.records.trading.order_entry import MassRequest, is_request, order_stream
-from exchange.streams.local.client import ClaimRefusedError, StreamClient, persistently
-from exchange.streams.local.protocol.wire import ClaimRefusal
+from exchange.streams.local.client import ClaimRejectedError, StreamClient, persistently
+from exchange.streams.local.protocol.wire import ClaimRejectReason
 from exchange.streams.local.stream_writer import OwnedWriter
 from exchange.streams.log_error import HistoryRemovedError
 from exchange.telemetry.log import logger
 from gateway.clock import instant
-from gateway.fix.dictionary.wire_format import OURS, Rendering, rendering_of
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, rendering_of
 from gateway.fix.limits import Limits
-from gateway.fix.session.session import Numbers, Session, Terms
-from gateway.sessions.context import Ownership
-from gateway.sessions.journal import Resets, SessionJournal, Standing, recover
+from gateway.fix.session.session import Numbers, Session, SessionSettings
+from gateway.sessions.context import OwnedSession
+from gateway.sessions.journal import JournalState, Resets, SessionJournal, recover
 from gateway.sessions.journal_reader import read_records, tail
 from gateway.sessions.mass_requests import MassRequests
 
@@ -37,7 +37,7 @@ _FIRST_LOOK = 1
 log = logger()
 
 
-class Taker:
+class SessionAcquirer:
     """Takes sessions over for one gateway. `clients` are by partition."""
 
     def __init__(
@@ -59,14 +59,14 @@ class Taker:
         entry: SessionEntry,
         present: Mapping[str, int],
         resets: Resets,
-        begin_string: str = OURS.begin_string,
+        begin_string: str = CANONICAL.begin_string,
         is_wanted: bool = True,
-    ) -> Ownership:
+    ) -> OwnedSession:
         """Make the session this gateway's, for a client of the version that `begin_string` says.
 
         If it `is_wanted`, a gateway that has it looks whether its client is still there.
         A new one is owed what follows `present`, the ends of its user streams, and obeys what follows `resets`.
-        Raises ClaimRefusedError when another gateway has it.
+        Raises ClaimRejectedError when another gateway has it.
         """
         writer = await self._claim(entry.comp_id, is_wanted)
         try:
@@ -77,15 +77,15 @@ class Taker:
 
     async def _go_on(
         self, entry: SessionEntry, writer: OwnedWriter, present: Mapping[str, int], resets: Resets, begin_string: str
-    ) -> Ownership:
+    ) -> OwnedSession:
         """From where the journal and the order streams say that the session stands."""
         standing, occasion = await self._standing(entry, writer, present)
         if not writer.next:
             standing.obey(resets)
-        rendering = rendering_of(begin_string, entry.options.dialect, entry.options.time_decimals)
-        if standing.rendering.begin_string == begin_string or standing.is_fresh:
-            standing.rendering = rendering  # the last owner's config may have said otherwise
-        orders = await self._orders_of(entry, writer.incarnation, self.symbol_partitions)
+        wire_format = rendering_of(begin_string, entry.options.dialect, entry.options.time_decimals)
+        if standing.wire_format.begin_string == begin_string or standing.is_fresh:
+            standing.wire_format = wire_format  # the last owner's config may have said otherwise
+        orders = await self._orders_of(entry, writer.fencing_token, self.symbol_partitions)
         behind = {name: await self._behind(name, orders[name], standing) for name in orders}
         journal = SessionJournal(standing, writer.next, self._epoch)
         self._clients[SESSION].stage(writer, [journal.say(occasion)])
@@ -94,19 +94,19 @@ class Taker:
         requests = MassRequests(entry.comp_id, self._limits.mass_answer_s)
         requests.restore(tuple(standing.mass_requests), instant().monotonic)
         await self._complete_mass_requests(requests, standing.asked, behind, orders)
-        owned = Ownership(
-            self._fix_session(entry, standing.numbers, rendering), journal, writer, orders, sequenced, requests
+        owned = OwnedSession(
+            self._fix_session(entry, standing.numbers, wire_format), journal, writer, orders, sequenced, requests
         )
         await self.own_orders(entry, owned)  # the venue may have grown meanwhile
         if writer.lost:  # while the sequencer was away, and nobody was told yet
-            raise ClaimRefusedError(ClaimRefusal.FENCED, f"{entry.comp_id} has another owner by now")
+            raise ClaimRejectedError(ClaimRejectReason.FENCED, f"{entry.comp_id} has another owner by now")
         return owned
 
-    def _fix_session(self, entry: SessionEntry, numbers: Numbers, rendering: Rendering) -> Session:
+    def _fix_session(self, entry: SessionEntry, numbers: Numbers, wire_format: WireFormat) -> Session:
         types, options = self._types_taken(entry), entry.options
-        terms = Terms(frozenset(b"%d" % tag for tag in options.ignored_tags), options.sequence_reset)
+        terms = SessionSettings(frozenset(b"%d" % tag for tag in options.ignored_tags), options.sequence_reset)
         comp_ids = self._comp_id.encode(), entry.comp_id.encode()
-        return self._session_type(entry)(*comp_ids, types, numbers, self._limits, rendering, terms)
+        return self._session_type(entry)(*comp_ids, types, numbers, self._limits, wire_format, terms)
 
     def _session_type(self, entry: SessionEntry) -> type[Session]:
         """What serves a session."""
@@ -120,7 +120,7 @@ class Taker:
         """The session partition has another epoch: what the journal lacked is on its way, and its numbers are right."""
         if journal.partition_epoch < self._epoch:
             journal.partition_epoch = self._epoch
-            self._clients[SESSION].stage(writer, [journal.say(Occasion.RESUMED)])
+            self._clients[SESSION].stage(writer, [journal.say(StateChangeReason.RESUMED)])
 
     @property
     def _epoch(self) -> Epoch:
@@ -135,38 +135,40 @@ class Taker:
         while True:
             try:
                 return await self._clients[SESSION].own(SESSION, name, acknowledged=True, is_wanted=is_wanted)
-            except ClaimRefusedError as error:
-                is_leaving = error.refusal == ClaimRefusal.HELD and asyncio.get_running_loop().time() <= patience
-                if not is_leaving and error.refusal != ClaimRefusal.RETURNING:
+            except ClaimRejectedError as error:
+                is_leaving = (
+                    error.reject_reason == ClaimRejectReason.HELD and asyncio.get_running_loop().time() <= patience
+                )
+                if not is_leaving and error.reject_reason != ClaimRejectReason.RETURNING:
                     raise
             await asyncio.sleep(_CLAIM_AGAIN_S)
 
     async def _standing(
         self, entry: SessionEntry, writer: OwnedWriter, present: Mapping[str, int]
-    ) -> tuple[Standing, Occasion]:
+    ) -> tuple[JournalState, StateChangeReason]:
         payloads, lost = await tail(self._clients[SESSION], entry.comp_id, writer.next)
         if lost:
-            return await self._reset_after_loss(entry, payloads, lost, writer.next), Occasion.RESET
+            return await self._reset_after_loss(entry, payloads, lost, writer.next), StateChangeReason.RESET
         if not payloads:
-            return Standing(1, read=dict(present), proven_read=dict(present)), Occasion.OPENED
+            return JournalState(1, read=dict(present), proven_read=dict(present)), StateChangeReason.OPENED
         standing, state, is_last = recover(payloads)
         if self._was_of_another(entry, standing):
             log.warning("session has another participant now", session=entry.comp_id, participant=entry.participant)
-            anew = Standing(standing.session_epoch + 1, read=dict(present), proven_read=dict(present))
+            anew = JournalState(standing.session_epoch + 1, read=dict(present), proven_read=dict(present))
             anew.proven_place, anew.obeyed = writer.next, standing.obeyed
-            return anew, Occasion.RESET
+            return anew, StateChangeReason.RESET
         if self._knows_all(state, is_last):
-            return standing, Occasion.OPENED
+            return standing, StateChangeReason.OPENED
         standing.next_out += self._limits.unsettled_numbers + 1
         await self._mark_poss_resend(standing)
         log.warning("numbers passed over", session=entry.comp_id, next_out=standing.next_out)
-        return standing, Occasion.JUMPED
+        return standing, StateChangeReason.JUMPED
 
-    async def _reset_after_loss(self, entry: SessionEntry, payloads: list[bytes], lost: int, end: int) -> Standing:
+    async def _reset_after_loss(self, entry: SessionEntry, payloads: list[bytes], lost: int, end: int) -> JournalState:
         """Reset a session whose last `lost` journal records are unusable, because its sequence numbers are unknown."""
-        standing = recover(payloads)[0] if payloads else Standing()
+        standing = recover(payloads)[0] if payloads else JournalState()
         if self._was_of_another(entry, standing):
-            standing = Standing(standing.session_epoch, proven_place=end)
+            standing = JournalState(standing.session_epoch, proven_place=end)
         # Each lost record may have been an application message, or a reset that used up a session epoch.
         standing.last_application = standing.next_out
         SessionJournal(standing, end, self._epoch).reset(standing.session_epoch + lost + 1)
@@ -174,13 +176,13 @@ class Taker:
         log.warning("session reset after journal loss", session=entry.comp_id, records=lost)
         return standing
 
-    async def _mark_poss_resend(self, standing: Standing) -> None:
+    async def _mark_poss_resend(self, standing: JournalState) -> None:
         """Send reports of all events so far with PossResend(97)=Y: the journal may not list all that were sent."""
         for partition in self.symbol_partitions:
             ask = partial(self._clients[partition].state, partition, ())
             _, standing.doubtful[partition], _, _ = await persistently(ask)
 
-    def _was_of_another(self, entry: SessionEntry, standing: Standing) -> bool:
+    def _was_of_another(self, entry: SessionEntry, standing: JournalState) -> bool:
         """Whether it last told of another participant, whose reports are nobody's business here: not even once more."""
         return any(stream.partition("/")[2] != entry.participant for stream in standing.read)
 
@@ -190,20 +192,20 @@ class Taker:
         It can have when the sequencer died after it: what the journal had not settled may be gone, though it was sent.
         """
         # While the sequencer is away it is not known whether it has lost anything.
-        return 0 < self._epoch <= state.partition_epoch or (is_last and state.occasion == Occasion.YIELDED)
+        return 0 < self._epoch <= state.partition_epoch or (is_last and state.occasion == StateChangeReason.YIELDED)
 
-    async def own_orders(self, entry: SessionEntry, owned: Ownership) -> dict[str, OwnedWriter]:
+    async def own_orders(self, entry: SessionEntry, owned: OwnedSession) -> dict[str, OwnedWriter]:
         """Claim a session's order streams in the symbol partitions where it has none yet, and return them."""
         lacking = [name for name in self.symbol_partitions if name not in owned.orders]
-        gained = await self._orders_of(entry, owned.journal_writer.incarnation, lacking)
+        gained = await self._orders_of(entry, owned.journal_writer.fencing_token, lacking)
         owned.orders |= gained
         return gained
 
     async def _orders_of(
-        self, entry: SessionEntry, incarnation: int, partitions: Sequence[str]
+        self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
     ) -> dict[str, OwnedWriter]:
         stream = order_stream(entry.participant, entry.comp_id)
-        claims = (self._clients[name].own(name, stream, incarnation) for name in partitions)
+        claims = (self._clients[name].own(name, stream, fencing_token) for name in partitions)
         return dict(zip(partitions, await asyncio.gather(*claims), strict=True))
 
     async def _complete_mass_requests(
@@ -235,7 +237,7 @@ class Taker:
         for partition in lacking:
             await self._clients[partition].finished(orders[partition])
 
-    async def _behind(self, partition: str, writer: OwnedWriter, standing: Standing) -> list[tuple[Any, ...]]:
+    async def _behind(self, partition: str, writer: OwnedWriter, standing: JournalState) -> list[tuple[Any, ...]]:
         """The member's messages behind the mark that an order stream holds: read back until one is at the mark."""
         messages: list[tuple[Any, ...]] = []
         end, count = int(writer.next), _FIRST_LOOK
@@ -258,7 +260,7 @@ class Taker:
             end, count = start, count * 8
         return messages
 
-    async def leave(self, owned: Ownership, resets: Resets) -> None:
+    async def leave(self, owned: OwnedSession, resets: Resets) -> None:
         """Let others have the session, once all that it has sent is settled, and `resets` are obeyed.
 
         Where the session stands is written down. Whatever goes wrong, others may have it.
@@ -271,6 +273,6 @@ class Taker:
             reset = journal.obey(resets)
             if reset:
                 log.info("session reset", session=writer.name, epoch=journal.standing.session_epoch)
-            client.stage(writer, [*reset, journal.say(Occasion.YIELDED)])
+            client.stage(writer, [*reset, journal.say(StateChangeReason.YIELDED)])
         finally:
             client.yield_stream(writer)

@@ -12,10 +12,10 @@ from enum import Enum
 from exchange.records.codec import encode
 from exchange.records.trading.connection_state import (
     disconnect_completed,
-    session_gone,
-    session_present,
+    session_connected,
+    session_disconnected,
 )
-from exchange.records.trading.trade_tape import PresenceTold
+from exchange.records.trading.trade_tape import ConnectionStateReported
 from gateway.fix.codec.fields import Fields
 
 
@@ -50,24 +50,24 @@ class DisconnectTerms:
         return replace(self, cancels=fields[b"8013"] == b"Y") if b"8013" in fields else self
 
 
-class SessionPresence:
+class SessionConnectionState:
     """One presence of a session at this gateway, in all `partitions`. Payloads go to the session's order streams.
 
-    `incarnation` is the session journal's; the session epoch and `last_number` are those of the last client message.
+    `fencing_token` is the session journal's; the session epoch and `last_number` are those of the last client message.
     """
 
-    def __init__(self, partitions: Iterable[str], terms: DisconnectTerms, incarnation: int) -> None:
+    def __init__(self, partitions: Iterable[str], terms: DisconnectTerms, fencing_token: int) -> None:
         self._terms = terms
-        self._incarnation = incarnation
-        self._told: dict[str, PresenceTold | None] = dict.fromkeys(partitions)
+        self._fencing_token = fencing_token
+        self._told: dict[str, ConnectionStateReported | None] = dict.fromkeys(partitions)
         self._completed: dict[str, int] = {}
 
     def begin(self, gateway: str, life: int, session_epoch: int, last_number: int) -> bytes:
         """What every partition gets before the Logon is answered."""
         terms = self._terms
         return encode(
-            session_present(
-                session_epoch, last_number, self._incarnation, gateway, life, terms.cancels, terms.grace_ticks,
+            session_connected(
+                session_epoch, last_number, self._fencing_token, gateway, life, terms.cancels, terms.grace_ticks,
                 terms.good_till_cancel,
             )
         )  # fmt: skip
@@ -77,9 +77,9 @@ class SessionPresence:
         self._told.setdefault(symbol_partition, None)
 
     def told(self, symbol_partition: str, fields: tuple[object, ...]) -> None:
-        """A PresenceTold of this session. What was told to an earlier presence says nothing yet."""
-        told = PresenceTold(*fields)  # type: ignore[arg-type]
-        if told.incarnation >= self._incarnation or told.canceled_for >= self._incarnation:
+        """A ConnectionStateReported of this session. What was told to an earlier presence says nothing yet."""
+        told = ConnectionStateReported(*fields)  # type: ignore[arg-type]
+        if told.fencing_token >= self._fencing_token or told.canceled_for >= self._fencing_token:
             self._told[symbol_partition] = told
 
     @property
@@ -99,7 +99,7 @@ class SessionPresence:
         The connection is to be ended as LOST, so that the others do the same.
         """
         latest = self._latest()
-        return latest is not None and latest.canceled_for >= self._incarnation
+        return latest is not None and latest.canceled_for >= self._fencing_token
 
     def completions(self, session_epoch: int, last_number: int, waited: bool = False) -> list[tuple[str, bytes]]:
         """(partition, payload) to write where orders still live that have been canceled elsewhere; each is given once.
@@ -118,9 +118,9 @@ class SessionPresence:
     def end(self, end: ConnectionEnd, session_epoch: int, last_number: int) -> bytes:
         """What every partition gets when the connection has ended."""
         cancels = self._terms.cancels and (end is ConnectionEnd.LOST or self._terms.always)
-        return encode(session_gone(session_epoch, last_number, self._incarnation, cancels))
+        return encode(session_disconnected(session_epoch, last_number, self._fencing_token, cancels))
 
-    def _latest(self) -> PresenceTold | None:
+    def _latest(self) -> ConnectionStateReported | None:
         """What the partition says that has canceled for the latest presence, None if none has for any."""
         told = [told for told in self._told.values() if told is not None and told.canceled_for]
         return max(told, key=lambda told: told.canceled_for, default=None)

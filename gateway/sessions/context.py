@@ -13,13 +13,13 @@ from typing import Any, NamedTuple, Protocol
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
-from exchange.records.platform.session_journal import Occasion
+from exchange.records.platform.session_journal import StateChangeReason
 from exchange.records.trading.order_entry import MassScope, mass_status_request
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
 from gateway.fix.session.session import Session
-from gateway.sessions.connection_state import ConnectionEnd, SessionPresence
+from gateway.sessions.connection_state import ConnectionEnd, SessionConnectionState
 from gateway.sessions.journal import SessionJournal
 from gateway.sessions.mass_requests import MassRequests
 from gateway.sessions.throttle import Throttle
@@ -56,7 +56,7 @@ class Connection(Protocol):
 class Serving(Protocol):
     """Whoever sends a session what arrives for it."""
 
-    def suspend(self, session: "ServedSession") -> None:
+    def suspend(self, session: "SessionContext") -> None:
         """From here on the session is not served live; what comes is owed as read positions."""
 
 
@@ -69,7 +69,7 @@ class _Unsettled(NamedTuple):
     end: int
 
 
-class Ownership:
+class OwnedSession:
     """What a gateway has of a session from the claim to its journal on until it yields it.
 
     `presence` is there for a session whose orders go when it is disconnected.
@@ -104,7 +104,7 @@ class Ownership:
         self.orders = orders
         self.sequenced = sequenced
         self.mass_requests = mass_requests
-        self.presence: SessionPresence | None = None
+        self.presence: SessionConnectionState | None = None
         self.acting_from: int | None = None
         self.orders_due = False
         self._taken_in: dict[str, int] = {}
@@ -149,7 +149,7 @@ class Ownership:
 
         Its own reports have been numbered before.
         """
-        if fields[0] == Kind.PRESENCE_TOLD:
+        if fields[0] == Kind.CONNECTION_STATE_REPORTED:
             if self.presence is not None:
                 self.presence.told(symbol_partition, fields)
             return
@@ -159,14 +159,14 @@ class Ownership:
         if answer is not None:
             msg_type, body = answer
             is_doubtful = fields[1] < self.journal.standing.doubtful.get(symbol_partition, 0)
-            self.fix.send_made(msg_type, POSS_RESEND + body if is_doubtful else body, now)
+            self.fix.send_stored(msg_type, POSS_RESEND + body if is_doubtful else body, now)
         self._taken_in[feed] = position + 1
 
     def ask_for_orders(self, now: Instant) -> bytes:
         """What each symbol partition is to be asked for the session's live orders."""
         self.orders_due = False
         epoch, number = self.last_received
-        request_id = f"LOGON-{epoch}-{self.journal_writer.incarnation}"
+        request_id = f"LOGON-{epoch}-{self.journal_writer.fencing_token}"
         targets = tuple(self.orders)
         request = mass_status_request(epoch, number, request_id, MassScope.AT_LOGON, None, None, False, targets)
         self.mass_requests.ask_at_logon(request, now.monotonic)
@@ -175,7 +175,7 @@ class Ownership:
     def answer_in_part(self, now: Instant) -> None:
         """Say of mass requests that have waited too long what is known by now, once."""
         for answer in self.mass_requests.overdue(now.monotonic):
-            self.fix.send_made(*answer, now)
+            self.fix.send_stored(*answer, now)
             self._said_in_part = True
 
     def _say_what_was_taken_in(self) -> bytes:
@@ -187,7 +187,7 @@ class Ownership:
         self._said_in_part = False
         standing.mass_requests = self.mass_requests.state()
         _, standing.asked = self.last_received
-        return self.journal.say(Occasion.KEPT)
+        return self.journal.say(StateChangeReason.KEPT)
 
     @property
     def next_deadline(self) -> int | None:
@@ -209,33 +209,33 @@ class Ownership:
 
 
 @dataclass(slots=True, eq=False)
-class ServedSession:
+class SessionContext:
     """`live` says whether reports go out as they arrive; otherwise the journal's standing says what was not sent yet.
 
     `owned` is None while the session is not here. `leaving` is done when this gateway has yielded it, which it last had
-    as `incarnation`; (next_in, next_out) were then `last_numbers`.
+    as `fencing_token`; (next_in, next_out) were then `last_numbers`.
     `in_flight` counts the orders and requests that this gateway has published and not read the answer of, over all
     connections and numberings: neither logging on again nor a reset makes room for more.
-    `refusals` counts the requests that matchers refused, by code; what the FIX session refuses it counts itself.
+    `rejections` counts the requests that matchers rejected, by code; what the FIX session rejects it counts itself.
     `announced_reset` is the last that the client was told of beforehand, in seconds UTC.
     `authentication_failed` is set by a Logon with invalid credentials and cleared by a successful Logon.
-    Logons take a `turn` each: one that is refused has the session while its Logout takes a number.
+    Logons take a `turn` each: one that is rejected has the session while its Logout takes a number.
     `throttle` counts over all connections, too. `level`: so many committers must hold what a report tells of, where
     that is more than the venue settles at.
     """
 
     entry: SessionEntry
     user_partition: str
-    owned: Ownership | None = None
+    owned: OwnedSession | None = None
     leaving: asyncio.Task[None] | None = None
-    incarnation: int = 0
+    fencing_token: int = 0
     last_numbers: tuple[int, int] | None = None
     connection: Connection | None = None
     live: bool = False
     throttle: Throttle | None = None
     level: int | None = None
     in_flight: int = 0
-    refusals: Counter[str] = field(default_factory=Counter)
+    rejections: Counter[str] = field(default_factory=Counter)
     announced_reset: int = 0
     authentication_failed: bool = False
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)

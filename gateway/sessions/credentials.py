@@ -16,7 +16,7 @@ from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
 from exchange.hosting.process_config import SessionEntry
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """At a cost that suits a gateway: 19 MiB and two passes. Hashes say themselves what checking them costs."""
@@ -35,15 +35,15 @@ class LogonLimits:
     """The time for `failed_logons`."""
 
     new_password_bytes: int = 8
-    """Fewest bytes of a NewPassword(925). Fewer: the Logon is refused."""
+    """Fewest bytes of a NewPassword(925). Fewer: the Logon is rejected."""
 
 
 class NotCheckedError(Exception):
-    """The password was not looked at; `refusal` says why."""
+    """The password was not looked at; `reject_reason` says why."""
 
-    def __init__(self, refusal: SessionRefusal) -> None:
-        super().__init__(refusal.name)
-        self.refusal = refusal
+    def __init__(self, reject_reason: SessionRejectReason) -> None:
+        super().__init__(reject_reason.name)
+        self.reject_reason = reject_reason
 
 
 def hashed_password(password: str | bytes) -> str:
@@ -94,7 +94,7 @@ def site_of(address: str) -> str | int:
     return address if peer.ipv4_mapped is not None else int(peer) >> 64
 
 
-class CredentialCheck:
+class Authenticator:
     """At most `threads` checks run at once, and one for a session: each costs tens of milliseconds by design of argon2.
 
     So guesses at one session's password keep no other session waiting; at most `most` sessions are checked or wait. The
@@ -139,9 +139,9 @@ class CredentialCheck:
             async with self._of_session.setdefault(name, asyncio.Lock()):
                 if not self._held_before(name, digest):
                     if self._failed.is_too_many(address, name, asyncio.get_running_loop().time()):
-                        raise NotCheckedError(SessionRefusal.TOO_MANY_FAILED_LOGONS)
+                        raise NotCheckedError(SessionRejectReason.TOO_MANY_FAILED_LOGONS)
                     if self._waiting >= self._most:
-                        raise NotCheckedError(SessionRefusal.TOO_MANY_LOGONS)
+                        raise NotCheckedError(SessionRejectReason.TOO_MANY_LOGONS)
                     queued()
                     if not await self._in_turn(_verify, entry.password_hash, password or b""):
                         self._failed.count(address, name)

@@ -15,14 +15,14 @@ from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import (
     STATE_EVERY,
     NumbersUsed,
-    Occasion,
     SessionState,
+    StateChangeReason,
     Use,
     numbers_of,
     numbers_used,
     session_state,
 )
-from gateway.fix.dictionary.wire_format import OURS, Rendering
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.session.sent_messages import MessageMade, NumberingBegan, ReportsSent, UsedNumbers
 from gateway.fix.session.session import Numbers
 
@@ -43,7 +43,7 @@ SCHEDULE = "schedule"
 
 
 @dataclass(slots=True)
-class Standing:
+class JournalState:
     """Where a session stands; the fields are those of SessionState."""
 
     session_epoch: int = 0
@@ -60,28 +60,28 @@ class Standing:
     obeyed: dict[str, int] = field(default_factory=dict)
     cancels: bool = False
     mass_requests: Sequence[Any] = ()
-    rendering: Rendering = OURS
+    wire_format: WireFormat = CANONICAL
     copies: tuple[Any, ...] = ()
     asked: int = 0
     due: dict[str, int] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, state: SessionState) -> "Standing":
+    def of(cls, state: SessionState) -> "JournalState":
         """Where a session stood when this was written."""
         return cls(
             state.session_epoch, state.next_out, state.last_application, state.mark, state.proven, dict(state.read),
             dict(state.proven_read), state.proven_place, dict(state.repeated), dict(state.doubtful), state.made,
-            dict(state.obeyed), state.cancels, state.mass_requests, Rendering(*state.rendering), state.copies,
+            dict(state.obeyed), state.cancels, state.mass_requests, WireFormat(*state.wire_format), state.copies,
             state.asked, dict(state.due),
         )  # fmt: skip
 
-    def state(self, occasion: Occasion, partition_epoch: int) -> SessionState:
+    def state(self, occasion: StateChangeReason, partition_epoch: int) -> SessionState:
         """The record that says all this."""
         return session_state(
             int(occasion), partition_epoch, self.session_epoch, self.next_out, self.last_application, self.mark,
             self.proven, _places(self.read), _places(self.proven_read), self.proven_place, _places(self.repeated),
             _places(self.doubtful), self.made, _places(self.obeyed), self.cancels, self.mass_requests,
-            self.rendering, self.copies, self.asked, _places(self.due),
+            self.wire_format, self.copies, self.asked, _places(self.due),
         )  # fmt: skip
 
     def use(self, record: NumbersUsed) -> None:
@@ -110,18 +110,18 @@ class Standing:
         return Numbers(self.session_epoch, self.mark + 1, self.next_out, self.proven, self.last_application)
 
 
-def recover(payloads: Iterable[bytes]) -> tuple[Standing, SessionState, bool]:
+def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool]:
     """Where a session stands after these records, the first of which is a SessionState.
 
     Also the last SessionState, and whether it is the very last record.
     """
-    standing, state, last = Standing(), None, False
+    standing, state, last = JournalState(), None, False
     for payload in payloads:
         fields = decode(payload)
         last = fields[0] == Kind.SESSION_STATE
         if last:
             state = SessionState(*fields)
-            standing = Standing.of(state)
+            standing = JournalState.of(state)
         else:
             standing.use(NumbersUsed(*fields))
     assert state is not None, "a journal begins with a state"
@@ -131,7 +131,7 @@ def recover(payloads: Iterable[bytes]) -> tuple[Standing, SessionState, bool]:
 class SessionJournal:
     """Keeps `standing` as the records say it, which are given out to be written at `place` and on."""
 
-    def __init__(self, standing: Standing, place: int, partition_epoch: int) -> None:
+    def __init__(self, standing: JournalState, place: int, partition_epoch: int) -> None:
         self.standing = standing
         self.place = place
         self.partition_epoch = partition_epoch
@@ -150,7 +150,7 @@ class SessionJournal:
     def announce(self, resets: Resets) -> bytes:
         """The record to write before the member is told of these."""
         self.standing.due = dict(resets)
-        return self.say(Occasion.KEPT)
+        return self.say(StateChangeReason.KEPT)
 
     def obey(self, resets: Resets) -> list[bytes]:
         """The record of a reset, if one is due."""
@@ -160,7 +160,7 @@ class SessionJournal:
         self.standing.obey(self.standing.due)
         return [self.reset(self.standing.session_epoch + 1)]
 
-    def say(self, occasion: Occasion) -> bytes:
+    def say(self, occasion: StateChangeReason) -> bytes:
         """The record of where the session stands."""
         self.place += 1
         if self.copies is not None:
@@ -177,7 +177,7 @@ class SessionJournal:
             all_runs = _runs_of(of_a_moment, feeds)
             for runs in (all_runs,) if len(all_runs) == 1 else _by_record(all_runs):
                 if self.place % STATE_EVERY == 0:
-                    payloads.append(self.say(Occasion.KEPT))
+                    payloads.append(self.say(StateChangeReason.KEPT))
                 record = numbers_used(self.standing.next_out, sending_time, self.standing.mark, runs)
                 payloads.append(encode(record))
                 self.standing.use(record)
@@ -217,7 +217,7 @@ class SessionJournal:
         standing.asked = 0
         standing.proven_read, standing.proven_place = dict(standing.read), self.place
         self._unproven.clear()
-        return self.say(Occasion.RESET)
+        return self.say(StateChangeReason.RESET)
 
     def owe_again(self) -> bytes:
         """What was not proven is owed once more, under further numbers: the member may have miscounted ours."""
@@ -225,7 +225,7 @@ class SessionJournal:
         self._unproven.clear()
         self.standing.proven_place = self.place  # or what comes once more would be owed beside its copies the next time
         self._remember(dict(self.standing.read))
-        return self.say(Occasion.KEPT)
+        return self.say(StateChangeReason.KEPT)
 
     def _owe_what_is_not_proven(self) -> None:
         standing = self.standing
@@ -258,7 +258,7 @@ def _runs_of(used: Iterable[UsedNumbers], feeds: Sequence[str]) -> list[tuple[An
 
 
 def _by_record(runs: Iterable[tuple[Any, ...]]) -> Iterator[list[tuple[Any, ...]]]:
-    """As many runs at a time as a record has room for: at one moment thousands of orders may be refused, or end."""
+    """As many runs at a time as a record has room for: at one moment thousands of orders may be rejected, or end."""
     of_record: list[tuple[Any, ...]] = []
     size = 0
     for run in runs:

@@ -13,7 +13,7 @@ from exchange.records.positions import StreamPosition
 from exchange.streams.local.client import StreamClient, persistently
 from exchange.streams.log_error import HistoryRemovedError, RecordsLostError
 from gateway.clock import instant
-from gateway.fix.dictionary.wire_format import OURS, Rendering
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 
 _AGAIN_S = 0.02
 """What is not there yet comes back with its owner's next publish, or with the next sequencer."""
@@ -27,13 +27,13 @@ _ALL_REMAINING = 2**63
 class Run(NamedTuple):
     """What consecutive numbers from `first` on were used for; `run` as in NumbersUsed, or of UNKNOWN use.
 
-    `rendering` as in SessionState: how they were first sent.
+    `wire_format` as in SessionState: how they were first sent.
     """
 
     first: int
     sending_time: int
     run: tuple[Any, ...]
-    rendering: Rendering
+    wire_format: WireFormat
 
 
 async def read_records(client: StreamClient, partition: str, stream: str, first: int, end: int) -> AsyncIterator[bytes]:
@@ -87,16 +87,16 @@ async def used_from(
         if fields[0] == Kind.SESSION_STATE:
             state = SessionState(*fields)
         elif state is not None and state.session_epoch == session_epoch:
-            for run in _runs(NumbersUsed(*fields), Rendering(*state.rendering)):
+            for run in _runs(NumbersUsed(*fields), WireFormat(*state.wire_format)):
                 if is_removed and run.first > number:
-                    yield Run(number, run.sending_time, (UNKNOWN, run.first - number), run.rendering)
+                    yield Run(number, run.sending_time, (UNKNOWN, run.first - number), run.wire_format)
                 is_removed = False
                 following = run.first + numbers_of(run.run)
                 if following > number:
                     yield run
                     number = following
     if is_removed:
-        yield Run(number, instant().wall, (UNKNOWN, _ALL_REMAINING), OURS)
+        yield Run(number, instant().wall, (UNKNOWN, _ALL_REMAINING), CANONICAL)
 
 
 async def used_between(
@@ -176,9 +176,9 @@ async def _place_before(client: StreamClient, session: str, end: int, session_ep
     return 0
 
 
-def _runs(record: NumbersUsed, rendering: Rendering) -> list[Run]:
+def _runs(record: NumbersUsed, wire_format: WireFormat) -> list[Run]:
     runs, first = [], record.first
     for run in record.runs:
-        runs.append(Run(first, record.sending_time, run, rendering))
+        runs.append(Run(first, record.sending_time, run, wire_format))
         first += numbers_of(run)
     return runs

@@ -1,7 +1,7 @@
 """What a session is answered when its mass cancels and mass status requests have been dealt with. Pure.
 
 Each target, a symbol partition, reports the orders and then says how many they were, in a MassCanceled or a
-MassStatusTold. This adds those up from the user partition's records, so that any gateway comes to the same answer: when
+MassStatusReported. This adds those up from the user partition's records, so that any gateway comes to the same answer: when
 the last target has answered, or in part when one has not for `mass_answer_s`, and again when it has.
 
 The last report of a mass status request, with LastRptRequested(912)=Y, is one of its own and about no order. To put 912
@@ -18,7 +18,7 @@ from typing import Any
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import MassRequest, MassScope
-from exchange.records.trading.reject_reasons import REFUSED_AT_THE_GATE, Refusal
+from exchange.records.trading.reject_reasons import REJECTED_AT_THE_GATE, RejectReason
 from exchange.records.trading.routes import Route, split_route
 from exchange.records.trading.trade_tape import MassAnswer
 from gateway.fix.codec.fields import timestamp_text
@@ -26,22 +26,22 @@ from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
 from gateway.fix.limits import DEFAULT_LIMITS
 from gateway.fix.reject_reasons import OTHER
-from gateway.messages.order_rejects import request_refusal_text
+from gateway.messages.order_rejects import request_rejection_text
 
 _SECOND = 1_000_000_000
 KEPT_BYTES = 32_768
 """Of open requests so much is kept with the session, whose state is one record: members may ask for thousands."""
 _REQUESTS = {
     int(Kind.MASS_CANCELED): int(Kind.MASS_CANCEL),
-    int(Kind.MASS_STATUS_TOLD): int(Kind.MASS_STATUS_REQUEST),
+    int(Kind.MASS_STATUS_REPORTED): int(Kind.MASS_STATUS_REQUEST),
 }
 """Kind of an answer to that of its request."""
 # MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
 _MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
-    int(Refusal.UNSUPPORTED_SCOPE): 0,
-    int(Refusal.UNSUPPORTED_SIDE): 0,
-    int(Refusal.UNSUPPORTED_TERM): 0,
-    int(Refusal.UNKNOWN_SYMBOL): 1,
+    int(RejectReason.UNSUPPORTED_SCOPE): 0,
+    int(RejectReason.UNSUPPORTED_SIDE): 0,
+    int(RejectReason.UNSUPPORTED_TERM): 0,
+    int(RejectReason.UNKNOWN_SYMBOL): 1,
 }
 _NO_SYMBOL = "[N/A]"
 _SIDE_UNDISCLOSED = 7
@@ -63,36 +63,38 @@ class _OpenRequest:
     def message(self) -> Message:
         """What can be said now."""
         answers = [(target, self.answers[target]) for target in self.request.targets if target in self.answers]
-        text, refusal = self._text(answers)
+        text, reject_reason = self._text(answers)
         orders = sum(answer.orders for _, answer in answers)
         time = max((answer.transact_time for _, answer in answers), default=None)
         end = (b"" if time is None else b"60=%b\x01" % timestamp_text(time)) + text
         if self.request.kind == Kind.MASS_CANCEL:
-            return ORDER_MASS_CANCEL_REPORT, self.route + self._mass_cancel_report(answers, orders, refusal) + end
-        return EXECUTION_REPORT, self.route + self._last_status(orders, refusal) + end
+            return ORDER_MASS_CANCEL_REPORT, self.route + self._mass_cancel_report(answers, orders, reject_reason) + end
+        return EXECUTION_REPORT, self.route + self._last_status(orders, reject_reason) + end
 
     def _text(self, answers: list[tuple[str, MassAnswer]]) -> tuple[bytes, int | None]:
-        """Text(58) if there is something to say, and the refusal behind it."""
+        """Text(58) if there is something to say, and the rejection behind it."""
         if self.pending:
             return b"58=PARTIAL: %b pending\x01" % ", ".join(self.pending).encode("latin-1"), None
-        refused = [(target, answer) for target, answer in answers if answer.refusal is not None]
-        if not refused and self.request.scope == MassScope.AT_LOGON:
+        rejected = [(target, answer) for target, answer in answers if answer.reject_reason is not None]
+        if not rejected and self.request.scope == MassScope.AT_LOGON:
             # FIX 4.2 has none of 584, 911 and 912.
             return b"58=LISTED: live orders of the session: %d\x01" % sum(answer.orders for _, answer in answers), None
-        if not refused:
+        if not rejected:
             return b"", None
-        refusal, detail = refused[0][1].refusal, refused[0][1].detail
-        assert refusal is not None
-        if len(refused) < len(answers):  # the others have done what was asked
-            detail = ", ".join(target for target, _ in refused)
-        text = request_refusal_text(refusal, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
-        return b"58=%b\x01" % text, refusal
+        reject_reason, detail = rejected[0][1].reject_reason, rejected[0][1].detail
+        assert reject_reason is not None
+        if len(rejected) < len(answers):  # the others have done what was asked
+            detail = ", ".join(target for target, _ in rejected)
+        text = request_rejection_text(reject_reason, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
+        return b"58=%b\x01" % text, reject_reason
 
-    def _mass_cancel_report(self, answers: list[tuple[str, MassAnswer]], orders: int, refusal: int | None) -> bytes:
+    def _mass_cancel_report(
+        self, answers: list[tuple[str, MassAnswer]], orders: int, reject_reason: int | None
+    ) -> bytes:
         request = self.request
         report_id = f"{answers[0][0]}-{answers[0][1].cause}" if answers else "NONE"
-        done = refusal is None and not self.pending
-        reason = b"" if done else b"532=%d\x01" % _MASS_CANCEL_REJECT_REASONS.get(refusal, OTHER)
+        done = reject_reason is None and not self.pending
+        reason = b"" if done else b"532=%d\x01" % _MASS_CANCEL_REJECT_REASONS.get(reject_reason, OTHER)
         return b"37=%b\x0111=%b\x01530=%X\x01531=%d\x01%b533=%d\x01%b%b" % (
             report_id.encode("latin-1"),
             request.request_id.encode("latin-1"),
@@ -104,13 +106,13 @@ class _OpenRequest:
             b"" if request.side is None else b"54=%d\x01" % request.side,
         )
 
-    def _last_status(self, orders: int, refusal: int | None) -> bytes:
+    def _last_status(self, orders: int, reject_reason: int | None) -> bytes:
         # Symbol and Side are required, and 39=8 keeps an engine from taking this for an order that lives.
         request = self.request
         return (
             b"37=NONE\x0117=0\x01150=I\x0139=8\x01%b584=%b\x01911=%d\x01912=Y\x0155=%b\x0154=%d\x01151=0\x0114=0\x016=0\x01"
         ) % (
-            b"" if refusal is None else b"103=%d\x01" % OTHER,
+            b"" if reject_reason is None else b"103=%d\x01" % OTHER,
             request.request_id.encode("latin-1"),
             orders,
             (request.symbol or _NO_SYMBOL).encode("latin-1"),
@@ -171,7 +173,7 @@ class MassRequests:
     def _add(self, key: tuple[int, int], added: _OpenRequest) -> None:
         self._open[key] = added
         request = added.request
-        if request.kind == Kind.MASS_STATUS_REQUEST and request.refusal is None and added.asked_at is not None:
+        if request.kind == Kind.MASS_STATUS_REQUEST and request.reject_reason is None and added.asked_at is not None:
             self.list_asked_for(key, added.asked_at)
 
     def take(self, symbol_partition: str, fields: tuple[Any, ...], now: int) -> Message | None:
@@ -255,7 +257,7 @@ class MassRequests:
 
 
 def _request_of(answer: MassAnswer) -> MassRequest:
-    """The request as it was written to each target: of its own refusals a gateway writes only these to several."""
-    is_written = len(answer.targets) == 1 or answer.refusal in REFUSED_AT_THE_GATE
-    refused = (answer.refusal, answer.detail) if is_written else (None, "")
-    return MassRequest(_REQUESTS[answer.kind], *answer[6:14], *refused)
+    """The request as it was written to each target: of its own rejections a gateway writes only these to several."""
+    is_written = len(answer.targets) == 1 or answer.reject_reason in REJECTED_AT_THE_GATE
+    rejected = (answer.reject_reason, answer.detail) if is_written else (None, "")
+    return MassRequest(_REQUESTS[answer.kind], *answer[6:14], *rejected)

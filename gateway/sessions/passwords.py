@@ -9,7 +9,7 @@ from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode, encode
 from exchange.records.partitions import SESSION
 from exchange.records.platform.passwords import PasswordSet, password_set, password_stream
-from exchange.streams.local.client import ClaimRefusedError, StreamClient, persistently
+from exchange.streams.local.client import ClaimRejectedError, StreamClient, persistently
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.sessions.journal_reader import read_records
 
@@ -66,5 +66,5 @@ async def claim_passwords(client: StreamClient, session: str) -> OwnedWriter:
     while True:
         try:
             return await client.own(SESSION, password_stream(session))
-        except ClaimRefusedError:
+        except ClaimRejectedError:
             await asyncio.sleep(_CLAIM_AGAIN_S)

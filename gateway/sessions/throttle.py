@@ -25,9 +25,9 @@ class Verdict(Enum):
     """What becomes of a message."""
 
     PASSES = auto()
-    REFUSED = auto()
-    """It goes to the matcher, to be refused as THROTTLED."""
-    REFUSED_WITH_LOGOUT = auto()
+    REJECTED = auto()
+    """It goes to the matcher, to be rejected as THROTTLED."""
+    REJECTED_WITH_LOGOUT = auto()
     """The same, and the session is logged out with TOO_MANY_BREACHES."""
 
 
@@ -55,7 +55,7 @@ class _Allowance:
 class Throttle:
     """One session's, over all of its connections. Times are monotonic nanoseconds.
 
-    Breaches are orders refused. They add up until a `throttle_window_ms` has passed without one.
+    Breaches are orders rejected. They add up until a `throttle_window_ms` has passed without one.
     """
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
@@ -75,7 +75,7 @@ class Throttle:
         if msg_type in _ORDERS:
             return Verdict.PASSES if self._orders.has_room(now) else self._breach(now)
         if msg_type in _MASS_REQUESTS and not self._mass_requests.has_room(now):
-            return Verdict.REFUSED
+            return Verdict.REJECTED
         return Verdict.PASSES
 
     def _breach(self, now: int) -> Verdict:
@@ -84,11 +84,11 @@ class Throttle:
         self._last_breach = now
         self._breaches += 1
         if self._breaches <= self._breaches_allowed:
-            return Verdict.REFUSED
+            return Verdict.REJECTED
         self._breaches = 0
         self._ban_ends = now + self._ban
-        return Verdict.REFUSED_WITH_LOGOUT
+        return Verdict.REJECTED_WITH_LOGOUT
 
     def ban_left_s(self, now: int) -> int:
-        """Seconds, rounded up, for which a Logon is refused as BANNED_FOR_BREACHES; 0 for none."""
+        """Seconds, rounded up, for which a Logon is rejected as BANNED_FOR_BREACHES; 0 for none."""
         return max(0, -(-(self._ban_ends - now) // _SECOND))

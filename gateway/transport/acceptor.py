@@ -13,29 +13,29 @@ from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.partitions import SESSION
-from exchange.streams.local.client import ClaimRefusedError, StreamClient
+from exchange.streams.local.client import ClaimRejectedError, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRefusal, code_of
+from gateway.fix.reject_reasons import SessionRejectReason, code_of
 from gateway.messages.news import reset_news
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from gateway.order_entry.converter import OrderEntry
-from gateway.reports.dispatcher import Delivery
+from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.levels import Levels
 from gateway.reports.replay_pacer import ReplayPacer
-from gateway.reports.replayer import CatchingUp
-from gateway.sessions.acquirer import Taker
+from gateway.reports.replayer import Replayer
+from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.connection_state import ConnectionEnd
-from gateway.sessions.context import Connection, Ownership, ServedSession, Serving
-from gateway.sessions.credentials import CredentialCheck, LogonLimits
+from gateway.sessions.context import Connection, OwnedSession, Serving, SessionContext
+from gateway.sessions.credentials import Authenticator, LogonLimits
 from gateway.sessions.journal import Resets
 from gateway.sessions.passwords import Passwords
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.pending_connections import PendingConnections
 from gateway.transport.tls_handshake import TlsHandshake
 
-_REFUSED_LOGONS_REMEMBERED = 100
+_REJECTED_LOGONS_REMEMBERED = 100
 _BACKLOG = 1_024
 """Connections that the kernel keeps until the loop takes them: when a venue opens, all its members come at once."""
 _SPARE_DESCRIPTORS = 8
@@ -49,11 +49,11 @@ class Acceptor:
     def __init__(
         self,
         comp_id: str,
-        sessions: dict[str, ServedSession],
-        deliveries: Mapping[str, Delivery],
+        sessions: dict[str, SessionContext],
+        dispatchers: Mapping[str, ReportDispatcher],
         feed_names: Sequence[str],
         clients: Mapping[str, StreamClient],
-        taker: Taker,
+        taker: SessionAcquirer,
         order_entry: OrderEntry,
         presences: CancelOnDisconnect,
         limits: Limits,
@@ -64,7 +64,7 @@ class Acceptor:
     ) -> None:
         self.comp_id = comp_id
         self.sessions = sessions
-        self.deliveries = deliveries
+        self.dispatchers = dispatchers
         self.feed_names = feed_names
         self.clients = clients
         self.journal_client = clients[SESSION]
@@ -76,18 +76,18 @@ class Acceptor:
         self.in_flight_orders = in_flight_orders
         self._resets_of = resets_of
         self.pacer = pacer
-        self.credentials = CredentialCheck(limits.credential_checks, limits.credential_queue, logon_limits)
+        self.credentials = Authenticator(limits.credential_checks, limits.credential_queue, logon_limits)
         self.passwords = Passwords(self.journal_client)
-        self.refused_logons: deque[dict[str, object]] = deque(maxlen=_REFUSED_LOGONS_REMEMBERED)
-        self.logons_refused = 0
+        self.rejected_logons: deque[dict[str, object]] = deque(maxlen=_REJECTED_LOGONS_REMEMBERED)
+        self.logons_rejected = 0
         self.requests = 0
         """Orders and requests on orders that were handed to their streams."""
         self._second = 0
         self._newcomers: Counter[str] = Counter()
         """Connections of the present second, by the address that they came from."""
-        self._refusals: Counter[str] = Counter()
+        self._rejections: Counter[str] = Counter()
         """Of logons, and of sessions before they were removed, by code."""
-        self._removed: dict[str, ServedSession] = {}
+        self._removed: dict[str, SessionContext] = {}
         """The last of each name, which may not have left yet."""
         self.connections: dict[FixConnection, None] = {}
         self.pending: PendingConnections[FixConnection] = PendingConnections()
@@ -133,17 +133,17 @@ class Acceptor:
         peer = transport.get_extra_info("peername")
         connection.address = peer[0] if peer else ""  # the peer has already disconnected
         if self._is_too_fast(connection.address):
-            self._evict(connection, SessionRefusal.CONNECTING_TOO_FAST)
+            self._evict(connection, SessionRejectReason.CONNECTING_TOO_FAST)
             return False
         self.connections[connection] = None
         self._none_left.clear()
         if self.pending.add(connection, connection.address) > self.limits.pending_connections:
-            self._evict(self.pending.next_to_evict(), SessionRefusal.TOO_MANY_PENDING_CONNECTIONS)
+            self._evict(self.pending.next_to_evict(), SessionRejectReason.TOO_MANY_PENDING_CONNECTIONS)
         elif len(self.connections) > self.limits.connections:
-            self._evict(self.pending.next_to_evict(), SessionRefusal.TOO_MANY_CONNECTIONS)
+            self._evict(self.pending.next_to_evict(), SessionRejectReason.TOO_MANY_CONNECTIONS)
         elif _lacks_descriptors():
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-            self._evict(self.pending.next_to_evict(), SessionRefusal.FILE_DESCRIPTORS_EXHAUSTED, limit)
+            self._evict(self.pending.next_to_evict(), SessionRejectReason.FILE_DESCRIPTORS_EXHAUSTED, limit)
         return connection in self.connections
 
     def is_full(self) -> bool:
@@ -152,8 +152,8 @@ class Acceptor:
             return False
         return len(self.connections) >= self.limits.connections or _lacks_descriptors()
 
-    def _evict(self, connection: FixConnection, reason: SessionRefusal, *values: object) -> None:
-        self.logon_refused(None, reason.text(*values, detail=connection.address))
+    def _evict(self, connection: FixConnection, reason: SessionRejectReason, *values: object) -> None:
+        self.logon_rejected(None, reason.text(*values, detail=connection.address))
         connection.abort()
         self.disconnected(connection)  # at once: more may be accepted before the transport reports the close
 
@@ -175,10 +175,10 @@ class Acceptor:
 
     # --- sessions that come and go
 
-    async def take_over(self, session: ServedSession, begin_string: str, is_wanted: bool = True) -> Ownership:
-        """Make a session this gateway's, for a client of a version. Raises ClaimRefusedError when another has it.
+    async def take_over(self, session: SessionContext, begin_string: str, is_wanted: bool = True) -> OwnedSession:
+        """Make a session this gateway's, for a client of a version. Raises ClaimRejectedError when another has it.
 
-        Whoever only has to tell a refusal does not want it.
+        Whoever only has to tell a rejection does not want it.
         """
         removed = self._removed.get(session.name)
         if removed is not None and removed.connection is not None:
@@ -195,45 +195,45 @@ class Acceptor:
             owned = await self._take(session, begin_string, is_wanted)
         return owned
 
-    async def _take(self, session: ServedSession, begin_string: str, is_wanted: bool) -> Ownership:
+    async def _take(self, session: SessionContext, begin_string: str, is_wanted: bool) -> OwnedSession:
         resets = self._resets_of(session.entry)
         owned = await self.taker.take(session.entry, self.present(session), resets, begin_string, is_wanted)
-        incarnation = owned.journal_writer.incarnation
-        if incarnation > session.incarnation + 1:
+        fencing_token = owned.journal_writer.fencing_token
+        if fencing_token > session.fencing_token + 1:
             session.in_flight = 0  # the answers went elsewhere
-        session.incarnation = incarnation
+        session.fencing_token = fencing_token
         session.owned = owned
         return owned
 
-    def present(self, session: ServedSession) -> dict[str, int]:
+    def present(self, session: SessionContext) -> dict[str, int]:
         """From where on a session that is new is owed its user streams."""
-        feeds = self.deliveries[session.user_partition].feeds(session.entry.participant)
+        feeds = self.dispatchers[session.user_partition].feeds(session.entry.participant)
         return {feed.name: feed.end for feed in feeds}
 
-    def serving(self, session: ServedSession) -> Serving:
+    def serving(self, session: SessionContext) -> Serving:
         """What sends a session its reports as they arrive."""
-        return self.deliveries[session.user_partition]
+        return self.dispatchers[session.user_partition]
 
-    def catching_up(self, session: ServedSession, connection: Connection) -> CatchingUp:
+    def catching_up(self, session: SessionContext, connection: Connection) -> Replayer:
         """What serves a session that is behind."""
-        delivery = self.deliveries[session.user_partition]
-        return CatchingUp(
-            session, connection, delivery, self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer
+        dispatcher = self.dispatchers[session.user_partition]
+        return Replayer(
+            session, connection, dispatcher, self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer
         )
 
-    def is_owed(self, session: ServedSession, owned: Ownership) -> bool:
+    def is_owed(self, session: SessionContext, owned: OwnedSession) -> bool:
         """Whether a session has reports that its client may lack."""
         standing = owned.journal.standing
-        feeds = self.deliveries[session.user_partition].feeds(session.entry.participant)
+        feeds = self.dispatchers[session.user_partition].feeds(session.entry.participant)
         is_behind = any(standing.read.get(feed.name, 0) < feed.end for feed in feeds)
         return owned.fix.lacks_receipt or standing.made is not None or is_behind
 
-    def leave(self, session: ServedSession, end: ConnectionEnd) -> None:
+    def leave(self, session: SessionContext, end: ConnectionEnd) -> None:
         """The connection of a session is gone: others may have it once what it has sent is settled."""
         session.connection = None
         self.give_up(session, end)
 
-    def give_up(self, session: ServedSession, end: ConnectionEnd) -> None:
+    def give_up(self, session: SessionContext, end: ConnectionEnd) -> None:
         """Let others have the session, whoever is connected here."""
         owned = session.owned
         if owned is None:
@@ -245,7 +245,7 @@ class Acceptor:
         writer.on_appended = writer.on_lost = writer.on_wanted = None
         owned.fix.disconnected()
         self.presences.end(owned, end)
-        self._refusals.update(owned.fix.refusals)
+        self._rejections.update(owned.fix.rejections)
         leaving = self.taker.leave(owned, self._resets_of(session.entry))
         session.leaving = asyncio.get_running_loop().create_task(leaving)
 
@@ -256,7 +256,7 @@ class Acceptor:
             owned = session.owned
             if owned is None:
                 continue
-            with contextlib.suppress(ClaimRefusedError):  # another gateway has taken the session meanwhile
+            with contextlib.suppress(ClaimRejectedError):  # another gateway has taken the session meanwhile
                 gained = await self.taker.own_orders(session.entry, owned)
                 if session.owned is owned:
                     self.presences.extend(owned, gained)
@@ -280,7 +280,7 @@ class Acceptor:
             resets = self._resets_of(session.entry)
             if not owned.journal.has_obeyed(resets):
                 self.journal_client.stage(owned.journal_writer, [owned.journal.announce(resets)])
-                session.connection.log_out(SessionRefusal.SESSION_RESET.text(), ConnectionEnd.RESET)
+                session.connection.log_out(SessionRejectReason.SESSION_RESET.text(), ConnectionEnd.RESET)
 
     def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:
         """Tell clients that want to know it how long their numbers still hold, once for each reset."""
@@ -292,16 +292,16 @@ class Acceptor:
             left_s = reset - now.wall // NANOSECONDS_PER_SECOND
             if reset != session.announced_reset and 0 < left_s <= notice_s:
                 session.announced_reset = reset
-                owned.fix.send_passing(*reset_news(reset, left_s), now)
+                owned.fix.send_transient(*reset_news(reset, left_s), now)
                 session.connection.write_out()
 
     def remove_session(self, name: str) -> None:
         """Nobody may log on as a session any more; whoever has is logged out, and what was sent until then counts."""
         session = self._removed[name] = self.sessions.pop(name)
-        self._refusals.update(session.refusals)
-        session.refusals.clear()
+        self._rejections.update(session.rejections)
+        session.rejections.clear()
         if session.connection is not None:
-            session.connection.log_out(SessionRefusal.SESSION_REMOVED.text(), ConnectionEnd.LOST)
+            session.connection.log_out(SessionRejectReason.SESSION_REMOVED.text(), ConnectionEnd.LOST)
         log.info("session removed", session=name)
 
     def run(self, connection: FixConnection, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -318,20 +318,20 @@ class Acceptor:
         task.add_done_callback(done)
         return task
 
-    def logon_refused(self, session: str | None, reason: str) -> None:
+    def logon_rejected(self, session: str | None, reason: str) -> None:
         """The reason goes to the log, to `status` and to the metrics; what the peer is told is the session's affair."""
-        self.logons_refused += 1
-        self._refusals[code_of(reason)] += 1
-        self.refused_logons.append({"time": time.time_ns(), "session": session, "reason": reason})
-        log.warning("logon refused", session=session, reason=reason)
+        self.logons_rejected += 1
+        self._rejections[code_of(reason)] += 1
+        self.rejected_logons.append({"time": time.time_ns(), "session": session, "reason": reason})
+        log.warning("logon rejected", session=session, reason=reason)
 
-    def refusals(self) -> dict[str, int]:
-        """How often anybody was refused anything, by code: logons, and what sessions were told."""
-        counted = self._refusals.copy()
+    def rejections(self) -> dict[str, int]:
+        """How often anybody was rejected anything, by code: logons, and what sessions were told."""
+        counted = self._rejections.copy()
         for session in self.sessions.values():
-            counted.update(session.refusals)
+            counted.update(session.rejections)
             if session.owned is not None:
-                counted.update(session.owned.fix.refusals)
+                counted.update(session.owned.fix.rejections)
         return dict(counted)
 
     async def log_out_all(self, text: str, within_s: float) -> None:

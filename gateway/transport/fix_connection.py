@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
 from exchange.records.positions import Nanoseconds
-from exchange.streams.local.client import ClaimRefusedError
+from exchange.streams.local.client import ClaimRejectedError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, place_of, reason_of
 from gateway.clock import instant
@@ -26,7 +26,7 @@ from gateway.fix.codec.fields import parse_timestamp, printable_value
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRefusal, code_of
+from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRejectReason, code_of
 from gateway.fix.session.events import (
     Event,
     ExpectedNumberMoved,
@@ -39,18 +39,18 @@ from gateway.fix.session.events import (
     ResetReceived,
 )
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.order_entry.admission import Record, let_through
+from gateway.order_entry.admission import Record, admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, SessionReject
 from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.allowed_versions import version_fault
 from gateway.sessions.connection_state import ConnectionEnd
-from gateway.sessions.context import Ownership, ServedSession
+from gateway.sessions.context import OwnedSession, SessionContext
 from gateway.sessions.credentials import NotCheckedError, may_come_from
 
 if TYPE_CHECKING:
     from gateway.transport.acceptor import Acceptor
 
-LAST_WORDS_S = 2.0
+LINGER_S = 2.0
 """How long a peer may take to read what we said before we closed."""
 STALL_CHECK_MS = 250
 """The interval between calls of FixConnection.check_stalls."""
@@ -76,8 +76,8 @@ class FixConnection(asyncio.Protocol):
         self.address = ""
         self._named: str | None = None
         """The session whose Logon is being checked."""
-        self._session: ServedSession | None = None
-        self._owned: Ownership | None = None
+        self._session: SessionContext | None = None
+        self._owned: OwnedSession | None = None
         self._unjournalled: deque[tuple[int, bytes]] = deque()
         self._last_words: str | None = None
         self._end: ConnectionEnd | None = None
@@ -146,30 +146,34 @@ class FixConnection(asyncio.Protocol):
         logon = self._unidentified.receive(data, now)
         if logon is None:
             if self._unidentified.close_expected:
-                self._refuse(None, self._unidentified.close_reason)
+                self._reject_logon(None, self._unidentified.close_reason)
             return
         session = self._acceptor.sessions.get(logon.sender_comp_id.decode("ascii", "replace"))
         if session is None:
-            self._refuse(None, SessionRefusal.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id)))
+            self._reject_logon(
+                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id))
+            )
         elif logon.target_comp_id.decode("ascii", "replace") != self._acceptor.comp_id:
-            self._refuse(session.name, SessionRefusal.WRONG_TARGET_COMP_ID.text(detail=_shown(logon.target_comp_id)))
+            self._reject_logon(
+                session.name, SessionRejectReason.WRONG_TARGET_COMP_ID.text(detail=_shown(logon.target_comp_id))
+            )
         elif not may_come_from(self.address, session.entry.options.addresses):
-            self._refuse(session.name, SessionRefusal.WRONG_ADDRESS.text(detail=self.address))
+            self._reject_logon(session.name, SessionRejectReason.WRONG_ADDRESS.text(detail=self.address))
         elif session.connection is not None:
-            self._refuse_second(session)
+            self._reject_second(session)
         else:
             # It is read until it says more: else nobody would see a client leave that gives up waiting.
             if self._unidentified.framing.unread_bytes:
                 self.hold("credentials")
             self._work = self._acceptor.run(self, self._check_logon(session, logon))
 
-    def _refuse(self, session: str | None, reason: str) -> None:
-        self._acceptor.logon_refused(session, reason)
+    def _reject_logon(self, session: str | None, reason: str) -> None:
+        self._acceptor.logon_rejected(session, reason)
         self._close(reason)
 
-    def _refuse_second(self, session: ServedSession) -> None:
+    def _reject_second(self, session: SessionContext) -> None:
         # A message to the newcomer would use a number of the live session (FIX session test case 1S): close.
-        self._refuse(session.name, SessionRefusal.ALREADY_LOGGED_ON.text())
+        self._reject_logon(session.name, SessionRejectReason.ALREADY_LOGGED_ON.text())
         if session.connection is not None:
             session.connection.probe()
 
@@ -179,44 +183,46 @@ class FixConnection(asyncio.Protocol):
             self._owned.fix.probe(instant())
             self.write_out()
 
-    async def _check_logon(self, session: ServedSession, logon: LogonReceived) -> None:
+    async def _check_logon(self, session: SessionContext, logon: LogonReceived) -> None:
         """Nothing of the session changes, nor is it taken over, before the credentials hold."""
         self._named = session.name
         try:
             fault = await self._authenticate(session, logon)
         except NotCheckedError as error:
-            self._refuse(session.name, error.refusal.text())
+            self._reject_logon(session.name, error.reject_reason.text())
             return
         if self._acceptor.sessions.get(session.name) is not session:
             # Removed meanwhile, or added again with another password.
-            self._refuse(None, SessionRefusal.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id)))
+            self._reject_logon(
+                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id))
+            )
         elif session.connection is not None:
-            self._refuse_second(session)
+            self._reject_second(session)
         elif fault:
-            self._acceptor.logon_refused(session.name, SessionRefusal.LOGON_REFUSED.text(detail=fault))
+            self._acceptor.logon_rejected(session.name, SessionRejectReason.LOGON_REJECTED.text(detail=fault))
             # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
             if not session.authentication_failed:
                 session.authentication_failed = True
-                await self._refuse_by_logout(session, logon, SessionRefusal.LOGON_REFUSED.text())
-            self._close(SessionRefusal.LOGON_REFUSED.text())
-        elif refusal := self._refusal_of(session, logon):
-            await self._refuse_by_logout(session, logon, refusal)
-            self._refuse(session.name, refusal)
+                await self._reject_by_logout(session, logon, SessionRejectReason.LOGON_REJECTED.text())
+            self._close(SessionRejectReason.LOGON_REJECTED.text())
+        elif reject_reason := self._rejection_of(session, logon):
+            await self._reject_by_logout(session, logon, reject_reason)
+            self._reject_logon(session.name, reject_reason)
         else:
             await self._take_over(session, logon)
 
-    def _refusal_of(self, session: ServedSession, logon: LogonReceived) -> str:
+    def _rejection_of(self, session: SessionContext, logon: LogonReceived) -> str:
         """Why a Logon is not taken though its credentials hold, before the session is looked at; empty: it is."""
         if session.throttle is not None and (left_s := session.throttle.ban_left_s(instant().monotonic)):
-            return SessionRefusal.BANNED_FOR_BREACHES.text(left_s)
+            return SessionRejectReason.BANNED_FOR_BREACHES.text(left_s)
         if NEW_PASSWORD not in logon.fields:
             return ""
         if not session.entry.options.password_change:
-            return SessionRefusal.PASSWORD_CHANGE_NOT_ALLOWED.text()
+            return SessionRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.text()
         fewest = self._acceptor.credentials.limits.new_password_bytes
-        return SessionRefusal.PASSWORD_TOO_SHORT.text(fewest) if len(logon.fields[NEW_PASSWORD]) < fewest else ""
+        return SessionRejectReason.PASSWORD_TOO_SHORT.text(fewest) if len(logon.fields[NEW_PASSWORD]) < fewest else ""
 
-    async def _authenticate(self, session: ServedSession, logon: LogonReceived) -> str:
+    async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
         """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
         self._begin_answer()
         while True:
@@ -231,45 +237,45 @@ class FixConnection(asyncio.Protocol):
         self._stop_timer()
         self._set_timer(instant().monotonic + self._acceptor.limits.logon_timeout_s * NANOSECONDS_PER_SECOND)
 
-    async def _refuse_by_logout(self, session: ServedSession, logon: LogonReceived, refusal: str) -> None:
+    async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reject_reason: str) -> None:
         """Say so under a number of the session, without keeping its own client out; if that is here, to nobody."""
         async with session.turn:
             if session.connection is None:
-                with suppress(ClaimRefusedError):  # it is at another gateway
+                with suppress(ClaimRejectedError):  # it is at another gateway
                     owned = await self._acceptor.take_over(session, logon.begin_string.decode(), is_wanted=False)
                     try:
                         owned.fix.connect(self._unidentified, logon, instant())
-                        await self._say_refusal(session, owned, refusal)
+                        await self._say_rejection(session, owned, reject_reason)
                     finally:
                         self._acceptor.give_up(session, ConnectionEnd.LOST)
 
-    async def _take_over(self, session: ServedSession, logon: LogonReceived) -> None:
+    async def _take_over(self, session: SessionContext, logon: LogonReceived) -> None:
         session.connection = self  # from here on a second logon finds somebody
         self._session = session
         self._acceptor.pending.discard(self)
         try:
             async with session.turn:
                 owned = await self._acceptor.take_over(session, logon.begin_string.decode())
-        except ClaimRefusedError:
-            self._refuse_second(session)
+        except ClaimRejectedError:
+            self._reject_second(session)
             return
         owned.journal_writer.on_lost = self._taken_away
         owned.journal_writer.on_wanted = self.probe
-        refusal = version_fault(session.entry.options, owned.journal.standing, logon)
-        refusal = refusal or owned.fix.fault_of(logon, instant())
-        if not refusal:  # a refused Logon is no presence, whose end would cost orders
+        reject_reason = version_fault(session.entry.options, owned.journal.standing, logon)
+        reject_reason = reject_reason or owned.fix.fault_of(logon, instant())
+        if not reject_reason:  # a rejected Logon is no presence, whose end would cost orders
             await self._change_password(session, logon)
-            delivery = self._acceptor.deliveries[session.user_partition]
-            await self._acceptor.presences.begin(session, owned, logon.fields, delivery)
+            dispatcher = self._acceptor.dispatchers[session.user_partition]
+            await self._acceptor.presences.begin(session, owned, logon.fields, dispatcher)
         now = instant()
         owned.fix.connect(self._unidentified, logon, now)
-        if refusal:
-            await self._say_refusal(session, owned, refusal)
-            self._refuse(session.name, refusal)
+        if reject_reason:
+            await self._say_rejection(session, owned, reject_reason)
+            self._reject_logon(session.name, reject_reason)
             return
         session.authentication_failed = False
         events = owned.fix.accept_logon(now)
-        owned.journal.standing.rendering = owned.fix.rendering
+        owned.journal.standing.wire_format = owned.fix.wire_format
         self._journal(owned)
         # What the answer rests on must outlive every crash: another gateway may answer the next Logon.
         await self._acceptor.journal_client.settled(owned.journal_writer)
@@ -282,7 +288,7 @@ class FixConnection(asyncio.Protocol):
         self.write_out()
         self.release("credentials")
 
-    async def _change_password(self, session: ServedSession, logon: LogonReceived) -> None:
+    async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
         """Give the session the NewPassword(925) of its Logon, if there is one.
 
         It holds before the Logon is answered: who is not answered tries the new one first.
@@ -294,24 +300,24 @@ class FixConnection(asyncio.Protocol):
             await self._acceptor.passwords.change(session.entry, password_hash)
             log.info("password changed", session=session.name)
 
-    async def _say_refusal(self, session: ServedSession, owned: Ownership, refusal: str) -> None:
+    async def _say_rejection(self, session: SessionContext, owned: OwnedSession, reject_reason: str) -> None:
         """Its number must outlive every crash: shown twice it would lock a stock client out.
 
         A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
         numbers. It gets a Logout only for LOGOUT_REQUIRED codes, and those reports are then sent again.
         """
         is_owed = self._acceptor.is_owed(session, owned)
-        requires_logout = code_of(refusal) in LOGOUT_REQUIRED
+        requires_logout = code_of(reject_reason) in LOGOUT_REQUIRED
         if is_owed and not requires_logout and not owned.fix.logon_requests_reset:
             return
-        owned.fix.refuse_logon(refusal, instant())
+        owned.fix.reject_logon(reject_reason, instant())
         self._journal(owned)
         if is_owed and requires_logout:
             self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.owe_again()])
         await self._acceptor.journal_client.settled(owned.journal_writer)
         self._write(owned.fix.data_to_send())
 
-    async def _begin_again(self, session: ServedSession, owned: Ownership) -> None:
+    async def _begin_again(self, session: SessionContext, owned: OwnedSession) -> None:
         """Answer a Logon that resets the numbers in mid-session.
 
         Behind a reset nobody looks for what came before it. So that is settled first, in every partition: else a mass
@@ -358,14 +364,14 @@ class FixConnection(asyncio.Protocol):
         except Exception as error:
             self.failed(error)
 
-    def _receive(self, session: ServedSession, owned: Ownership, data: bytes, now: Instant) -> None:
+    def _receive(self, session: SessionContext, owned: OwnedSession, data: bytes, now: Instant) -> None:
         owned.acting_from = owned.fix.next_in
         self._act(session, owned, owned.fix.receive(data, now), now)
         owned.acting_from = None
         if owned.fix.has_inbound_gap:
             self._note_backlog(now)
 
-    def _act(self, session: ServedSession, owned: Ownership, events: list[Event], now: Instant) -> None:
+    def _act(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
         convert, home = self._acceptor.order_entry.convert, session.entry.home_partition
         stalled = self._stalls(session).stalled_partitions(now.monotonic, self._backlog_since)
         default_account, is_unrestricted = session.default_account, session.throttle is None and not stalled
@@ -382,7 +388,7 @@ class FixConnection(asyncio.Protocol):
             if is_unrestricted and type(event) is ApplicationMessage and event.msg_type in APPLICATION_TYPES:
                 outcome = convert(home, event)
             else:
-                outcome = self._let_through(session, owned, event, now)
+                outcome = self._admit(session, owned, event, now)
             if isinstance(outcome, SessionReject):
                 self._reject(session, owned, event, outcome, now)
                 continue
@@ -400,14 +406,21 @@ class FixConnection(asyncio.Protocol):
             self.check_in_flight()
 
     def _reject(
-        self, session: ServedSession, owned: Ownership, message: ApplicationMessage, reject: SessionReject, now: Instant
+        self,
+        session: SessionContext,
+        owned: OwnedSession,
+        message: ApplicationMessage,
+        reject: SessionReject,
+        now: Instant,
     ) -> None:
         """Send a session-level Reject(3) and log it."""
-        rejected = owned.fix.reject(message.msg_seq_num, message.fields, reject.refusal, reject.tag, reject.detail, now)
+        rejected = owned.fix.reject(
+            message.msg_seq_num, message.fields, reject.reject_reason, reject.tag, reject.detail, now
+        )
         _log_reject(session.name, rejected)
 
-    def _let_through(
-        self, session: ServedSession, owned: Ownership, event: ApplicationMessage, now: Instant
+    def _admit(
+        self, session: SessionContext, owned: OwnedSession, event: ApplicationMessage, now: Instant
     ) -> Record | SessionReject:
         has_room = (
             event.msg_type != ORDER_MASS_STATUS_REQUEST
@@ -418,20 +431,20 @@ class FixConnection(asyncio.Protocol):
             age = parse_timestamp(event.fields[b"52"]) - parse_timestamp(event.fields[b"122"])
             since = (since or now.monotonic) - age
         stalled = self._stalls(session).stalled_partitions(now.monotonic, since)
-        outcome, too_much = let_through(
+        outcome, too_much = admit(
             self._acceptor.order_entry, session, event, owned.fix.asked_until, now.monotonic, has_room, stalled
         )
         if event.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
             owned.mass_requests.ask(outcome[1], now.monotonic)
         if too_much:
             self._end = ConnectionEnd.LOST
-            owned.fix.logout(SessionRefusal.TOO_MANY_BREACHES.text(self._acceptor.limits.throttle_breaches), now)
+            owned.fix.logout(SessionRejectReason.TOO_MANY_BREACHES.text(self._acceptor.limits.throttle_breaches), now)
         return outcome
 
     def _publish(
         self,
-        session: ServedSession,
-        owned: Ownership,
+        session: SessionContext,
+        owned: OwnedSession,
         partition: str,
         first: ApplicationMessage,
         payloads: list[bytes],
@@ -444,7 +457,7 @@ class FixConnection(asyncio.Protocol):
         self._acceptor.clients[partition].stage(writer, payloads, Nanoseconds(received))
         owned.published(first.session_epoch, first.msg_seq_num, writer)
 
-    def _session_event(self, session: ServedSession, owned: Ownership, event: Event) -> None:
+    def _session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
         name = session.name
         match event:
             case ResetReceived():
@@ -497,8 +510,8 @@ class FixConnection(asyncio.Protocol):
 
     # --- stalled partitions
 
-    def _stalls(self, session: ServedSession) -> StallDetector:
-        return self._acceptor.deliveries[session.user_partition].stalls
+    def _stalls(self, session: SessionContext) -> StallDetector:
+        return self._acceptor.dispatchers[session.user_partition].stalls
 
     def _note_backlog(self, now: Instant) -> None:
         """Keep this connection's gate closed after a stall until the input that is waiting has been processed."""
@@ -522,7 +535,7 @@ class FixConnection(asyncio.Protocol):
         stalled = detector.stalled_partitions(now.monotonic, self._backlog_since)
         if stalled != self._announced_stalls:
             for partition in sorted(set(stalled) ^ set(self._announced_stalls)):
-                owned.fix.send_passing(*detector.build_news(partition, partition in stalled), now)
+                owned.fix.send_transient(*detector.build_news(partition, partition in stalled), now)
             self._announced_stalls = stalled
             self.write_out()
         blocked_on = None
@@ -629,7 +642,7 @@ class FixConnection(asyncio.Protocol):
                 self._set_timer(deadline)
         self._write_journalled()
 
-    def _outruns_disk(self, owned: Ownership) -> bool:
+    def _outruns_disk(self, owned: OwnedSession) -> bool:
         """Whether reports must wait: whoever takes the session over skips no more than `unsettled_numbers`.
 
         Half of them are for what is on its way already, and for what is no report: most of these for the client's
@@ -637,7 +650,7 @@ class FixConnection(asyncio.Protocol):
         """
         return owned.unsettled_numbers * 2 > self._acceptor.limits.unsettled_numbers
 
-    def _journal(self, owned: Ownership) -> None:
+    def _journal(self, owned: OwnedSession) -> None:
         payloads = owned.use_numbers(self._acceptor.feed_names)
         if payloads:
             self._acceptor.journal_client.stage(owned.journal_writer, payloads)
@@ -698,7 +711,7 @@ class FixConnection(asyncio.Protocol):
 
     def _cut_off_soon(self) -> None:
         if self.transport is not None and self._cut_off is None:
-            self._cut_off = self._loop.call_later(LAST_WORDS_S, self.transport.abort)
+            self._cut_off = self._loop.call_later(LINGER_S, self.transport.abort)
 
     def _let_go(self, reason: str) -> None:
         """The session is free for another connection, and is owed what comes; nothing of ours touches it from here."""
@@ -753,12 +766,12 @@ class FixConnection(asyncio.Protocol):
             self.write_out()
             return
         if self._work is not None:  # the Logon is here
-            reason = SessionRefusal.LOGON_NOT_SERVED.text(self._acceptor.limits.logon_timeout_s)
-            self._refuse(self._named, reason)
+            reason = SessionRejectReason.LOGON_NOT_SERVED.text(self._acceptor.limits.logon_timeout_s)
+            self._reject_logon(self._named, reason)
             return
         self._unidentified.on_time(now)
         if self._unidentified.close_expected:
-            self._refuse(None, self._unidentified.close_reason)
+            self._reject_logon(None, self._unidentified.close_reason)
         else:
             self._set_timer(self._unidentified.next_deadline)
 
@@ -767,10 +780,10 @@ def _log_reject(session: str, rejected: MessageRejected) -> None:
     """Log a Reject(3) with the tag at fault and its value, also where the Reject has no RefTagID(371)."""
     fields = rejected.fields
     implied_tags = {
-        SessionRefusal.COMP_ID_PROBLEM.reason: b"56" if fields.get(b"49") == session.encode() else b"49",
-        SessionRefusal.SENDING_TIME_ACCURACY.reason: b"52",
-        SessionRefusal.INVALID_MSG_TYPE.reason: b"35",
-        SessionRefusal.VALUE_INCORRECT.reason: b"36",  # only a SequenceReset gets this reason without a tag
+        SessionRejectReason.COMP_ID_PROBLEM.reason: b"56" if fields.get(b"49") == session.encode() else b"49",
+        SessionRejectReason.SENDING_TIME_ACCURACY.reason: b"52",
+        SessionRejectReason.INVALID_MSG_TYPE.reason: b"35",
+        SessionRejectReason.VALUE_INCORRECT.reason: b"36",  # only a SequenceReset gets this reason without a tag
     }
     tag = rejected.tag or implied_tags.get(rejected.reason, b"")
     log.warning(

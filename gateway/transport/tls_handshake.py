@@ -11,8 +11,8 @@ import ssl
 from typing import TYPE_CHECKING, cast
 
 from exchange.telemetry.reasons import reason_of
-from gateway.fix.reject_reasons import SessionRefusal
-from gateway.transport.fix_connection import LAST_WORDS_S, FixConnection
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.transport.fix_connection import LINGER_S, FixConnection
 
 if TYPE_CHECKING:
     from gateway.transport.acceptor import Acceptor
@@ -45,7 +45,7 @@ class TlsHandshake(asyncio.Protocol):
                 connection.tls_socket,
                 ssl=self._context,
                 ssl_handshake_timeout=self._acceptor.limits.logon_timeout_s,
-                ssl_shutdown_timeout=LAST_WORDS_S,
+                ssl_shutdown_timeout=LINGER_S,
             )
         except ssl.SSLError as error:
             self._fail(connection, error.reason or reason_of(error))
@@ -53,5 +53,5 @@ class TlsHandshake(asyncio.Protocol):
             self._acceptor.disconnected(connection)
 
     def _fail(self, connection: FixConnection, reason: str) -> None:
-        self._acceptor.logon_refused(None, SessionRefusal.TLS_FAILED.text(detail=reason))
+        self._acceptor.logon_rejected(None, SessionRejectReason.TLS_FAILED.text(detail=reason))
         self._acceptor.disconnected(connection)

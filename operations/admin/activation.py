@@ -22,14 +22,14 @@ from exchange.streams.levels import SEQUENCED, level_name
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.admin.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
 from operations.admin.replicas import answering_copies, copies_of
 from operations.audit.replay import DifferenceError, PartitionAudit, log_ends
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, WrongUseError
+from operations.errors import CheckFailedError, UsageError
 from operations.history.published_output import consequences_end
-from operations.history.venue_log import level_end, read_log, sequencer_facts
+from operations.history.venue_log import level_end, read_log, sequencer_status
 
 log = logger()
 
@@ -95,18 +95,18 @@ async def _until_all_is_written(venue: Venue, data_dir: Path) -> None:
     deadline = time.monotonic() + PATIENCE_S
     sequenced: dict[str, End] = {}
     while time.monotonic() < deadline:
-        facts = await sequencer_facts(venue, data_dir)
-        if facts is not None:
-            sequenced = sequenced or _ends(venue, facts, SEQUENCED)
-            settled = _ends(venue, facts, venue.settle_level)
+        status = await sequencer_status(venue, data_dir)
+        if status is not None:
+            sequenced = sequenced or _ends(venue, status, SEQUENCED)
+            settled = _ends(venue, status, venue.settle_level)
             if all(settled[name] >= end for name, end in sequenced.items()):
                 return
         await asyncio.sleep(_POLL_S)
     raise CheckFailedError(f"{data_dir}: not all is settled after {PATIENCE_S:g} s; nothing was activated")
 
 
-def _ends(venue: Venue, facts: Facts, level: int) -> dict[str, End]:
-    return {name: level_end(venue, facts, name, level_name(level)) for name in venue.partitions}
+def _ends(venue: Venue, status: ProcessStatus, level: int) -> dict[str, End]:
+    return {name: level_end(venue, status, name, level_name(level)) for name in venue.partitions}
 
 
 def _takeover_position(venue: Venue, data_dir: Path, pair: Pair) -> End:
@@ -142,7 +142,7 @@ async def activate(
     They end first, each with a checkpoint, and only when none is left is the new version activated. When it cannot be,
     the one before it goes on. So do all pairs that share processes with it, for a process has one installation.
 
-    Raises WrongUseError before anything is published, CheckFailedError later.
+    Raises UsageError before anything is published, CheckFailedError later.
     """
     pairs = _checked(venue, pair, version)
     await peer.open(COMMAND, STREAM)  # from here on nobody else decides
@@ -150,7 +150,7 @@ async def activate(
     before = {found: decisions_about(*found, decided) for found in pairs}
     replaced = [found for found, decisions in before.items() if decisions.version != found.installed(venue)]
     if pair not in replaced:
-        raise WrongUseError(f"--version: {version} is active already; allowed: another one, once it is installed")
+        raise UsageError(f"--version: {version} is active already; allowed: another one, once it is installed")
     running = await _started(venue, data_dir, replaced)
     await peer.publish(COMMAND, STREAM, [encode(decoder_suspended(*found, who, why)) for found in replaced])
     try:
@@ -175,12 +175,12 @@ async def activate(
 
 
 def _checked(venue: Venue, pair: Pair, version: str) -> list[Pair]:
-    """The pair and those that share processes with it. WrongUseError for a version that is not installed."""
+    """The pair and those that share processes with it. UsageError for a version that is not installed."""
     pairs = _pairs(venue)
     if pair not in pairs:
-        raise WrongUseError(f"no {pair}; allowed: {', '.join(map(str, pairs))}")
+        raise UsageError(f"no {pair}; allowed: {', '.join(map(str, pairs))}")
     if version != pair.installed(venue):
-        raise WrongUseError(f"--version: {version} is not installed here; allowed: {pair.installed(venue)}")
+        raise UsageError(f"--version: {version} is not installed here; allowed: {pair.installed(venue)}")
     processes = [{(role.kind, role.partition) for role in process.roles} for process in venue.of_family("decoders")]
     together: set[tuple[str, str | None]] = {pair}
     while any(roles & together and not roles <= together for roles in processes):
@@ -227,5 +227,5 @@ async def _until_running(venue: Venue, data_dir: Path, pairs: list[Pair], done: 
         behind = [pair for pair, found in copies.items() if not any(map(_goes_on, found))]
 
 
-def _goes_on(fact: Facts | None) -> bool:
+def _goes_on(fact: ProcessStatus | None) -> bool:
     return fact is not None and fact["position"] > 0 and not fact["stopped"]

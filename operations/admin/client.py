@@ -34,7 +34,7 @@ from exchange.records.trading.reference_data import (
     session_added,
     session_removed,
 )
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss, leave_decision
 from exchange.streams.local.replication.repair import own_copy
 from exchange.streams.local.storage.disk import DISK
@@ -42,7 +42,7 @@ from exchange.streams.local.storage.log_reader import log_directory
 from exchange.streams.log_error import LogError
 from exchange.symbol_partition.order_rules import LONGEST_PAYLOAD
 from exchange.symbol_partition.reference_data import ReferenceData
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.admin.activation import Pair, activate
 from operations.admin.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
 from operations.admin.quarantine import Place, quarantine
@@ -54,9 +54,9 @@ from operations.config.loader import read_table
 from operations.config.process_plan import run_dir, sequencer_dir
 from operations.config.tables import InstrumentTable, ParticipantTable, SessionTable, Table
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, ConfigFaults, UnreachableError, WrongUseError
-from operations.history.venue_log import OTHER_DATA, parse_order_id, partitions_changed, sequencer_facts
-from operations.monitoring.status_poller import FactsPoller
+from operations.errors import CheckFailedError, ConfigFaults, UnreachableError, UsageError
+from operations.history.venue_log import OTHER_DATA, parse_order_id, partitions_changed, sequencer_status
+from operations.monitoring.status_poller import StatusPoller
 
 _POLL_S = 0.02
 _COMMANDS = operator_commands.STREAM
@@ -72,7 +72,7 @@ class Signature:
 
 
 def accept_loss(venue: Venue, data_dir: Path, signature: Signature) -> str:
-    """Leave the decision for the next start. WrongUseError when the log is there, or that of one of several sequencers.
+    """Leave the decision for the next start. UsageError when the log is there, or that of one of several sequencers.
 
     What followed from lost records would go on without them: its positions are taken, and nobody could be told anew.
 
@@ -84,12 +84,10 @@ def accept_loss(venue: Venue, data_dir: Path, signature: Signature) -> str:
     lost = [directory for directory in directories if _is_lost(directory)]
     there = ", ".join(str(log_directory(directory)) for directory in directories if directory not in lost)
     if not lost:
-        raise WrongUseError(f"{there}: the log is there; allowed: when it is gone")
+        raise UsageError(f"{there}: the log is there; allowed: when it is gone")
     if there:
         gone = ", ".join(str(log_directory(directory)) for directory in lost)
-        raise WrongUseError(
-            f"{gone}: gone, and {there} has what followed from it; allowed: when that is moved away, too"
-        )
+        raise UsageError(f"{gone}: gone, and {there} has what followed from it; allowed: when that is moved away, too")
     for directory in lost:
         leave_decision(directory, AcceptedLoss(Nanoseconds(time.time_ns()), signature.who, signature.why))
     return f"loss accepted: the next start on {data_dir.resolve()} goes on with the longest log that is left"
@@ -99,15 +97,15 @@ def _is_lost(data_dir: Path) -> bool:
     try:
         held = own_copy(data_dir)
     except LogError as error:
-        raise WrongUseError(f"{error}; allowed: when {log_directory(data_dir)} is moved away") from error
+        raise UsageError(f"{error}; allowed: when {log_directory(data_dir)} is moved away") from error
     return not (held.starts and held.whole)
 
 
-class Desk:
+class AdminClient:
     """The operator's place at a running venue. Every method is one command; its answer says what happened, and where.
 
-    Raises WrongUseError for what can be seen to be wrong before anything is published, CheckFailedError for what was
-    published and then refused or not answered.
+    Raises UsageError for what can be seen to be wrong before anything is published, CheckFailedError for what was
+    published and then rejected or not answered.
     """
 
     def __init__(self, venue: Venue, data_dir: Path, signature: Signature, peer: OperatorPeer) -> None:
@@ -143,20 +141,20 @@ class Desk:
             entries = await self._published(partition)
             symbols |= {entry.symbol: partition for entry in entries if isinstance(entry, InstrumentAdded)}
         if symbol not in symbols:
-            raise WrongUseError(f"no instrument {symbol}; allowed: {', '.join(symbols)}")
+            raise UsageError(f"no instrument {symbol}; allowed: {', '.join(symbols)}")
         return symbols[symbol]
 
     async def _command(self, partition: str, command: Sequence[Any]) -> Position:
-        """Publish a command and wait for the matcher; the command's position. A refusal is a CheckFailedError."""
+        """Publish a command and wait for the matcher; the command's position. A rejection is a CheckFailedError."""
         payload = _encoded(command)
         await self._peer.open(partition, _COMMANDS)
         publication = await self._peer.publish(partition, _COMMANDS, [payload], asks_matcher=True)
         (position,), answer = publication.positions, publication.answer
         assert answer is not None
-        if answer[0] == Kind.COMMAND_REFUSED:
-            refusal, detail = Refusal(answer[4]), answer[5]
-            raise CheckFailedError(f"refused: {refusal.name} ({detail}): {_place(partition, position)}")
-        assert answer[0] != Kind.INPUT_REFUSED, "a matcher did not understand the operator"
+        if answer[0] == Kind.COMMAND_REJECTED:
+            reject_reason, detail = RejectReason(answer[4]), answer[5]
+            raise CheckFailedError(f"rejected: {reject_reason.name} ({detail}): {_place(partition, position)}")
+        assert answer[0] != Kind.INPUT_REJECTED, "a matcher did not understand the operator"
         return position
 
     # --- reference data
@@ -168,7 +166,7 @@ class Desk:
         published = await self._published_everywhere()
         for partition, entries in published.items():
             if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
-                raise WrongUseError(f"instrument[{symbol}]: trades in {partition} already; allowed: a new symbol")
+                raise UsageError(f"instrument[{symbol}]: trades in {partition} already; allowed: a new symbol")
         entry = instrument_added(symbol, instrument.units, instrument.largest_order, instrument.band, *self._signed)
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
@@ -185,11 +183,11 @@ class Desk:
             held = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
             if any(found.user_partition != participant.user_partition for found in held):
                 text = f"is told in {held[0].user_partition}; allowed: the user partition that it has"
-                raise WrongUseError(f"participant[{name}]: {text}")
+                raise UsageError(f"participant[{name}]: {text}")
             if not held:
                 missing[partition] = [entry]
         if not missing:
-            raise WrongUseError(f"participant[{name}]: is there already; allowed: a new name")
+            raise UsageError(f"participant[{name}]: is there already; allowed: a new name")
         return f"{name} added: {await self._publish(missing)}"
 
     async def add_session(self, table: dict[str, Any], password_hash: str) -> str:
@@ -213,7 +211,7 @@ class Desk:
         )
         added = {entry.session for entry in _all(published) if isinstance(entry, SessionAdded)}
         if name in added or name in running:
-            raise WrongUseError(f"session[{name}]: is there already; allowed: a new comp_id")
+            raise UsageError(f"session[{name}]: is there already; allowed: a new comp_id")
         entries: list[News] = [
             session_added(name, session.participant, session.purpose, password_hash, *self._signed, session.options)
         ]
@@ -227,7 +225,7 @@ class Desk:
         """A session that was added may log on no more, until it is added again."""
         if any(session.comp_id == name for session in self._venue.sessions):
             text = "the config has it; allowed: to take it out there and start the venue again"
-            raise WrongUseError(f"session[{name}]: {text}")
+            raise UsageError(f"session[{name}]: {text}")
         published = await self._published_everywhere()
         homes = {
             entry.session: partition
@@ -236,7 +234,7 @@ class Desk:
             if isinstance(entry, SessionAdded)
         }
         if name not in homes:
-            raise WrongUseError(f"no session {name} was added; allowed: {', '.join(homes) or 'none, for none was'}")
+            raise UsageError(f"no session {name} was added; allowed: {', '.join(homes) or 'none, for none was'}")
         return f"{name} removed: {await self._publish({homes[name]: [session_removed(name, *self._signed)]})}"
 
     def _checked(
@@ -283,9 +281,9 @@ class Desk:
         ends = {partition: self._peer.end(partition, _REFDATA) for partition in payloads}
         await self._until_gateways(
             places,
-            lambda facts: (
-                all(facts["refdata"].get(partition, 0) >= end for partition, end in ends.items())
-                and sessions <= {session["name"] for session in facts["sessions"]}
+            lambda status: (
+                all(status["refdata"].get(partition, 0) >= end for partition, end in ends.items())
+                and sessions <= {session["name"] for session in status["sessions"]}
             ),
         )
         return places
@@ -293,7 +291,7 @@ class Desk:
     # --- what decoders obey, whatever their input says
 
     async def quarantine(self, partition: str, position: int, decoder: str) -> str:
-        """A record that crashes decoders is refused unread."""
+        """A record that crashes decoders is rejected unread."""
         place = Place(decoder, partition, position)
         return await quarantine(self._venue, self._data_dir, self._peer, place, *self._signed)
 
@@ -335,30 +333,30 @@ class Desk:
         publication = await self._peer.publish(partition, _COMMANDS, [payload])
         place, end = _place(partition, publication.positions[0]), self._peer.end(partition, _COMMANDS)
         # A gateway that has just started does not know yet how far the commands had come before it.
-        await self._until_gateways(place, lambda facts: (facts["operator"][partition] or 0) >= end)
+        await self._until_gateways(place, lambda status: (status["operator"][partition] or 0) >= end)
         return f"{name} begins again at 1: {place}"
 
-    async def _session(self, name: str) -> Facts:
-        """What the gateways say of a session. WrongUseError when none has it."""
+    async def _session(self, name: str) -> ProcessStatus:
+        """What the gateways say of a session. UsageError when none has it."""
         sessions = await self._sessions()
         if name not in sessions:
-            raise WrongUseError(f"no session {name}; allowed: {', '.join(sessions)}")
+            raise UsageError(f"no session {name}; allowed: {', '.join(sessions)}")
         return sessions[name]
 
-    async def _sessions(self) -> dict[str, Facts]:
+    async def _sessions(self) -> dict[str, ProcessStatus]:
         """What the gateways say of their sessions, by name. UnreachableError when none answers."""
         answers = await self._ask_gateways()
         if not answers:
             raise UnreachableError(f"{', '.join(self._gateways)}: no answer; nothing was published")
-        return {session["name"]: session for facts in answers for session in facts["sessions"]}
+        return {session["name"]: session for status in answers for session in status["sessions"]}
 
-    async def _ask_gateways(self) -> list[Facts]:
+    async def _ask_gateways(self) -> list[ProcessStatus]:
         """The facts of those that answer."""
-        poller = FactsPoller(run_dir(self._data_dir), self._gateways)
+        poller = StatusPoller(run_dir(self._data_dir), self._gateways)
         await poller.poll_once()
-        return [polled.facts for polled in poller.latest.values() if polled.facts is not None]
+        return [polled.status for polled in poller.latest.values() if polled.status is not None]
 
-    async def _until_gateways(self, place: str, follows: Callable[[Facts], bool]) -> None:
+    async def _until_gateways(self, place: str, follows: Callable[[ProcessStatus], bool]) -> None:
         """Wait until the gateways that run have taken what stands at `place`. Others learn it when they start."""
         deadline = time.monotonic() + PATIENCE_S
         while time.monotonic() < deadline:
@@ -375,19 +373,19 @@ class Desk:
 
 
 @asynccontextmanager
-async def operator_desk(venue: Venue, data_dir: Path, signature: Signature) -> AsyncIterator[Desk]:
+async def operator_desk(venue: Venue, data_dir: Path, signature: Signature) -> AsyncIterator[AdminClient]:
     """The desk at a running venue. UnreachableError when it does not run."""
-    facts = await sequencer_facts(venue, data_dir)
-    if facts is None:
+    status = await sequencer_status(venue, data_dir)
+    if status is None:
         raise UnreachableError(f"{data_dir}: the venue does not run; nothing was published")
-    if {partition["name"] for partition in facts["partitions"]} != venue.partitions.keys():
+    if {partition["name"] for partition in status["partitions"]} != venue.partitions.keys():
         # Whoever were told of a partition that nobody runs would die of it.
-        raise partitions_changed(venue, facts)
+        raise partitions_changed(venue, status)
     async with operator_peer(venue, data_dir) as peer:
-        yield Desk(venue, data_dir, signature, peer)
+        yield AdminClient(venue, data_dir, signature, peer)
 
 
-def _table_of(session: Facts) -> SessionTable:
+def _table_of(session: ProcessStatus) -> SessionTable:
     """A session that runs, as the config would have it."""
     names = {"comp_id": session["name"]} | {key: session[key] for key in ("participant", "purpose", "home_partition")}
     return SessionTable(**names)
@@ -398,9 +396,9 @@ def _encoded(record: Sequence[Any]) -> bytes:
     try:
         payload = encode(record)
     except UnicodeEncodeError as error:
-        raise WrongUseError("--by, --why: not text; allowed: UTF-8") from error
+        raise UsageError("--by, --why: not text; allowed: UTF-8") from error
     if len(payload) > LONGEST_PAYLOAD:
-        raise WrongUseError(f"--by, --why: {len(payload) - LONGEST_PAYLOAD} bytes too long; allowed: a shorter text")
+        raise UsageError(f"--by, --why: {len(payload) - LONGEST_PAYLOAD} bytes too long; allowed: a shorter text")
     return payload
 
 

@@ -1,4 +1,4 @@
-"""Reference data before trading: what the config has and the `refdata` streams lack is published; a change is refused.
+"""Reference data before trading: what the config has and the `refdata` streams lack is published; a change is rejected.
 
 An entry that was published stays as it was: orders were judged by it, and a replay judges them again. What the operator
 added at run time may be missing in the config, and may be added to it later as it is. Sessions judge no orders: the
@@ -17,8 +17,8 @@ from exchange.records.trading.reference_data import (
     STALL_TIMEOUT_MS,
     STREAM,
     AccountAdded,
-    CopyScopeSet,
     DayEndSet,
+    DropCopyScopeSet,
     InstrumentAdded,
     LimitSet,
     ParticipantAdded,
@@ -123,7 +123,7 @@ def key_of(entry: News) -> str:
         return f"instrument[{entry.symbol}]"
     if isinstance(entry, ParticipantAdded):
         return f"participant[{entry.participant}]"
-    if isinstance(entry, SessionAdded | SessionRemoved | CopyScopeSet):
+    if isinstance(entry, SessionAdded | SessionRemoved | DropCopyScopeSet):
         return f"session[{entry.session}]"
     if isinstance(entry, ResetScheduleSet):
         return f'venue.session_reset = "{entry.schedule}"'
@@ -189,7 +189,7 @@ def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> lis
             sessions[entry.session] = entry
         elif isinstance(entry, SessionRemoved):
             sessions.pop(entry.session, None)
-        elif not isinstance(entry, CopyScopeSet | ResetScheduleSet) and not _is_stall_timeout(entry):
+        elif not isinstance(entry, DropCopyScopeSet | ResetScheduleSet) and not _is_stall_timeout(entry):
             entries.append(entry)
     return [*entries, *sessions.values()]
 

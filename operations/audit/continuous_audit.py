@@ -19,7 +19,7 @@ from exchange.streams.levels import level_name
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more
 from exchange.streams.log_error import LogError
 from exchange.symbol_partition.projection import ProjectionEntry
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.audit.replay import (
     AuditedStream,
     DifferenceError,
@@ -30,7 +30,7 @@ from operations.audit.replay import (
 )
 from operations.config.venue import Venue, symbol_partitions_of
 from operations.errors import CheckFailedError, UnreachableError
-from operations.history.venue_log import VenueLog, check_partition, log_directories, sequencer_facts
+from operations.history.venue_log import VenueLog, check_partition, log_directories, sequencer_status
 
 INTERVAL_S = 0.5
 _PATIENCE_S = 10
@@ -44,7 +44,7 @@ class Settled(NamedTuple):
     epochs: Mapping[str, int]
 
 
-def settled_of(first: Facts, second: Facts, settle_level: int) -> Settled:
+def settled_of(first: ProcessStatus, second: ProcessStatus, settle_level: int) -> Settled:
     """What the sequencers said of their partitions, asked twice.
 
     They do not answer at one moment. So what members were told counts as far as it had come at the first answers, and
@@ -52,7 +52,7 @@ def settled_of(first: Facts, second: Facts, settle_level: int) -> Settled:
     """
     level = level_name(settle_level)
     earlier, later = (
-        {entry["name"]: End(entry["levels"][level]) for entry in facts["partitions"]} for facts in (first, second)
+        {entry["name"]: End(entry["levels"][level]) for entry in status["partitions"]} for status in (first, second)
     )
     ends = earlier | {name: later[name] for name in symbol_partitions_of(later)}
     return Settled(ends, {entry["name"]: entry["epoch"] for entry in second["partitions"]})
@@ -135,10 +135,10 @@ class ContinuousAudit:
         return VenueLog(map(LogReader, self._loaded.values()))
 
 
-async def _asked_twice(venue: Venue, data_dir: Path) -> tuple[Facts, Facts] | None:
+async def _asked_twice(venue: Venue, data_dir: Path) -> tuple[ProcessStatus, ProcessStatus] | None:
     """What the sequencers say, and then again; None as long as one does not answer."""
     try:
-        first, second = [await sequencer_facts(venue, data_dir) for _ in range(2)]
+        first, second = [await sequencer_status(venue, data_dir) for _ in range(2)]
     except UnreachableError:
         return None
     return None if first is None or second is None else (first, second)
@@ -160,9 +160,9 @@ def follow_audit(
     answered = -float(_PATIENCE_S)
     try:
         while True:
-            facts = uvloop.run(_asked_twice(venue, data_dir))
-            if facts is not None:
-                audit.go_on(settled_of(*facts, venue.settle_level), progress)
+            status = uvloop.run(_asked_twice(venue, data_dir))
+            if status is not None:
+                audit.go_on(settled_of(*status, venue.settle_level), progress)
                 answered = time.monotonic()
             elif time.monotonic() - answered > _PATIENCE_S:
                 raise UnreachableError(f"{data_dir}: the venue does not run, so there is nothing to follow")

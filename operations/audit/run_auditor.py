@@ -9,10 +9,10 @@ from pathlib import Path
 from exchange.hosting.process import STARTS_AGAIN, Stop, run_process, serve
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, Settled, settled_of
 from operations.config.venue import symbol_partitions_of
-from operations.monitoring.status_poller import FactsPoller
+from operations.monitoring.status_poller import StatusPoller
 
 _NICENESS = 10
 """An auditor yields to whoever trades."""
@@ -69,13 +69,15 @@ class Auditor:
         self._has_grown = True
 
     async def _ask_sequencers(self) -> None:
-        rounds = [FactsPoller(Path(self._config.run_dir), self._sequencers) for _ in range(2)]
+        rounds = [StatusPoller(Path(self._config.run_dir), self._sequencers) for _ in range(2)]
         for poller in rounds:
             await poller.poll_once()
         self._reasons = {name: polled.reason for name, polled in rounds[1].latest.items()}
-        answers = [[polled.facts for polled in poller.latest.values() if polled.facts is not None] for poller in rounds]
-        if all(len(facts) == len(self._sequencers) for facts in answers):
-            first, second = ({"partitions": [*chain(*(fact["partitions"] for fact in facts))]} for facts in answers)
+        answers = [
+            [polled.status for polled in poller.latest.values() if polled.status is not None] for poller in rounds
+        ]
+        if all(len(status) == len(self._sequencers) for status in answers):
+            first, second = ({"partitions": [*chain(*(fact["partitions"] for fact in status))]} for status in answers)
             self._settled = settled_of(first, second, self._config.settle_level)
 
     async def _go_on(self, settled: Settled) -> None:
@@ -94,15 +96,15 @@ class Auditor:
         if self._stop.requested.done():
             raise _StoppedError
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """How far each partition is proved and settled, as ends, in the shape of a decoder's facts."""
         return {
             "ready": True,
             "sequencers": {name: {"connected": not why, "reason": why} for name, why in self._reasons.items()},
-            "decoders": [self._facts_of(role) for role in self._roles],
+            "decoders": [self._status_of(role) for role in self._roles],
         }
 
-    def _facts_of(self, role: Role) -> Facts:
+    def _status_of(self, role: Role) -> ProcessStatus:
         partition = str(role.partition)
         audit, difference = self._audit.audits.get(partition), self._audit.differences.get(partition)
         return {
@@ -125,7 +127,7 @@ async def run_auditor(config: ProcessConfig, stop: Stop) -> int:
     """Audit until told to stop."""
     os.nice(_NICENESS)
     auditor = Auditor(config, stop)
-    server = await serve(config, auditor.facts, stop, auditor.grow)
+    server = await serve(config, auditor.status, stop, auditor.grow)
     try:
         return await auditor.run()
     finally:

@@ -12,12 +12,12 @@ import uvloop
 from exchange.records.trading.reference_data import CONFIG
 from exchange.telemetry.log import set_up_logging
 from gateway.sessions.credentials import hashed_password
-from operations.admin.client import Desk, Signature, accept_loss, operator_desk
+from operations.admin.client import AdminClient, Signature, accept_loss, operator_desk
 from operations.cli import completion
 from operations.cli.parameters import Config, Data, read_password
 from operations.config.loader import load_venue
 from operations.config.process_plan import default_data_dir
-from operations.errors import WrongUseError
+from operations.errors import UsageError
 from operations.supervisor.reload import reload as reload_venue
 
 PortBase = Annotated[int | None, typer.Option("--port-base", help="As the venue was started with.")]
@@ -121,7 +121,7 @@ def add_session(
     comp_id: Annotated[str, typer.Argument(metavar="COMP_ID", help="SenderCompID of the new session, such as DUNE-1.")],
     participant: Annotated[str, typer.Option(help="Whose orders it enters.")],
     home_partition: Annotated[
-        str | None, typer.Option(help="Refuses its orders for unknown symbols. Default: the config's first.")
+        str | None, typer.Option(help="Rejects its orders for unknown symbols. Default: the config's first.")
     ] = None,
     purpose: Annotated[str, typer.Option(help="order_entry or drop_copy.")] = "order_entry",
     options: Annotated[
@@ -153,7 +153,7 @@ def _session_options(assignments: Iterable[str]) -> dict[str, Any]:
             options |= tomllib.loads(assignment)
         except tomllib.TOMLDecodeError as error:
             what = f"--set: {assignment} is not allowed; allowed: KEY=VALUE as the config writes it, text in quotes"
-            raise WrongUseError(what) from error
+            raise UsageError(what) from error
     return options
 
 
@@ -225,7 +225,7 @@ def quarantine_position(
     port_base: PortBase = None,
     by: By = None,
 ) -> None:
-    """Have a record refused unread that crashes both copies of a decoder, so that they go on behind it.
+    """Have a record rejected unread that crashes both copies of a decoder, so that they go on behind it.
 
     Example: ordinal admin config/demo.toml quarantine sym-1 1234 --why "crashes matchers, see the log"
     """
@@ -273,7 +273,7 @@ def accept_loss_of_log(
 ) -> None:
     """Let a venue whose log is gone go on with the longest copy that is left, or with none.
 
-    For a venue that is stopped, or whose sequencer refuses to start. What the copies lack is lost.
+    For a venue that is stopped, or whose sequencer rejects to start. What the copies lack is lost.
 
     Example: ordinal admin config/demo.toml accept-loss --why "the disk of the log burnt"
     """
@@ -306,7 +306,7 @@ def _steer(
     port_base: int | None,
     by: str | None,
     why: str,
-    command: Callable[[Desk], Awaitable[str]],
+    command: Callable[[AdminClient], Awaitable[str]],
 ) -> None:
     """Have one command done at the desk, and print what it answers."""
     config: Path = context.obj
@@ -322,10 +322,10 @@ def _steer(
 
 
 def _signature(by: str | None, why: str) -> Signature:
-    """Who commands. WrongUseError for a name that nobody has."""
+    """Who commands. UsageError for a name that nobody has."""
     who = _login_name() if by is None else by
     if who in ("", CONFIG):
-        raise WrongUseError(f'--by: "{who}" is not allowed; allowed: the name of a person or a program')
+        raise UsageError(f'--by: "{who}" is not allowed; allowed: the name of a person or a program')
     return Signature(who, why)
 
 
@@ -333,4 +333,4 @@ def _login_name() -> str:
     try:
         return getpass.getuser()
     except (OSError, KeyError) as error:  # a container may run as a user without a name
-        raise WrongUseError("--by: this login has no name; allowed: the name of a person or a program") from error
+        raise UsageError("--by: this login has no name; allowed: the name of a person or a program") from error

@@ -37,7 +37,7 @@ from operations.cli.parameters import Config, Data, console, read_password
 from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
 from operations.config.venue import Venue
-from operations.errors import CommandError, NotProvedError, WrongUseError
+from operations.errors import CommandError, NotProvedError, UsageError
 from operations.history.record_text import printable, record_to_json, record_to_line
 from operations.history.venue_log import settled_ends
 from operations.inspection.book import print_book, view_book
@@ -115,9 +115,9 @@ def _check_echo(venue: Venue, echo: bool) -> None:
     """Whoever starts a venue without passwords says so, and where something can be traded there is none."""
     if echo and not venue.echoes:
         what = "asks nobody for a password, and this venue trades; allowed: without instruments and decoders"
-        raise WrongUseError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
+        raise UsageError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
     if venue.echoes and not echo:
-        raise WrongUseError(f"{venue.file}: has no instruments and no decoders; allowed: with --echo")
+        raise UsageError(f"{venue.file}: has no instruments and no decoders; allowed: with --echo")
 
 
 def _announce(venue: Venue, data_dir: Path) -> None:
@@ -179,10 +179,10 @@ def process(
         uvloop.run(activate_installed(venue, data_dir))
         return
     if name not in venue.processes:
-        raise WrongUseError(f"{config}: no process {name}; allowed: {', '.join((*venue.processes, OPERATOR))}")
+        raise UsageError(f"{config}: no process {name}; allowed: {', '.join((*venue.processes, OPERATOR))}")
     running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
     if running is not None:
-        raise WrongUseError(f"{config}: {name} runs already, with pid {running}; allowed: one of each process")
+        raise UsageError(f"{config}: {name} runs already, with pid {running}; allowed: one of each process")
     told = write_process_config(plan_processes(venue, data_dir)[name])
     command = command_line(entry_module(venue.processes[name]), told)
     os.execv(command[0], command)
@@ -190,7 +190,7 @@ def process(
 
 @app.command()
 def status(config: Config, data: Data = None, port_base: PortBase = None, as_json: Json = False) -> None:
-    """Show processes, partitions with their levels, decoders with their lag, sessions, refused logons and health.
+    """Show processes, partitions with their levels, decoders with their lag, sessions, rejected logons and health.
 
     Exits with 1 if health is failed, which includes a stopped venue.
 

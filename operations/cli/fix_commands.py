@@ -16,7 +16,7 @@ from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.message_table import Port
 from gateway.fix.dictionary.version import Version
 from operations.cli.parameters import console
-from operations.errors import CheckFailedError, WrongUseError
+from operations.errors import CheckFailedError, UsageError
 from operations.fix_tools.certify import Certification, Played, play_all, record_of
 from operations.fix_tools.fix_terminal import LogonAs, run_terminal
 from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
@@ -76,7 +76,7 @@ def certify(
     """
     host, port = _host_and_port(address)
     if listen and tls is not None:
-        raise WrongUseError(f"--tls {tls}: allowed without --listen")
+        raise UsageError(f"--tls {tls}: allowed without --listen")
     names = {
         "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
     }  # fmt: skip
@@ -95,7 +95,7 @@ def _write(file: Path, text: str, option: str) -> None:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
     except OSError as error:
-        raise WrongUseError(f"{option} {file}: {system_reason_of(error)}; allowed: a file to write") from error
+        raise UsageError(f"{option} {file}: {system_reason_of(error)}; allowed: a file to write") from error
 
 
 async def _print_outcomes(certification: Certification, script: Path) -> list[Played]:
@@ -120,7 +120,7 @@ def dictionary(
     """
     dictionaries = quickfix_dictionaries(version, dialect, gateway)
     if directory is None and len(dictionaries) > 1:
-        raise WrongUseError(f"--version {version}: allowed with --directory, as it has {' and '.join(dictionaries)}")
+        raise UsageError(f"--version {version}: allowed with --directory, as it has {' and '.join(dictionaries)}")
     for name, text in dictionaries.items():
         if directory is None:
             print(text, end="")
@@ -131,18 +131,18 @@ def dictionary(
 def _host_and_port(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     if not (host and port.isdecimal() and 1 <= int(port) <= 65535):
-        raise WrongUseError(f"{address} is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001")
+        raise UsageError(f"{address} is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001")
     return host, int(port)
 
 
 def _tls(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext | None:
-    """What a connection by TLS goes by; None: plain TCP. Raises WrongUseError."""
+    """What a connection by TLS goes by; None: plain TCP. Raises UsageError."""
     if authorities is None:
         if certificate is not None:
-            raise WrongUseError(f"--certificate {certificate}: allowed with --tls")
+            raise UsageError(f"--certificate {certificate}: allowed with --tls")
         return None
     try:
         return client_context(authorities, certificate)
     except OSError as error:
         allowed = "PEM files, that of --certificate with its key"
-        raise WrongUseError(f"--tls: {system_reason_of(error)}; allowed: {allowed}") from error
+        raise UsageError(f"--tls: {system_reason_of(error)}; allowed: {allowed}") from error

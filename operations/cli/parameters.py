@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
-from operations.errors import WrongUseError
+from operations.errors import UsageError
 
 Config = Annotated[Path, typer.Argument(metavar="CONFIG", help="The venue's config, such as config/demo.toml.")]
 Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Default: ./data/<name of the config>.")]
@@ -22,7 +22,7 @@ def console() -> Console:
 def read_password(command: str, prompt: str) -> str:
     """A new password: asked for twice on a terminal, or a line of a pipe.
 
-    WrongUseError, naming the command, when the line is empty.
+    UsageError, naming the command, when the line is empty.
     """
     if sys.stdin.isatty():
         return str(typer.prompt(prompt, hide_input=True, confirmation_prompt="Once more", err=True))
@@ -32,5 +32,5 @@ def read_password(command: str, prompt: str) -> str:
     except UnicodeError:
         password = ""
     if not password:
-        raise WrongUseError(f"{command}: no password; allowed: one line of at least one character, in UTF-8")
+        raise UsageError(f"{command}: no password; allowed: one line of at least one character, in UTF-8")
     return password

@@ -202,7 +202,7 @@ _KINDS = [kind.name.lower() for kind in Kind if kind not in (Kind.TICK, Kind.PRO
 
 
 def check_roles(venue: Venue, faults: ConfigFaults) -> None:
-    """Every role that trading needs is run, none twice, twins apart, each on ports of its own."""
+    """Every role that trading needs is run, none twice, replicas apart, each on ports of its own."""
     running: dict[str, list[str]] = {}
     for process in venue.processes.values():
         key = f"process.{process.name}.runs"
@@ -212,8 +212,8 @@ def check_roles(venue: Venue, faults: ConfigFaults) -> None:
                 any_kind = role.kind not in DECODER_KINDS  # auditors and projections read user partitions, too
                 audited = venue.user_partitions if any_kind else ()
                 expect(key, role.partition, venue.symbol_partitions + audited, faults)
-        for kind, partition in _twins(process):
-            faults.add(key, f"both copies of {kind}:{partition}; allowed: twins in two processes")
+        for kind, partition in _replicas(process):
+            faults.add(key, f"both copies of {kind}:{partition}; allowed: replicas in two processes")
     for role_text, names in running.items():
         if len(names) > 1 and role_text not in ("sequencer", "gateway", "monitor", "committer"):
             faults.add(f"process.{names[1]}.runs", f"{role_text} runs in {names[0]} too; allowed: once")
@@ -222,7 +222,7 @@ def check_roles(venue: Venue, faults: ConfigFaults) -> None:
     _check_ports(venue, faults)
 
 
-def _twins(process: Process) -> list[tuple[str, str | None]]:
+def _replicas(process: Process) -> list[tuple[str, str | None]]:
     """Kinds and partitions of which the process runs both copies: one crash would take the pair."""
     copies = Counter((role.kind, role.partition) for role in set(process.roles) if role.tag is not None)
     return [pair for pair, count in copies.items() if count > 1]

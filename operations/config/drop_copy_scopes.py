@@ -6,18 +6,18 @@ Unlike other reference data a scope may change: the record that says so counts f
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from exchange.records.trading.reference_data import CONFIG, CopyScopeSet, SessionOptions, copy_scope_set
+from exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions, drop_copy_scope_set
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import ProjectionEntry
 from exchange.symbol_partition.reference_data import decode_reference_data
 from operations.config.venue import Venue
 
 
-def missing_scopes(venue: Venue, partition: str, payloads: Iterable[bytes]) -> list[CopyScopeSet]:
+def missing_scopes(venue: Venue, partition: str, payloads: Iterable[bytes]) -> list[DropCopyScopeSet]:
     """The scopes of the config's drop copies with this home partition, but for those that its `refdata` ends with."""
     told: dict[str, tuple[object, ...]] = {}
     for entry in map(decode_reference_data, payloads):
-        if isinstance(entry, CopyScopeSet):
+        if isinstance(entry, DropCopyScopeSet):
             told[entry.session] = _scope(entry)
     accounts = {account.name: account.participant for account in venue.accounts}
     sessions = {session.comp_id: session.participant for session in venue.sessions}
@@ -37,7 +37,7 @@ def scope_of(
     projections: Mapping[str, ProjectionEntry],
     who: str,
     why: str,
-) -> CopyScopeSet:
+) -> DropCopyScopeSet:
     """The scope of a drop copy with these options; `accounts` and `sessions` by name to their participants.
 
     That of projections is their own, so that a gateway goes by one record, wherever the copies are read.
@@ -45,13 +45,13 @@ def scope_of(
     if not options.copies_projections:
         accounts_of = tuple((account, accounts[account]) for account in options.copies_accounts)
         sessions_of = tuple((session, sessions[session]) for session in options.copies_sessions)
-        return copy_scope_set(name, tuple(options.copies_participants), accounts_of, sessions_of, who, why)
+        return drop_copy_scope_set(name, tuple(options.copies_participants), accounts_of, sessions_of, who, why)
     scopes = {projection: Scope.of(*projections[projection].value) for projection in options.copies_projections}
     encoded = (scope.encoded() for scope in scopes.values())
     participants, accounts_of, sessions_of, _ = (tuple(chain(*parts)) for parts in zip(*encoded, strict=True))
     read = tuple((projection, owner) for projection, scope in scopes.items() for owner in sorted(scope.owners()))
-    return copy_scope_set(name, participants, accounts_of, sessions_of, who, why, read)
+    return drop_copy_scope_set(name, participants, accounts_of, sessions_of, who, why, read)
 
 
-def _scope(entry: CopyScopeSet) -> tuple[object, ...]:
+def _scope(entry: DropCopyScopeSet) -> tuple[object, ...]:
     return entry.participants, entry.accounts, entry.sessions, entry.projections

@@ -1,7 +1,7 @@
 """The venue's config: two TOML files, validated whole before anything starts.
 
 `load_venue` returns a Venue or raises ConfigError, whose lines each name the file, the key and what is allowed. A key
-that nothing reads is refused: a misspelled one would otherwise leave its default in force.
+that nothing reads is rejected: a misspelled one would otherwise leave its default in force.
 """
 
 import re

@@ -17,7 +17,7 @@ from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
 from exchange.records.platform.projection import projected_user_stream, projection_stream
 from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
-from exchange.records.trading.user_feed import EVERYBODY, user_stream
+from exchange.records.trading.user_feed import ALL_PARTICIPANTS, user_stream
 from exchange.streams.access import Access
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.symbol_partition.drop_copy_scope import Scope
@@ -175,7 +175,7 @@ def _needs(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ...], tuple[s
 def _written_by(venue: Venue, name: str, projection: ProjectionEntry) -> tuple[str, ...]:
     if projection.key != SCOPE:
         return (projection_stream(projection.partition, name),)
-    owners = (EVERYBODY, *Scope.of(*projection.value).owners())
+    owners = (ALL_PARTICIPANTS, *Scope.of(*projection.value).owners())
     read = [user_stream(partition, owner) for partition in venue.symbol_partitions for owner in owners]
     return tuple(projected_user_stream(stream, name) for stream in read)
 

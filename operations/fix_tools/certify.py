@@ -16,7 +16,7 @@ from exchange.telemetry.reasons import reason_of, system_reason_of
 from gateway.fix.codec.fields import timestamp_text, whole_number
 from gateway.fix.codec.framing import Framing, OtherBeginString
 from gateway.fix.limits import DEFAULT_LIMITS
-from operations.errors import CheckFailedError, UnreachableError, WrongUseError, not_connected
+from operations.errors import CheckFailedError, UnreachableError, UsageError, not_connected
 from operations.fix_tools.transcript import (
     Action,
     Side,
@@ -123,16 +123,16 @@ def _text(data: bytes) -> str:
 
 
 def transcripts_in(script: Path) -> list[Path]:
-    """The transcripts of a directory and those below it, by name; or the one that is named. Raises WrongUseError."""
+    """The transcripts of a directory and those below it, by name; or the one that is named. Raises UsageError."""
     found = sorted(file for kind in TRANSCRIPTS for file in script.rglob(kind)) if script.is_dir() else [script]
     if not found or not found[0].is_file():
         allowed = f"a file, or a directory with {' or '.join(TRANSCRIPTS)}"
-        raise WrongUseError(f"--script {script}: no transcript; allowed: {allowed}")
+        raise UsageError(f"--script {script}: no transcript; allowed: {allowed}")
     return found
 
 
 async def play_all(certification: Certification, script: Path) -> AsyncIterator[Played]:
-    """Play one transcript after the other. Raises WrongUseError, and UnreachableError when nobody listens.
+    """Play one transcript after the other. Raises UsageError, and UnreachableError when nobody listens.
 
     Raises CheckFailedError before the first transcript if a session has open orders or cannot be checked for them.
     """
@@ -152,7 +152,7 @@ def _read(file: Path, text: str) -> list[Step]:
     try:
         return read_transcript(text)
     except TranscriptError as error:
-        raise WrongUseError(f"{file}: {error}") from error
+        raise UsageError(f"{file}: {error}") from error
 
 
 def _find_logons_to_check(transcripts: list[list[Step]], names: Mapping[str, str]) -> list[dict[str, str]]:
@@ -301,7 +301,7 @@ async def _play(certification: Certification, steps: list[Step], accepted: Accep
                 return f"line {step.line}: {_shown(step)}: nothing came within {certification.wait_s:g} s{instead}"
             except (_Failed, TranscriptError) as error:
                 return f"line {step.line}: {_shown(step)}: {error}"
-            except OSError as error:  # the peer has cut the connection, or its TLS refuses us by now
+            except OSError as error:  # the peer has cut the connection, or its TLS rejects us by now
                 return f"line {step.line}: {_shown(step)}: {system_reason_of(error)}"
     finally:
         for connection in connections.values():

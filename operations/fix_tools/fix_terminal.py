@@ -17,7 +17,7 @@ from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
-from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.session.memory_session import MemorySession
 from operations.errors import CheckFailedError, not_connected
 from operations.fix_tools.terminal_language import NotUnderstoodError, Terminal
 from operations.history.record_text import printable
@@ -124,7 +124,7 @@ class _Connection(asyncio.Protocol):
         self._logon = logon
         self._say = say
         self._loop = asyncio.get_running_loop()
-        self._fix = RememberingSession(logon.session.encode(), logon.target.encode(), _APPLICATION_TYPES)
+        self._fix = MemorySession(logon.session.encode(), logon.target.encode(), _APPLICATION_TYPES)
         # ClOrdIDs of a participant are remembered by the venue, so each run of the terminal has its own.
         self._terminal = Terminal(f"{logon.session}-{time.time_ns() // 1_000_000:x}")
         self._sent: list[tuple[bytes, bytes]] = []

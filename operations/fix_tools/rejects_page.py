@@ -1,33 +1,33 @@
-"""docs/refusals.md, made of the refusal table: `python -m operations.fix_tools.rejects_page > docs/refusals.md`."""
+"""docs/rejects.md, made of the rejection table: `python -m operations.fix_tools.rejects_page > docs/rejects.md`."""
 
 from collections.abc import Iterable
 
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
-from gateway.fix.reject_reasons import SILENCE, SessionRefusal
-from gateway.messages.order_rejects import REQUEST_REFUSALS
+from gateway.fix.reject_reasons import SILENCE, SessionRejectReason
+from gateway.messages.order_rejects import REJECT_MAPPINGS
 
 _INTRODUCTION = """\
-# Refusals
+# Rejections
 
 What the venue says when it does not do what a member asks, and what to do about it. Text(58) begins with a code, as in
 `PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)`; brackets hold the rejected value and
 what is allowed.
 Programs may rely on codes and numbers; sentences may change, but for that of `MSG_SEQ_NUM_TOO_LOW`, which stock engines
-read. `ordinal_refusals_total{gateway,code}` counts them.
+read. `ordinal_rejects_total{gateway,code}` counts them.
 
-This page is made of [`refusal_table.py`](../gateway/fix/reject_reasons.py) by
-`python -m operations.fix_tools.rejects_page > docs/refusals.md`.
+This page is made of [`rejection_table.py`](../gateway/fix/reject_reasons.py) by
+`python -m operations.fix_tools.rejects_page > docs/rejects.md`.
 """
 
 _REQUESTS = """\
 ## Orders and requests on them
 
-A refused order is answered with ExecutionReport(8), 150=8, 39=8 and OrdRejReason(103); a refused cancel or replacement
+A rejected order is answered with ExecutionReport(8), 150=8, 39=8 and OrdRejReason(103); a rejected cancel or replacement
 with OrderCancelReject(9), CxlRejReason(102), 434=1 or 2, and the order's true OrdStatus(39). A status request that
-finds no order is answered with 150=I, 39=8 and 103=5, whatever the code. A refused mass cancel is answered with
+finds no order is answered with 150=I, 39=8 and 103=5, whatever the code. A rejected mass cancel is answered with
 OrderMassCancelReport(r), 531=0 and MassCancelRejectReason(532): 0 for `UNSUPPORTED_*`, 1 for `UNKNOWN_SYMBOL`, else
-99; a refused mass status request with 150=I, 39=8, 103=99 and 912=Y. Orders and replacements with `THROTTLED`,
+99; a rejected mass status request with 150=I, 39=8, 103=99 and 912=Y. Orders and replacements with `THROTTLED`,
 `NOT_ENTITLED` or `GATE_CLOSED` are answered with BusinessMessageReject(j), 380=0 and the ClOrdID in 379.
 
 In order of precedence: when several hold, the first is given. A symbol partition knows its own orders and ids only,
@@ -44,8 +44,8 @@ An answer would use a number of a session that may be somebody else's. The reaso
     LOGOUT: """\
 ## Logouts
 
-The venue says Logout(5) and closes. Those up to `MSG_SEQ_NUM_TOO_LOW` refuse a Logon, in this order of precedence; a
-refused Logon moves no number of the client, and the Logout takes one of the venue's. To a client that may lack reports
+The venue says Logout(5) and closes. Those up to `MSG_SEQ_NUM_TOO_LOW` reject a Logon, in this order of precedence; a
+rejected Logon moves no number of the client, and the Logout takes one of the venue's. To a client that may lack reports
 only `RESET_NEEDS_34_1` and `MSG_SEQ_NUM_TOO_LOW` are said; otherwise the connection is closed without a word, because
 engines would take the Logout for the first report that they lack. For the same reason no Logout goes out while one end
 waits for messages that the other sends again.
@@ -65,7 +65,7 @@ BusinessMessageReject(j) with BusinessRejectReason(380).
 }
 
 
-def refusals_page() -> str:
+def rejections_page() -> str:
     """The whole page."""
     parts = [_INTRODUCTION, _REQUESTS, _table(("code", "says", "103", "102", "what to do"), _request_rows())]
     for msg_type, text in _SESSION.items():
@@ -75,16 +75,16 @@ def refusals_page() -> str:
 
 
 def _request_rows() -> Iterable[tuple[str, ...]]:
-    for number, (ord_rej_reason, cxl_rej_reason, sentence, remedy) in REQUEST_REFUSALS.items():
+    for number, (ord_rej_reason, cxl_rej_reason, sentence, remedy) in REJECT_MAPPINGS.items():
         reasons = ("" if reason is None else str(reason) for reason in (ord_rej_reason, cxl_rej_reason))
-        yield f"`{Refusal(number).name}`", sentence, *reasons, remedy
+        yield f"`{RejectReason(number).name}`", sentence, *reasons, remedy
 
 
 def _session_rows(msg_type: bytes, with_reason: bool) -> Iterable[tuple[str, ...]]:
-    for refusal in SessionRefusal:
-        if refusal.msg_type == msg_type:
-            reason = (str(refusal.reason),) if with_reason else ()
-            yield f"`{refusal.name}`", refusal.sentence.format("N", "M"), *reason, refusal.remedy
+    for reject_reason in SessionRejectReason:
+        if reject_reason.msg_type == msg_type:
+            reason = (str(reject_reason.reason),) if with_reason else ()
+            yield f"`{reject_reason.name}`", reject_reason.sentence.format("N", "M"), *reason, reject_reason.remedy
 
 
 def _table(heads: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
@@ -93,4 +93,4 @@ def _table(heads: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
 
 
 if __name__ == "__main__":
-    print(refusals_page(), end="")
+    print(rejections_page(), end="")

@@ -44,7 +44,7 @@ _TIMES_IN_FORCE = {"day": "0", "gtc": "1", "ioc": "3", "fok": "4"}
 _SIDE_NAMES = {side: name for name, side in _SIDES.items()}
 _TIME_IN_FORCE_NAMES = {code: name for name, code in _TIMES_IN_FORCE.items()}
 _STATES = {
-    "0": "live", "1": "partly filled", "2": "filled", "4": "canceled", "8": "refused", "C": "expired",
+    "0": "live", "1": "partly filled", "2": "filled", "4": "canceled", "8": "rejected", "C": "expired",
 }  # fmt: skip
 """By OrdStatus(39)."""
 _LIVE = ("0", "1")
@@ -200,12 +200,12 @@ class Terminal:
             return Text(f"{shown.get(b'115', '')}: ").append_text(said)
         if fields[b"35"] not in (b"8", b"9"):
             self._awaited.clear()
-            return Text(f"refused: {shown.get(b'58', '')}", "red")
+            return Text(f"rejected: {shown.get(b'58', '')}", "red")
         asked = self._awaited.pop(text.get(b"790", text.get(b"11", "")), None)
         order = asked or self._with_order_id(text[b"37"])
         if fields[b"35"] == b"9":
             request = "replace" if text.get(b"434") == "2" else "cancel"
-            said = Text(f"{request} refused: {shown.get(b'58', shown.get(b'102', ''))}", "red")
+            said = Text(f"{request} rejected: {shown.get(b'58', shown.get(b'102', ''))}", "red")
         else:
             said = _describe_report(shown)
             if order is None and shown[b"150"] == "F":  # the one line without its OrderID, for most have a number
@@ -267,7 +267,7 @@ def _describe_report(text: dict[bytes, str]) -> Text:
         case "D":
             return Text(f"lives on: {_order_text(text)}, {text[b'151']} left, {order_id}", "cyan")
         case "8":
-            return Text(f"refused: {why or text.get(b'103', '')}, {order_id}", "red")
+            return Text(f"rejected: {why or text.get(b'103', '')}, {order_id}", "red")
         case "I" if text[b"39"] == "8":
             return Text(f"status unknown: {why}", "red")
         case "I":

@@ -15,7 +15,7 @@ from exchange.symbol_partition.projection import kind_of_projection
 
 CAUSE, _ORDINAL = 1, 2
 """Where a record that tells of a cause has its position, and the record's place among all that it caused."""
-POSITION_AT = {int(Kind.BEACON): 2, int(Kind.NOT_DELIVERED): 1}
+POSITION_AT = {int(Kind.FEED_HEARTBEAT): 2, int(Kind.NOT_DELIVERED): 1}
 """Kinds that tell participants of the partition itself, and where they have the position that they follow from."""
 
 

@@ -28,9 +28,9 @@ from exchange.records.trading import (
     trade_tape,
     user_feed,
 )
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.reference_data import Units
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import split_route
 
 _MODULES = (
@@ -56,10 +56,10 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
     "side": _names_of(order_entry.Side),
     "order_type": _names_of(order_entry.OrderType),
     "time_in_force": _names_of(order_entry.TimeInForce),
-    "refusal": _names_of(Refusal),
-    "reason": _names_of(EndReason),
+    "reject_reason": _names_of(RejectReason),
+    "reason": _names_of(CancelReason),
     "liquidity": {user_feed.Liquidity.ADDED: "ADDED", user_feed.Liquidity.REMOVED: "REMOVED"},
-    "order_state": _names_of(order_entry.OrderState),
+    "ord_status": _names_of(order_entry.OrdStatus),
     "scope": _names_of(order_entry.MassScope),
 }
 """By field: what its numbers are called."""
@@ -71,7 +71,7 @@ _NANOSECONDS = 1_000_000_000
 def describe_payload(payload: bytes) -> tuple[str, dict[str, Any]]:
     """(name of the kind, fields by name, bytes in hex). What no version of ours wrote is `unreadable`, in hex too.
 
-    The `request` of a SentAgain is shown the same way, with its `kind` in front.
+    The `request` of a PossDupRequest is shown the same way, with its `kind` in front.
     """
     try:
         kind, named = _describe(decode_fields(payload))

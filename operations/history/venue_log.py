@@ -14,12 +14,12 @@ from exchange.streams.local.storage.log_table import PartitionTable
 from exchange.streams.log_error import LogError
 from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from gateway.order_entry.converter import order_position
 from operations.config.process_plan import SEQUENCERS, run_dir
 from operations.config.venue import Venue, symbol_partitions_of
-from operations.errors import CheckFailedError, UnreachableError, WrongUseError
-from operations.monitoring.status_poller import FactsPoller
+from operations.errors import CheckFailedError, UnreachableError, UsageError
+from operations.monitoring.status_poller import StatusPoller
 
 OTHER_DATA = "--data chooses another data directory"
 """What helps whoever looked in the wrong one: the default depends on the working directory."""
@@ -82,51 +82,51 @@ def read_log(data_dir: Path) -> VenueLog:
 
 async def settled_ends(venue: Venue, data_dir: Path) -> dict[str, End]:
     """How far each partition of a running venue is settled; empty when it does not run: then all of its log is."""
-    facts = await sequencer_facts(venue, data_dir)
+    status = await sequencer_status(venue, data_dir)
     level = f"committed:{venue.settle_level}"
-    return {} if facts is None else {name: level_end(venue, facts, name, level) for name in venue.partitions}
+    return {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
 
 
-async def sequencer_facts(venue: Venue, data_dir: Path) -> Facts | None:
+async def sequencer_status(venue: Venue, data_dir: Path) -> ProcessStatus | None:
     """What the sequencers say of their partitions; None when none runs. UnreachableError when only some do."""
-    poller = FactsPoller(run_dir(data_dir), (process.name for process in venue.of_family("sequencer")))
+    poller = StatusPoller(run_dir(data_dir), (process.name for process in venue.of_family("sequencer")))
     await poller.poll_once()
-    answers = {name: polled.facts for name, polled in poller.latest.items() if polled.facts is not None}
+    answers = {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
     if not answers:
         return None
     for name, polled in poller.latest.items():
         if name not in answers:
             raise UnreachableError(f"{name} {polled.reason}")
-    return {"partitions": [entry for facts in answers.values() for entry in facts["partitions"]]}
+    return {"partitions": [entry for status in answers.values() for entry in status["partitions"]]}
 
 
-def level_end(venue: Venue, facts: Facts, partition: str, level: str) -> End:
-    """The end of a partition at a level, as its sequencer told it. WrongUseError when it runs without it."""
-    levels = next((entry["levels"] for entry in facts["partitions"] if entry["name"] == partition), None)
+def level_end(venue: Venue, status: ProcessStatus, partition: str, level: str) -> End:
+    """The end of a partition at a level, as its sequencer told it. UsageError when it runs without it."""
+    levels = next((entry["levels"] for entry in status["partitions"] if entry["name"] == partition), None)
     if levels is None:
-        raise partitions_changed(venue, facts)
+        raise partitions_changed(venue, status)
     return End(levels[level])
 
 
-def partitions_changed(venue: Venue, facts: Facts) -> WrongUseError:
+def partitions_changed(venue: Venue, status: ProcessStatus) -> UsageError:
     """What to raise when the config has other partitions than the sequencer that runs."""
-    running = ", ".join(partition["name"] for partition in facts["partitions"])
-    return WrongUseError(f"{venue.file}: partition: changed; allowed: as the venue runs, {running}")
+    running = ", ".join(partition["name"] for partition in status["partitions"])
+    return UsageError(f"{venue.file}: partition: changed; allowed: as the venue runs, {running}")
 
 
 def check_partition(venue: Venue, name: str) -> None:
-    """WrongUseError unless the config has this partition."""
+    """UsageError unless the config has this partition."""
     if name not in venue.partitions:
-        raise WrongUseError(f"{venue.file}: no partition {name}; allowed: {', '.join(venue.partitions)}")
+        raise UsageError(f"{venue.file}: no partition {name}; allowed: {', '.join(venue.partitions)}")
 
 
 def parse_order_id(venue: Venue, order_id: str) -> tuple[str, Position]:
-    """The symbol partition and the position that an OrderID(37) names. WrongUseError for what is none of this venue."""
+    """The symbol partition and the position that an OrderID(37) names. UsageError for what is none of this venue."""
     partition = order_id.rpartition("-")[0]
     position = order_position(order_id.encode("utf-8", "replace"), partition)
     if partition not in venue.symbol_partitions or position is None or position == NO_ORDER:
         partitions = ", ".join(venue.symbol_partitions)
-        raise WrongUseError(f"{order_id} is no OrderID; allowed: PARTITION-POSITION with one of {partitions}")
+        raise UsageError(f"{order_id} is no OrderID; allowed: PARTITION-POSITION with one of {partitions}")
     return partition, Position(position)
 
 

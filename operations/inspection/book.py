@@ -25,7 +25,7 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.reasons import kind_and_reason
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, WrongUseError
+from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import price_text, quantity_text
 from operations.history.venue_log import VenueLog, listings, read_log
 
@@ -63,17 +63,17 @@ def view_book(
 ) -> BookView:
     """The book of `symbol` as of an end of its partition; None: as of its settled end, for which see `settled_ends`.
 
-    Before its instrument was listed a book is empty. Raises WrongUseError for an unknown symbol and for an end that
+    Before its instrument was listed a book is empty. Raises UsageError for an unknown symbol and for an end that
     the partition has not reached, and as `read_log` does.
     """
     log = read_log(data_dir)
     listed = listings(venue, log)
     if symbol not in listed:
-        raise WrongUseError(f"{venue.file}: no instrument {symbol}; allowed: {', '.join(listed) or 'none yet'}")
+        raise UsageError(f"{venue.file}: no instrument {symbol}; allowed: {', '.join(listed) or 'none yet'}")
     partition, units = listed[symbol]
     end = settled.get(partition, log.partitions[partition].end)
     if as_of is not None and as_of > end:
-        raise WrongUseError(f"--as-of: {as_of} is beyond the end of {partition}; allowed: 0 to {end}")
+        raise UsageError(f"--as-of: {as_of} is beyond the end of {partition}; allowed: 0 to {end}")
     position = end if as_of is None else End(as_of)
     instrument = replay_matcher(log, partition, position, progress).instruments.get(symbol)
     if instrument is None:

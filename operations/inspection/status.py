@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
@@ -16,30 +16,32 @@ from operations.history.record_text import printable, time_text
 from operations.history.venue_log import VenueLog, read_log
 from operations.monitoring.health import NODE
 from operations.monitoring.rejected_logons import grouped
-from operations.monitoring.status_poller import FactsPoller, Polled
+from operations.monitoring.status_poller import Polled, StatusPoller
 
 Status = dict[str, Any]
 
 
 async def venue_status(venue: Venue, data_dir: Path) -> Status:
     """The status document. Of a stopped venue it has what the log says. UnreachableError when there is neither."""
-    poller = FactsPoller(run_dir(data_dir), (*venue.processes, NODE))
+    poller = StatusPoller(run_dir(data_dir), (*venue.processes, NODE))
     await poller.poll_once()
-    answered = {name: polled.facts for name, polled in poller.latest.items() if polled.facts is not None}
-    partitions = [_partition(entry) for facts in answered.values() for entry in facts.get("partitions", [])]
-    copies = [entry for facts in answered.values() for entry in facts.get("decoders", [])]
+    answered = {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
+    partitions = [_partition(entry) for status in answered.values() for entry in status.get("partitions", [])]
+    copies = [entry for status in answered.values() for entry in status.get("decoders", [])]
     return {
         "processes": _processes(venue, poller.latest),
         "partitions": partitions or _partitions_of_log(_log(data_dir, bool(answered))),
         "decoders": [_decoder(entry) for entry in copies if entry["kind"] != "clock"],
         "installed_versions": {kind: decoder("").version for kind, decoder in venue.decoders.items()},
         "clocks": [_clock(entry) for entry in copies if entry["kind"] == "clock"],
-        "sessions": [_session(name, entry) for name, facts in answered.items() for entry in facts.get("sessions", [])],
+        "sessions": [
+            _session(name, entry) for name, status in answered.items() for entry in status.get("sessions", [])
+        ],
         "halted": _halted(answered),
         "history": [
-            {"sequencer": name} | facts["retention"] for name, facts in answered.items() if "retention" in facts
+            {"sequencer": name} | status["retention"] for name, status in answered.items() if "retention" in status
         ],
-        "refused_logons": [entry for facts in answered.values() for entry in facts.get("refused_logons", [])],
+        "rejected_logons": [entry for status in answered.values() for entry in status.get("rejected_logons", [])],
         "health": _health(answered),
     }
 
@@ -53,24 +55,24 @@ def _log(data_dir: Path, something_runs: bool) -> VenueLog | None:
         raise
 
 
-def _processes(venue: Venue, latest: Mapping[str, Polled]) -> list[Facts]:
-    node = latest[NODE].facts
+def _processes(venue: Venue, latest: Mapping[str, Polled]) -> list[ProcessStatus]:
+    node = latest[NODE].status
     if node is not None:
         return list(node["processes"])
     return [_unsupervised(name, latest[name]) for name in venue.processes]
 
 
-def _unsupervised(name: str, polled: Polled) -> Facts:
-    if polled.facts is None:
+def _unsupervised(name: str, polled: Polled) -> ProcessStatus:
+    if polled.status is None:
         return {"name": name, "pid": None, "state": "stopped"}
-    return {"name": name, "pid": polled.facts["pid"], "state": "running" if polled.facts.get("ready") else "starting"}
+    return {"name": name, "pid": polled.status["pid"], "state": "running" if polled.status.get("ready") else "starting"}
 
 
-def _partition(entry: Facts) -> Facts:
+def _partition(entry: ProcessStatus) -> ProcessStatus:
     return {key: entry[key] for key in ("name", "epoch", "levels", "streams", "last_append")}
 
 
-def _partitions_of_log(log: VenueLog | None) -> list[Facts]:
+def _partitions_of_log(log: VenueLog | None) -> list[ProcessStatus]:
     if log is None:
         return []
     return [
@@ -79,32 +81,34 @@ def _partitions_of_log(log: VenueLog | None) -> list[Facts]:
     ]
 
 
-def _decoder(entry: Facts) -> Facts:
+def _decoder(entry: ProcessStatus) -> ProcessStatus:
     return {key: entry[key] for key in ("name", "tag", "partition", "position", "input_end", "rewinds", "version")}
 
 
-def _clock(entry: Facts) -> Facts:
+def _clock(entry: ProcessStatus) -> ProcessStatus:
     """A clock reads no partition: its end is that of its own stream, and no lag can be made of it."""
     return {"tag": entry["tag"], "partition": entry["partition"], "ticks": entry["position"]}
 
 
-def _session(gateway: str, entry: Facts) -> Facts:
+def _session(gateway: str, entry: ProcessStatus) -> ProcessStatus:
     return {"gateway": gateway} | {
         key: entry[key] for key in ("name", "participant", "connected", "next_in", "next_out", "in_flight")
     }
 
 
-def _halted(answered: Mapping[str, Facts]) -> list[Facts]:
+def _halted(answered: Mapping[str, ProcessStatus]) -> list[ProcessStatus]:
     """Halted instruments, each once: both copies of a matcher say so."""
-    halted = [(entry["partition"], entry["symbol"]) for facts in answered.values() for entry in facts.get("halted", [])]
+    halted = [
+        (entry["partition"], entry["symbol"]) for status in answered.values() for entry in status.get("halted", [])
+    ]
     return [{"symbol": symbol, "partition": partition} for partition, symbol in sorted(set(halted))]
 
 
-def _health(answered: Mapping[str, Facts]) -> Facts:
+def _health(answered: Mapping[str, ProcessStatus]) -> ProcessStatus:
     """The monitor's verdict: it alone watches positions move, which one look cannot tell."""
-    for facts in answered.values():
-        if "health" in facts:
-            health: Facts = facts["health"]
+    for status in answered.values():
+        if "health" in status:
+            health: ProcessStatus = status["health"]
             return health
     why = "the monitor does not run" if answered else "the venue does not run"
     return {"status": "failed", "checks": [], "reason": why}
@@ -122,7 +126,7 @@ def print_status(status: Status, console: Console) -> None:
     partitions = [entry | entry["levels"] for entry in status["partitions"]]
     decoders = [entry | {"behind": max(0, entry["input_end"] - entry["position"])} for entry in status["decoders"]]
     versions = [{"decoder": kind, "version": version} for kind, version in status["installed_versions"].items()]
-    refused = [entry | {"last": time_text(entry["time"])} for entry in grouped(status["refused_logons"])]
+    rejected = [entry | {"last": time_text(entry["time"])} for entry in grouped(status["rejected_logons"])]
     for title, rows, columns in (
         ("processes", status["processes"], ("name", "pid", "state", "deaths", "last_death")),
         ("partitions", partitions, ("name", "epoch", *levels)),
@@ -132,14 +136,14 @@ def print_status(status: Status, console: Console) -> None:
         ("sessions", status["sessions"], ("name", "gateway", "connected", "next_in", "next_out", "in_flight")),
         ("old history", status["history"], ("sequencer", "history", "segments")),
         ("halted instruments", status["halted"], ("symbol", "partition")),
-        ("refused logons", refused, ("last", "times", "session", "reason")),
+        ("rejected logons", rejected, ("last", "times", "session", "reason")),
     ):
         if rows:
             console.print(title, style="italic")  # as a table's own title it would wrap at the table's width
             console.print(_table(columns, rows))
 
 
-def _table(columns: tuple[str, ...], rows: list[Facts]) -> Table:
+def _table(columns: tuple[str, ...], rows: list[ProcessStatus]) -> Table:
     table = Table(box=None, pad_edge=False)
     for column in columns:
         table.add_column(column.replace("_", " "))

@@ -15,8 +15,8 @@ from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from exchange.streams.local.storage.log_reader import RecordLog
 from operations.config.process_plan import OBSERVER, peer_config
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, UnreachableError, WrongUseError
-from operations.history.venue_log import check_partition, level_end, read_log, sequencer_facts
+from operations.errors import CheckFailedError, UnreachableError, UsageError
+from operations.history.venue_log import check_partition, level_end, read_log, sequencer_status
 
 _PATIENCE_S = 10
 """How long a sequencer may be away: one that died is started again within 5 s."""
@@ -45,7 +45,7 @@ Show = Callable[[Record], None]
 async def tail_partition(venue: Venue, data_dir: Path, wanted: Wanted, show: Show) -> None:
     """Show the wanted records in order; with `follow`, those to come too, until cancelled.
 
-    Raises WrongUseError, UnreachableError when there is no venue or it stops meanwhile, CheckFailedError when its log
+    Raises UsageError, UnreachableError when there is no venue or it stops meanwhile, CheckFailedError when its log
     is damaged.
     """
     check_partition(venue, wanted.partition)
@@ -54,11 +54,11 @@ async def tail_partition(venue: Venue, data_dir: Path, wanted: Wanted, show: Sho
         level = parse_level(wanted.level, committers)
     except ValueError as error:
         allowed = ", ".join(level_name(level) for level in range(committers + 1))
-        raise WrongUseError(f"--level: {wanted.level} is not allowed; allowed: {allowed}") from error
-    facts = await sequencer_facts(venue, data_dir)
-    if facts is None and wanted.follow:
+        raise UsageError(f"--level: {wanted.level} is not allowed; allowed: {allowed}") from error
+    status = await sequencer_status(venue, data_dir)
+    if status is None and wanted.follow:
         raise UnreachableError(f"{data_dir}: the venue does not run, so there is nothing to follow")
-    stop = None if facts is None else level_end(venue, facts, wanted.partition, wanted.level)
+    stop = None if status is None else level_end(venue, status, wanted.partition, wanted.level)
     if wanted.last is not None and stop is not None:
         end = stop if wanted.end is None else min(stop, wanted.end)
         for record in await _last_of_running(venue, data_dir, wanted, wanted.last, level, End(end)):
@@ -68,7 +68,7 @@ async def tail_partition(venue: Venue, data_dir: Path, wanted: Wanted, show: Sho
         wanted = replace(wanted, first=end)
     elif wanted.last is not None:
         wanted = replace(wanted, first=_first_of_last(read_log(data_dir), wanted, wanted.last))
-    if facts is None:
+    if status is None:
         _show_written(data_dir, wanted, None, show)
     elif wanted.follow or level == SEQUENCED:
         # What is at the live edge may not be on disk yet: the sequencer must be asked.
@@ -128,7 +128,7 @@ def _show_written(data_dir: Path, wanted: Wanted, stop: End | None, show: Show) 
 def _check_stream(wanted: Wanted, names: Iterable[str]) -> None:
     if wanted.stream is not None and wanted.stream not in names:
         allowed = ", ".join(sorted(names))
-        raise WrongUseError(f"--stream: {wanted.stream} is no stream of {wanted.partition}; allowed: {allowed}")
+        raise UsageError(f"--stream: {wanted.stream} is no stream of {wanted.partition}; allowed: {allowed}")
 
 
 class _Follower:

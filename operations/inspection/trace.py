@@ -35,9 +35,9 @@ from operations.history.record_text import (
 )
 from operations.history.venue_log import VenueLog, listings, parse_order_id, read_log
 
-_ORDERS = ("new_order", "unacceptable_order")
+_ORDERS = ("new_order", "invalid_order")
 _EXECUTIONS = (
-    "order_accepted", "order_refused", "trade", "fill", "order_canceled", "order_replaced", "order_expired",
+    "order_accepted", "order_rejected", "trade", "fill", "order_canceled", "order_replaced", "order_expired",
     "order_restated",
 )  # fmt: skip
 """What is reported with an ExecID(17) of its own."""
@@ -50,12 +50,12 @@ _WIDTH = 1_000
 _REPORT_EVERY = 10_000
 
 _TOLD_OF_REQUESTS = (
-    "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price", "refusal", "detail",
+    "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price", "reject_reason", "detail",
     "who", "why",
 )  # fmt: skip
 _TOLD_OF_ANSWERS = (
-    "last_quantity", "last_price", "liquidity", "cumulative", "leaves", "keeps_priority", "order_state", "reason",
-    "refusal", "detail",
+    "last_quantity", "last_price", "liquidity", "cumulative", "leaves", "keeps_priority", "ord_status", "reason",
+    "reject_reason", "detail",
 )  # fmt: skip
 """What a human is shown of a record, in this order; `--json` has the rest."""
 _QUANTITIES = ("quantity", "last_quantity", "cumulative", "leaves")
@@ -91,7 +91,7 @@ def trace_order(
 ) -> tuple[list[Traced], Units | None]:
     """The settled records about an order, and the units of its instrument (None when the venue has no such).
 
-    For `settled` see `settled_ends`. Raises WrongUseError for what is no OrderID(37) of this venue, CheckFailedError
+    For `settled` see `settled_ends`. Raises UsageError for what is no OrderID(37) of this venue, CheckFailedError
     when no order has it, and as `read_log` does.
     """
     partition, position = parse_order_id(venue, order_id)

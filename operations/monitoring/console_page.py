@@ -32,7 +32,7 @@ def console_page(venue: str, polled: Mapping[str, Polled], health: Health) -> st
             _table("Partitions", ("partition", "epoch", "levels", "streams"), _partitions(polled)),
             _table("Decoders", ("decoder", "partition", "copy", "position", "behind"), _decoders(polled)),
             _table("Sessions", ("session", "gateway", "connected", "next in", "next out"), _sessions(polled)),
-            _table("Refused logons", ("times", "session", "reason"), _refused_logons(polled)),
+            _table("Rejected logons", ("times", "session", "reason"), _rejected_logons(polled)),
             '<p><a href="/metrics">metrics</a> · <a href="/health/ready">health</a></p></body></html>',
         )
     )
@@ -50,33 +50,33 @@ def _yes(value: bool) -> str:
 
 def _health_rows(health: Health) -> Iterable[Sequence[object]]:
     for check in health.checks:
-        facts = (_yes(check.connected), _yes(check.caught_up), _yes(check.current))
-        yield (check.name, *facts, f"{check.age_s:.1f} s", check.reason)
+        status = (_yes(check.connected), _yes(check.caught_up), _yes(check.current))
+        yield (check.name, *status, f"{check.age_s:.1f} s", check.reason)
 
 
 def _partitions(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
     for answer in polled.values():
-        for row in (answer.facts or {}).get("partitions", []):
+        for row in (answer.status or {}).get("partitions", []):
             levels = ", ".join(f"{level} {end}" for level, end in row["levels"].items())
             yield row["name"], row["epoch"], levels, row["streams"]
 
 
 def _decoders(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
     for answer in polled.values():
-        for row in (answer.facts or {}).get("decoders", []):
+        for row in (answer.status or {}).get("decoders", []):
             behind = max(0, row["input_end"] - row["position"])
             yield row["kind"], row["partition"], row["tag"], row["position"], behind
 
 
 def _sessions(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
     for name, answer in polled.items():
-        for row in (answer.facts or {}).get("sessions", []):
+        for row in (answer.status or {}).get("sessions", []):
             yield row["name"], name, _yes(row["connected"]), row["next_in"], row["next_out"]
 
 
-def _refused_logons(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
-    refused = [row for answer in polled.values() for row in (answer.facts or {}).get("refused_logons", [])]
-    for row in reversed(grouped(refused)):
+def _rejected_logons(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
+    rejected = [row for answer in polled.values() for row in (answer.status or {}).get("rejected_logons", [])]
+    for row in reversed(grouped(rejected)):
         yield row["times"], row["session"] or "", row["reason"]
 
 

@@ -13,9 +13,9 @@ from typing import Any
 
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.records.partitions import VENUE_PARTITIONS
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.config.venue import AUDITOR
-from operations.monitoring.replica_states import StateDifference, TwinStates
+from operations.monitoring.replica_states import ReplicaStates, StateDifference
 from operations.monitoring.status_poller import NEVER, Polled
 
 OK, DEGRADED, FAILED = "ok", "degraded", "failed"
@@ -89,13 +89,13 @@ class _Track:
         return 0.0 if self.moved_at is None else round(now - self.moved_at, 3)
 
 
-class HealthJudge:
+class HealthEvaluator:
     """Judges rounds of polled facts. `config` is the monitor's own: it names all that there should be."""
 
     def __init__(self, config: ProcessConfig) -> None:
         self._stale_after_s = config.limits["stale_after_ms"] / 1000
         self._tracks: dict[str, _Track] = {}
-        self._states = TwinStates()
+        self._states = ReplicaStates()
         self._homes: dict[str, str] = {}
         self._beginning: dict[str, float] = {}
         """By partition that was gained of late: until when it may take to trade."""
@@ -119,10 +119,10 @@ class HealthJudge:
 
     def judge(self, polled: Mapping[str, Polled], now: float) -> Health:
         """The verdict on a round; `now` in monotonic seconds. Rounds must come in order of time."""
-        node = _node_reasons(polled.get(NODE, NEVER).facts)
+        node = _node_reasons(polled.get(NODE, NEVER).status)
         partitions = {name: self._partition(name, polled, node, now) for name in self._homes}
         for process, role in self._copies:
-            self._states.observe(role, decoder_fact(polled[process].facts, role))
+            self._states.observe(role, decoder_fact(polled[process].status, role))
         copies = [(role, self._copy(process, role, polled, node, now)) for process, role in self._copies]
         gateways = [self._gateway(name, polled, node, now) for name in self.gateways]
         committers = [self._committer(name, polled, node, now) for name in self._committers]
@@ -130,7 +130,7 @@ class HealthJudge:
         checks = (*partitions.values(), *(check for _, check in copies), *gateways, *committers)
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
-        differing = bool(states) or any(_tells_of_difference(answer.facts) for answer in polled.values())
+        differing = bool(states) or any(_tells_of_difference(answer.status) for answer in polled.values())
         trading = self._trades(partitions, copies, now) and any(check.alive for check in gateways)
         # Damage in a committer's copy only costs redundancy. In a sequencer's log it can lock members out.
         if differing or not trading or any(damaged[name] for name in self._homes.values()):
@@ -152,17 +152,17 @@ class HealthJudge:
 
     def _partition(self, name: str, polled: Mapping[str, Polled], node: Mapping[str, str], now: float) -> Check:
         sequencer = self._homes[name]
-        facts = polled[sequencer].facts
+        status = polled[sequencer].status
         track = self._track(name)
-        if facts is None:
+        if status is None:
             return _lost(name, track, node.get(sequencer) or f"{sequencer} {polled[sequencer].reason}", now)
-        levels = _partition_levels(facts, name)
+        levels = _partition_levels(status, name)
         track.observe(levels["sequenced"], now)
         settled = self._track(f"{name} {self._settled}")
         settled.observe(levels.get(self._settled, 0), now)
         caught_up = settled.end >= track.a_moment_ago
         settles = caught_up or not settled.stale(now)
-        log = facts["log"]
+        log = status["log"]
         failed = log.get("failed")
         sequences = name in self._without_ticks or not track.stale(now)
         current = failed is None and sequences and settles
@@ -173,7 +173,7 @@ class HealthJudge:
             "" if settles or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
             "" if caught_up else f"{self._settled} {settled.end} of {track.end}",
             f"the disk is nearly full: {log['free_bytes']} bytes free" if log.get("free_bytes_low") else "",
-            *_differences(facts, name),
+            *_differences(status, name),
         ]
         return Check(name, True, caught_up, current, track.age_s(now), _joined(reasons))
 
@@ -183,7 +183,7 @@ class HealthJudge:
         name = str(role)
         track = self._track(name)
         lost = self._not_connected(process, polled, node)
-        fact = decoder_fact(polled[process].facts, role)
+        fact = decoder_fact(polled[process].status, role)
         if lost or fact is None:
             return _lost(name, track, lost or f"{process} does not run it", now)
         assert role.partition is not None
@@ -201,7 +201,7 @@ class HealthJudge:
         """An extra committer against the log that it copies, both in bytes, as its sequencer knows them."""
         sequencer = self._committers[name]
         track, source = self._track(name), self._track(f"{sequencer} log")
-        link = (polled[sequencer].facts or {}).get("committers", {}).get(name)
+        link = (polled[sequencer].status or {}).get("committers", {}).get(name)
         lost = self._not_connected(name, polled, node) or ("" if link else f"{sequencer} does not know it")
         if lost or not link["connected"]:
             return _lost(name, track, lost or f"not connected to {sequencer}: {link['reason']}", now)
@@ -211,20 +211,20 @@ class HealthJudge:
 
     def _gateway(self, name: str, polled: Mapping[str, Polled], node: Mapping[str, str], now: float) -> Check:
         lost = self._not_connected(name, polled, node)
-        facts = polled[name].facts
-        if lost or facts is None:
+        status = polled[name].status
+        if lost or status is None:
             readings = [track for key, track in self._tracks.items() if key.startswith(f"{name} ")]
             return Check(name, False, False, False, max((track.age_s(now) for track in readings), default=0.0), lost)
         checks = []
-        for partition, reading in facts.get("user_partitions", {}).items():
+        for partition, reading in status.get("user_partitions", {}).items():
             track = self._track(f"{name} {partition}")
             track.observe(reading["position"], now)
             source = self._track(partition)
             checks.append(self._moving(partition, track, source.a_moment_ago, source, now))
-        stalled = [partition for partition in facts.get("stalled_partitions", ()) if partition not in self._beginning]
+        stalled = [partition for partition in status.get("stalled_partitions", ()) if partition not in self._beginning]
         checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
         full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
-        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in facts.get("full_ports", ())]
+        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.get("full_ports", ())]
         return Check(
             name,
             True,
@@ -247,13 +247,13 @@ class HealthJudge:
 
     def _not_connected(self, process: str, polled: Mapping[str, Polled], node: Mapping[str, str]) -> str:
         """Why a process counts as not connected; empty when it is."""
-        facts = polled[process].facts
-        if facts is None:
+        status = polled[process].status
+        if status is None:
             return node.get(process) or f"{process} {polled[process].reason}"
-        for sequencer, link in facts.get("sequencers", {}).items():
+        for sequencer, link in status.get("sequencers", {}).items():
             if not link["connected"]:
                 return f"not connected to {sequencer}: {link['reason']}"
-        return "" if facts.get("ready") else f"{process} is starting"
+        return "" if status.get("ready") else f"{process} is starting"
 
     def _track(self, name: str) -> _Track:
         return self._tracks.setdefault(name, _Track(self._stale_after_s))
@@ -265,7 +265,7 @@ def _lost(name: str, track: _Track, reason: str, now: float) -> Check:
 
 def _log_damage(process: str, polled: Mapping[str, Polled]) -> Check | None:
     """Return a failing check that names the damaged files in a process's log, if there are any."""
-    damage = (polled[process].facts or {}).get("damage")
+    damage = (polled[process].status or {}).get("damage")
     if not damage:
         return None
     remedy = "restore the file or accept the loss (docs/operations.md, Damaged segments)"
@@ -276,24 +276,24 @@ def _joined(reasons: Iterable[str]) -> str:
     return "; ".join(reason for reason in reasons if reason)
 
 
-def _partition_levels(facts: Facts, name: str) -> dict[str, int]:
-    for partition in facts["partitions"]:
+def _partition_levels(status: ProcessStatus, name: str) -> dict[str, int]:
+    for partition in status["partitions"]:
         if partition["name"] == name:
             levels: dict[str, int] = partition["levels"]
             return levels
     return {"sequenced": -1}
 
 
-def decoder_fact(facts: Facts | None, role: Role) -> Facts | None:
+def decoder_fact(status: ProcessStatus | None, role: Role) -> ProcessStatus | None:
     """What a process says of one of its roles, None when it says nothing of it."""
     wanted = (role.kind, role.partition, role.tag)
-    decoders: list[Facts] = [] if facts is None else facts.get("decoders", [])
+    decoders: list[ProcessStatus] = [] if status is None else status.get("decoders", [])
     return next((fact for fact in decoders if (fact["kind"], fact["partition"], fact["tag"]) == wanted), None)
 
 
-def _node_reasons(facts: Facts | None) -> dict[str, str]:
+def _node_reasons(status: ProcessStatus | None) -> dict[str, str]:
     """What the supervisor knows of processes that do not run; nothing in containers, where there is none."""
-    processes: list[Facts] = [] if facts is None else facts["processes"]
+    processes: list[ProcessStatus] = [] if status is None else status["processes"]
     return {
         process["name"]: f"{process['name']} is {process['state']}: {process['last_death']}"
         for process in processes
@@ -301,17 +301,17 @@ def _node_reasons(facts: Facts | None) -> dict[str, str]:
     }
 
 
-def _differences(sequencer: Facts, partition: str) -> list[str]:
-    """Twins that wrote different bytes at one position: one of them is wrong, and nobody can say which."""
+def _differences(sequencer: ProcessStatus, partition: str) -> list[str]:
+    """Replicas that wrote different bytes at one position: one of them is wrong, and nobody can say which."""
     return [
-        f"twins differ at {entry['stream']} {entry['stream_position']}"
-        for entry in sequencer["twin_differences"]
+        f"replicas differ at {entry['stream']} {entry['stream_position']}"
+        for entry in sequencer["replica_differences"]
         if entry["partition"] == partition
     ]
 
 
-def _tells_of_difference(facts: Facts | None) -> bool:
-    """Whether a sequencer has met twins that differ, or an auditor what no input explains."""
-    if facts is None:
+def _tells_of_difference(status: ProcessStatus | None) -> bool:
+    """Whether a sequencer has met replicas that differ, or an auditor what no input explains."""
+    if status is None:
         return False
-    return bool(facts.get("twin_differences")) or any(copy.get("difference") for copy in facts.get("decoders", []))
+    return bool(status.get("replica_differences")) or any(copy.get("difference") for copy in status.get("decoders", []))

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from gateway.messages.order_rejects import CODES
 from operations.monitoring.health import DEGRADED, FAILED, NODE, OK, Health
 from operations.monitoring.status_poller import Polled
@@ -31,14 +31,14 @@ class VenueCollector(Collector):
         """The metric families of the last round."""
         if self._health is None:
             return
-        answered = {name: polled.facts for name, polled in self._polled.items() if polled.facts is not None}
+        answered = {name: polled.status for name, polled in self._polled.items() if polled.status is not None}
         yield from _health_metrics(self._health)
         yield from _process_metrics(self._polled, answered)
-        sequencers = {name: facts for name, facts in answered.items() if "log" in facts}
+        sequencers = {name: status for name, status in answered.items() if "log" in status}
         yield from _partition_metrics(sequencers)
         yield from _log_metrics(sequencers)
         yield from _decoder_metrics(answered.values(), self._health)
-        yield from _gateway_metrics({name: facts for name, facts in answered.items() if "sessions" in facts})
+        yield from _gateway_metrics({name: status for name, status in answered.items() if "sessions" in status})
 
 
 def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
@@ -70,34 +70,34 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _process_metrics(polled: Mapping[str, Polled], answered: Mapping[str, Facts]) -> Iterator[Metric]:
-    processes = {name: facts for name, facts in answered.items() if name != NODE}
+def _process_metrics(polled: Mapping[str, Polled], answered: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
+    processes = {name: status for name, status in answered.items() if name != NODE}
     label = ("process",)
     yield _gauge(
         "process_up", "1 for a process that answered the last poll.", label,
-        (((name,), float(answer.facts is not None)) for name, answer in polled.items() if name != NODE),
+        (((name,), float(answer.status is not None)) for name, answer in polled.items() if name != NODE),
     )  # fmt: skip
     yield _gauge(
         "process_resident_bytes", "Resident memory.", label,
-        (((name,), facts["rss_bytes"]) for name, facts in processes.items()),
+        (((name,), status["rss_bytes"]) for name, status in processes.items()),
     )  # fmt: skip
     yield _counter(
         "process_cpu_seconds", "CPU time used.", label,
-        (((name,), facts["cpu_us"] / _MICROSECONDS) for name, facts in processes.items()),
+        (((name,), status["cpu_us"] / _MICROSECONDS) for name, status in processes.items()),
     )  # fmt: skip
     yield _gauge(
         "process_start_time_seconds", "When the process started, in seconds UTC.", label,
-        (((name,), facts["started"] / _NANOSECONDS) for name, facts in processes.items()),
+        (((name,), status["started"] / _NANOSECONDS) for name, status in processes.items()),
     )  # fmt: skip
-    supervised: list[Facts] = answered[NODE]["processes"] if NODE in answered else []
+    supervised: list[ProcessStatus] = answered[NODE]["processes"] if NODE in answered else []
     yield _counter(
         "process_deaths", "Deaths since the venue was started on this node.", label,
         (((process["name"],), process["deaths"]) for process in supervised),
     )  # fmt: skip
 
 
-def _partition_metrics(sequencers: Mapping[str, Facts]) -> Iterator[Metric]:
-    partitions = [partition for facts in sequencers.values() for partition in facts["partitions"]]
+def _partition_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
+    partitions = [partition for status in sequencers.values() for partition in status["partitions"]]
     label = ("partition",)
     yield _gauge(
         "position", "End of a partition at a level: a count of records.", ("partition", "level"),
@@ -110,11 +110,11 @@ def _partition_metrics(sequencers: Mapping[str, Facts]) -> Iterator[Metric]:
         yield _counter(fact, text, labels, _by_writer(sequencers, fact).items())
 
 
-def _by_writer(sequencers: Mapping[str, Facts], fact: str) -> dict[tuple[str, ...], float]:
+def _by_writer(sequencers: Mapping[str, ProcessStatus], fact: str) -> dict[tuple[str, ...], float]:
     """Counts by partition, kind of writer and tag: a stream's name may hold a member's, so streams are summed."""
     counts: dict[tuple[str, ...], float] = {}
-    for facts in sequencers.values():
-        for partition, streams in facts[fact].items():
+    for status in sequencers.values():
+        for partition, streams in status[fact].items():
             for stream, by_tag in streams.items():
                 writer = _writer_of(stream)
                 for tag, count in by_tag.items():
@@ -136,7 +136,7 @@ def _writer_of(stream: str) -> str:
     return "gateway" if stream.startswith(("orders/", "gateways/")) else "partitioner"
 
 
-def _log_metrics(sequencers: Mapping[str, Facts]) -> Iterator[Metric]:
+def _log_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
     label = ("sequencer",)
     for key, text in (
         ("segments", "Segments of the log."),
@@ -144,13 +144,13 @@ def _log_metrics(sequencers: Mapping[str, Facts]) -> Iterator[Metric]:
         ("unsettled_bytes", "Bytes appended and not yet synced."),
         ("free_bytes", "Free bytes on the log's disk."),
     ):
-        samples = [((name,), facts["log"][key]) for name, facts in sequencers.items()]
+        samples = [((name,), status["log"][key]) for name, status in sequencers.items()]
         yield _gauge(f"log_{key}", text, label, samples)
     yield _gauge(
         "log_sync_seconds_median", "Median time of the last syncs.", label,
-        (((name,), facts["log"]["sync_us_p50"] / _MICROSECONDS) for name, facts in sequencers.items()),
+        (((name,), status["log"]["sync_us_p50"] / _MICROSECONDS) for name, status in sequencers.items()),
     )  # fmt: skip
-    retained = [(name, facts["retention"]) for name, facts in sequencers.items()]
+    retained = [(name, status["retention"]) for name, status in sequencers.items()]
     yield _gauge(
         "log_free_point_bytes", "Log offset from which on history was needed, when some was last old enough to go.",
         label, (((name,), retention["free_point"]) for name, retention in retained),
@@ -160,17 +160,17 @@ def _log_metrics(sequencers: Mapping[str, Facts]) -> Iterator[Metric]:
         (((name,), retention["segments"]) for name, retention in retained),
     )  # fmt: skip
     yield _counter(
-        "refused_peers", "Peers refused for their protocol or their rights.", label,
-        (((name,), facts["refused_peers"]) for name, facts in sequencers.items()),
+        "rejected_peers", "Peers rejected for their protocol or their rights.", label,
+        (((name,), status["rejected_peers"]) for name, status in sequencers.items()),
     )  # fmt: skip
     yield _counter(
-        "twin_differences", "Streams whose twins wrote different bytes at one position.", label,
-        (((name,), len(facts["twin_differences"])) for name, facts in sequencers.items()),
+        "replica_differences", "Streams whose replicas wrote different bytes at one position.", label,
+        (((name,), len(status["replica_differences"])) for name, status in sequencers.items()),
     )  # fmt: skip
 
 
-def _decoder_metrics(answered: Iterable[Facts], health: Health) -> Iterator[Metric]:
-    decoders = [decoder for facts in answered for decoder in facts.get("decoders", [])]
+def _decoder_metrics(answered: Iterable[ProcessStatus], health: Health) -> Iterator[Metric]:
+    decoders = [decoder for status in answered for decoder in status.get("decoders", [])]
     labels = ("decoder", "partition", "tag")
     keys = [(decoder["kind"], decoder["partition"], decoder["tag"] or "") for decoder in decoders]
     yield _gauge(
@@ -184,7 +184,7 @@ def _decoder_metrics(answered: Iterable[Facts], health: Health) -> Iterator[Metr
     differing = {(difference.decoder, difference.partition) for difference in health.state_differences}
     pairs = dict.fromkeys((entry["kind"], entry["partition"]) for entry in decoders if "digests" in entry)
     yield _gauge(
-        "twin_states_differ", "1 where the copies of a decoder have different states.", ("decoder", "partition"),
+        "replica_states_differ", "1 where the copies of a decoder have different states.", ("decoder", "partition"),
         ((pair, float(pair in differing)) for pair in pairs),
     )  # fmt: skip
     yield _gauge(
@@ -205,8 +205,8 @@ def _decoder_metrics(answered: Iterable[Facts], health: Health) -> Iterator[Metr
     )  # fmt: skip
 
 
-def _gateway_metrics(gateways: Mapping[str, Facts]) -> Iterator[Metric]:
-    rows = [(name, session) for name, facts in gateways.items() for session in facts["sessions"]]
+def _gateway_metrics(gateways: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
+    rows = [(name, session) for name, status in gateways.items() for session in status["sessions"]]
     labels = ("gateway", "session")
     for key, text in (
         ("connected", "1 for a session that is logged on."),
@@ -221,19 +221,19 @@ def _gateway_metrics(gateways: Mapping[str, Facts]) -> Iterator[Metric]:
         "gateway_position", "How far a gateway has read a user partition; an end.", ("gateway", "partition"),
         (
             ((name, partition), reading["position"])
-            for name, facts in gateways.items()
-            for partition, reading in facts["user_partitions"].items()
+            for name, status in gateways.items()
+            for partition, reading in status["user_partitions"].items()
         ),
     )  # fmt: skip
     yield _counter(
-        "refusals", "What members were refused, by the code in their Text(58).", ("gateway", "code"),
+        "rejections", "What members were rejected, by the code in their Text(58).", ("gateway", "code"),
         (
-            ((name, code), facts.get("refusals", {}).get(code, 0))
-            for name, facts in gateways.items()
+            ((name, code), status.get("rejections", {}).get(code, 0))
+            for name, status in gateways.items()
             for code in CODES
         ),
     )  # fmt: skip
     yield _counter(
         "gateway_events", "What a gateway counts, by the name that its code gives it.", ("gateway", "event"),
-        (((name, event), n) for name, facts in gateways.items() for event, n in facts.get("counters", {}).items()),
+        (((name, event), n) for name, status in gateways.items() for event, n in status.get("counters", {}).items()),
     )  # fmt: skip

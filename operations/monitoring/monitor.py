@@ -13,11 +13,11 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.monitoring.console_page import console_page
-from operations.monitoring.health import FAILED, NODE, OK, Health, HealthJudge
+from operations.monitoring.health import FAILED, NODE, OK, Health, HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
-from operations.monitoring.status_poller import INTERVAL_S, FactsPoller
+from operations.monitoring.status_poller import INTERVAL_S, StatusPoller
 
 log = logger()
 
@@ -28,8 +28,8 @@ class Monitor:
     def __init__(self, config: ProcessConfig) -> None:
         assert config.monitor is not None
         self._config = config
-        self._poller = FactsPoller(Path(config.run_dir), (*config.monitor.processes, NODE))
-        self._judge = HealthJudge(config)
+        self._poller = StatusPoller(Path(config.run_dir), (*config.monitor.processes, NODE))
+        self._judge = HealthEvaluator(config)
         self._collector = VenueCollector()
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
@@ -72,7 +72,7 @@ class Monitor:
         """The last verdict."""
         return self._health
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """What the monitor says of itself on its own facts socket: the verdict, for `ordinal status`."""
         return {"ready": True, "sequencers": {}, "health": self._health.to_json()}
 

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from exchange.hosting.process_config import Role
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,14 +33,14 @@ class StateDifference:
         return asdict(self)
 
 
-class TwinStates:
+class ReplicaStates:
     """Remembers what each copy told last, so that a copy that is away still counts, and the first difference found."""
 
     def __init__(self) -> None:
         self._told: dict[tuple[str, str | None], dict[str | None, tuple[str, Mapping[int, str]]]] = {}
         self.differences: dict[tuple[str, str | None], StateDifference] = {}
 
-    def observe(self, role: Role, fact: Facts | None) -> None:
+    def observe(self, role: Role, fact: ProcessStatus | None) -> None:
         """Take what a copy says of itself, if it says anything."""
         if fact is None or "digests" not in fact:
             return

@@ -28,11 +28,11 @@ async def run_monitor(config: ProcessConfig, stop: Stop) -> int:
         log.error("port cannot be used", port=config.monitor.port, reason=error.strerror)
         return 1
     watching: asyncio.Future[None] = asyncio.ensure_future(monitor.watch())
-    facts_server = await serve(config, monitor.facts, stop, monitor.grow)
+    status_server = await serve(config, monitor.status, stop, monitor.grow)
     try:
         await stop.wait((watching,))
     finally:
-        facts_server.close()
+        status_server.close()
         watching.cancel()
         await runner.cleanup()
     return 0

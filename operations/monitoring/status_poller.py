@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import Facts, ask_facts
+from exchange.telemetry.status import ProcessStatus, fetch_status
 
 INTERVAL_S = 0.5
 TIMEOUT_S = 2.0
@@ -15,9 +15,9 @@ TIMEOUT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Polled:
-    """The last answer of one process. `facts` is None when the last poll was not answered, and `reason` says why."""
+    """The last answer of one process. `status` is None when the last poll was not answered, and `reason` says why."""
 
-    facts: Facts | None
+    status: ProcessStatus | None
     reason: str
     answered_at: float | None
     """Monotonic seconds of the last answer; None when there was none."""
@@ -26,7 +26,7 @@ class Polled:
 NEVER = Polled(None, "not asked yet", None)
 
 
-class FactsPoller:
+class StatusPoller:
     """Polls processes' facts sockets in `run_dir`; `latest` holds what each said last."""
 
     def __init__(self, run_dir: Path, names: Iterable[str]) -> None:
@@ -59,11 +59,11 @@ class FactsPoller:
 
     async def _poll(self, name: str) -> None:
         try:
-            facts = await ask_facts(self._run_dir / f"{name}.sock", TIMEOUT_S)
+            status = await fetch_status(self._run_dir / f"{name}.sock", TIMEOUT_S)
         except (OSError, ValueError) as error:
             self.latest[name] = Polled(None, _reason(error), self.latest[name].answered_at)
         else:
-            self.latest[name] = Polled(facts, "", time.monotonic())
+            self.latest[name] = Polled(status, "", time.monotonic())
 
 
 def _reason(error: Exception) -> str:

@@ -14,12 +14,12 @@ from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import system_reason_of
-from exchange.telemetry.status import serve_facts
+from exchange.telemetry.status import serve_status
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.config.process_plan import entry_module, plan_processes, process_of, run_dir, start_rank, stop_rank
 from operations.config.venue import PORT_KEYS, Venue
-from operations.errors import CheckFailedError, ConfigFaults, WrongUseError
+from operations.errors import CheckFailedError, ConfigFaults, UsageError
 from operations.supervisor.child_process import command_line
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.supervision import State, SupervisedProcess
@@ -35,7 +35,7 @@ _LOOK_S = 0.25
 async def run_venue(venue: Venue, data_dir: Path, announce: Callable[[Venue], None]) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP; `announce` is called once every process is ready.
 
-    Raises WrongUseError when another venue runs in `data_dir`, a port is taken or the reference data was changed,
+    Raises UsageError when another venue runs in `data_dir`, a port is taken or the reference data was changed,
     CheckFailedError when a process fails before the venue is open. Whatever happens, what was started has been stopped
     on return.
     """
@@ -50,18 +50,18 @@ async def run_venue(venue: Venue, data_dir: Path, announce: Callable[[Venue], No
 
 @contextmanager
 def locked(data_dir: Path) -> Iterator[None]:
-    """Hold the data directory, made if need be: one venue in each. WrongUseError when another holds it."""
+    """Hold the data directory, made if need be: one venue in each. UsageError when another holds it."""
     directory = run_dir(data_dir)
     try:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        raise WrongUseError(f"--data {data_dir}: {error.strerror}; allowed: a directory that can be written") from error
+        raise UsageError(f"--data {data_dir}: {error.strerror}; allowed: a directory that can be written") from error
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
         os.close(lock)
-        raise WrongUseError(f"--data {data_dir}: a venue runs in it; allowed: a directory of its own") from error
+        raise UsageError(f"--data {data_dir}: a venue runs in it; allowed: a directory of its own") from error
     try:
         yield
     finally:
@@ -69,7 +69,7 @@ def locked(data_dir: Path) -> Iterator[None]:
 
 
 def check_ports_free(venue: Venue, own: Container[int] = ()) -> None:
-    """WrongUseError when a port is taken. Gateways share ports, so two venues would share theirs unnoticed.
+    """UsageError when a port is taken. Gateways share ports, so two venues would share theirs unnoticed.
 
     `own` are those that this venue has taken itself.
     """
@@ -132,7 +132,7 @@ class _Node:
         command = command_line(entry_module(self._known[config.name]), config.path)
         policy = RestartPolicy(self._venue.limits["deaths_per_minute"])
         hang_timeout_s = self._venue.limits["hang_timeout_s"]
-        return SupervisedProcess(config.name, command, config.facts_path, config.reason_path, policy, hang_timeout_s)
+        return SupervisedProcess(config.name, command, config.status_path, config.reason_path, policy, hang_timeout_s)
 
     async def run(self, announce: Callable[[Venue], None]) -> None:
         loop = asyncio.get_running_loop()
@@ -141,7 +141,7 @@ class _Node:
         # Never counts as a second signal: both the shell and the kernel send SIGHUP when a terminal closes.
         handle_hangup(self._told_to_stop.set)
         path = run_dir(self._data_dir) / f"{NODE}.sock"
-        server = await serve_facts(path, NODE, lambda: self._facts)
+        server = await serve_status(path, NODE, lambda: self._status)
         opening = asyncio.ensure_future(self._open(announce))
         stopping = asyncio.ensure_future(self._told_to_stop.wait())
         growing: asyncio.Future[None] | None = None
@@ -163,8 +163,8 @@ class _Node:
             path.unlink(missing_ok=True)
 
     @property
-    def _facts(self) -> dict[str, Any]:
-        return {"ready": True, "processes": [process.facts for process in self._processes.values()]}
+    def _status(self) -> dict[str, Any]:
+        return {"ready": True, "processes": [process.status for process in self._processes.values()]}
 
     def _on_signal(self) -> None:
         if self._told_to_stop.is_set():

@@ -18,7 +18,7 @@ from exchange.records.codec import encode
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import CONFIG, SessionRemoved
 from exchange.streams.tls import TlsEntry
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from operations.admin.activation import activate_installed
 from operations.admin.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
 from operations.admin.reference_data import News, key_of, missing_records
@@ -26,7 +26,7 @@ from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes, process_of, run_dir
 from operations.config.venue import Venue, symbol_partitions_of
 from operations.errors import CheckFailedError, ConfigFaults, UnreachableError
-from operations.monitoring.status_poller import FactsPoller
+from operations.monitoring.status_poller import StatusPoller
 from operations.supervisor.node import NODE, check_ports_free, start_processes, write_process_config
 
 _REFDATA = reference_data.STREAM
@@ -50,7 +50,7 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
         raise UnreachableError(f"{data_dir}: no gateway runs; nothing was published")
     venue = load_venue(file, *places[0])
     plan = plan_processes(venue, data_dir)
-    _refuse_changes(venue, told, plan)
+    _reject_changes(venue, told, plan)
     check_ports_free(venue, own=_ports(told))
     async with operator_peer(venue, data_dir) as peer:
         return await _Growth(venue, data_dir, peer, told, plan).run(f"reload by {who}" + (f": {why}" if why else ""))
@@ -59,7 +59,7 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
 async def _told(data_dir: Path) -> dict[str, ProcessConfig]:
     """What each process of the running venue was told last."""
     files = {path.stem: path for path in run_dir(data_dir).glob("*.json")}
-    answers = await _facts(data_dir, (*files, NODE))
+    answers = await _status(data_dir, (*files, NODE))
     if not answers:
         raise UnreachableError(f"{data_dir}: the venue does not run; nothing was published")
     # One that dies just now is started again by the supervisor; where there is none, it is not there.
@@ -67,11 +67,11 @@ async def _told(data_dir: Path) -> dict[str, ProcessConfig]:
     return {name: load_process_config(files[name]) for name in running}
 
 
-async def _facts(data_dir: Path, names: Iterable[str]) -> dict[str, Facts]:
+async def _status(data_dir: Path, names: Iterable[str]) -> dict[str, ProcessStatus]:
     """The facts of those that answer."""
-    poller = FactsPoller(run_dir(data_dir), names)
+    poller = StatusPoller(run_dir(data_dir), names)
     await poller.poll_once()
-    return {name: polled.facts for name, polled in poller.latest.items() if polled.facts is not None}
+    return {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
 
 
 def _ports(told: Mapping[str, ProcessConfig]) -> set[int]:
@@ -87,7 +87,7 @@ def _ports(told: Mapping[str, ProcessConfig]) -> set[int]:
 # --- what a running venue cannot change
 
 
-def _refuse_changes(venue: Venue, told: Mapping[str, ProcessConfig], plan: Mapping[str, ProcessConfig]) -> None:
+def _reject_changes(venue: Venue, told: Mapping[str, ProcessConfig], plan: Mapping[str, ProcessConfig]) -> None:
     faults = ConfigFaults(venue.file)
     for name, config in plan.items():
         if name not in told and process_of(config).family in _ONLY_AT_A_START:
@@ -192,8 +192,8 @@ class _Growth:
 
     async def _missing(self, why: str) -> dict[str, list[News]]:
         """What each symbol partition lacks. Nobody else can add to those that have begun until this has ended."""
-        sequencers = await _facts(self._data_dir, (process.name for process in self._venue.of_family("sequencer")))
-        begun = symbol_partitions_of(entry["name"] for facts in sequencers.values() for entry in facts["partitions"])
+        sequencers = await _status(self._data_dir, (process.name for process in self._venue.of_family("sequencer")))
+        begun = symbol_partitions_of(entry["name"] for status in sequencers.values() for entry in status["partitions"])
         for partition in begun:
             await self._peer.open(partition, _REFDATA)
         told: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
@@ -220,8 +220,8 @@ class _Growth:
             write_process_config(config)
         wanted = {config.name: config.digest for config in configs}
 
-        def late(answers: Mapping[str, Facts]) -> list[str]:
-            return [name for name, facts in answers.items() if facts["config"] != wanted[name]]
+        def late(answers: Mapping[str, ProcessStatus]) -> list[str]:
+            return [name for name, status in answers.items() if status["config"] != wanted[name]]
 
         await self._until(wanted, late)
 
@@ -229,12 +229,12 @@ class _Growth:
         """Start what the venue has gained, and wait until it is ready; False where nobody supervises processes."""
         for name in self._processes:
             write_process_config(self._plan[name])
-        if not self._processes or NODE not in await _facts(self._data_dir, (NODE,)):
+        if not self._processes or NODE not in await _status(self._data_dir, (NODE,)):
             return False
         start_processes(self._data_dir, self._processes)
 
-        def late(answers: Mapping[str, Facts]) -> list[str]:
-            states = {entry["name"]: entry["state"] for facts in answers.values() for entry in facts["processes"]}
+        def late(answers: Mapping[str, ProcessStatus]) -> list[str]:
+            states = {entry["name"]: entry["state"] for status in answers.values() for entry in status["processes"]}
             return [name for name in self._processes if states.get(name) != "running"]
 
         await self._until((NODE,), late)
@@ -243,19 +243,19 @@ class _Growth:
     async def _until_gateways_follow(self, missing: Mapping[str, list[News]]) -> None:
         ends = {partition: self._peer.end(partition, _REFDATA) for partition, entries in missing.items() if entries}
 
-        def late(answers: Mapping[str, Facts]) -> list[str]:
+        def late(answers: Mapping[str, ProcessStatus]) -> list[str]:
             return [
                 name
-                for name, facts in answers.items()
-                if any(facts["refdata"].get(partition, 0) < end for partition, end in ends.items())
+                for name, status in answers.items()
+                if any(status["refdata"].get(partition, 0) < end for partition, end in ends.items())
             ]
 
         await self._until([gateway.name for gateway in self._venue.of_family("gateway")], late)
 
-    async def _until(self, names: Iterable[str], late: Callable[[Mapping[str, Facts]], list[str]]) -> None:
+    async def _until(self, names: Iterable[str], late: Callable[[Mapping[str, ProcessStatus]], list[str]]) -> None:
         """Wait for those that answer. Whoever starts later learns it then."""
         deadline = time.monotonic() + PATIENCE_S
-        while behind := late(await _facts(self._data_dir, names)):
+        while behind := late(await _status(self._data_dir, names)):
             if time.monotonic() > deadline:
                 what = f"{', '.join(behind)} did not follow in {PATIENCE_S:g} s"
                 raise CheckFailedError(f"{what}: see its log, and repeat the reload, which adds what is missing")

@@ -9,7 +9,7 @@ from typing import Any
 from exchange.hosting.process import STARTS_AGAIN, STAYS_DOWN
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import ask_facts
+from exchange.telemetry.status import fetch_status
 from operations.supervisor.child_process import ChildProcess, describe_exit
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.watchdog import wait_until_hung
@@ -44,7 +44,7 @@ class SupervisedProcess:
         self,
         name: str,
         command: list[str],
-        facts_path: Path,
+        status_path: Path,
         reason_path: Path,
         policy: RestartPolicy,
         hang_timeout_s: float,
@@ -57,7 +57,7 @@ class SupervisedProcess:
         self.became_ready = asyncio.Event()
         self.gave_up = asyncio.Event()
         self._command = command
-        self._facts_path = facts_path
+        self._status_path = status_path
         self._reason_path = reason_path
         self._policy = policy
         self._hang_timeout_s = hang_timeout_s
@@ -66,7 +66,7 @@ class SupervisedProcess:
         self._log = logger(child=name)
 
     @property
-    def facts(self) -> dict[str, Any]:
+    def status(self) -> dict[str, Any]:
         """Name, pid (None while none runs), state, deaths so far and how it last died."""
         pid = self._child.pid if self._child is not None else None
         return {
@@ -134,13 +134,13 @@ class SupervisedProcess:
         await asyncio.gather(self._announce_ready(child), self._kill_when_hung(child))
 
     async def _kill_when_hung(self, child: ChildProcess) -> None:
-        await wait_until_hung(child.pid, self._facts_path, self._hang_timeout_s, lambda: self.state is State.STARTING)
+        await wait_until_hung(child.pid, self._status_path, self._hang_timeout_s, lambda: self.state is State.STARTING)
         if not self._stop.is_set():
             child.kill()
             self._log.error("process killed", reason=f"unresponsive for {self._hang_timeout_s} s (hang_timeout_s)")
 
     async def _announce_ready(self, child: ChildProcess) -> None:
-        while not await is_ready(self._facts_path, child.pid):  # noqa: ASYNC110 # another process cannot set an Event
+        while not await is_ready(self._status_path, child.pid):  # noqa: ASYNC110 # another process cannot set an Event
             await asyncio.sleep(_READY_POLL_S)
         if not self._stop.is_set():
             self.state = State.RUNNING
@@ -153,19 +153,19 @@ class SupervisedProcess:
         self._log.error("process failed", how=self.last_death, reason=self.reason, deaths=self.deaths)
 
 
-async def is_ready(facts_path: Path, pid: int) -> bool:
+async def is_ready(status_path: Path, pid: int) -> bool:
     """Whether the process with that pid answers its facts and says that it is ready."""
     try:
-        facts = await ask_facts(facts_path)
+        status = await fetch_status(status_path)
     except (OSError, ValueError):
         return False
-    return bool(facts.get("ready")) and facts["pid"] == pid
+    return bool(status.get("ready")) and status["pid"] == pid
 
 
-async def pid_of(facts_path: Path) -> int | None:
+async def pid_of(status_path: Path) -> int | None:
     """The pid of the process that answers on a facts socket; None when none does."""
     try:
-        return int((await ask_facts(facts_path))["pid"])
+        return int((await fetch_status(status_path))["pid"])
     except (OSError, ValueError):
         return None
 

@@ -4,24 +4,24 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from exchange.telemetry.status import ask_facts
+from exchange.telemetry.status import fetch_status
 
 _CHECKS = 5
 """Checks per timeout. Each status request costs the process a millisecond or more."""
 
 
-async def wait_until_hung(pid: int, facts_path: Path, timeout_s: float, is_starting: Callable[[], bool]) -> None:
+async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_starting: Callable[[], bool]) -> None:
     """Return when a process has been unresponsive for `timeout_s` seconds.
 
     Counts consecutive failed checks rather than elapsed time, so a pause of the supervisor or of the machine costs at
     most one check. A status request stays open across checks, so a slow reply also resets the count.
     """
     failed_checks = previous_cpu_ticks = 0
-    request = asyncio.ensure_future(_request_fails(facts_path))
+    request = asyncio.ensure_future(_request_fails(status_path))
     try:
         while failed_checks < _CHECKS:
             if request.done():
-                request = asyncio.ensure_future(_request_fails(facts_path))
+                request = asyncio.ensure_future(_request_fails(status_path))
             await asyncio.sleep(timeout_s / _CHECKS)
             unanswered = not request.done() or request.result()
             suspended, cpu_ticks = _read_process_state(pid)
@@ -34,9 +34,9 @@ async def wait_until_hung(pid: int, facts_path: Path, timeout_s: float, is_start
         request.cancel()
 
 
-async def _request_fails(facts_path: Path) -> bool:
+async def _request_fails(status_path: Path) -> bool:
     try:
-        await ask_facts(facts_path, timeout_s=None)
+        await fetch_status(status_path, timeout_s=None)
     except (FileNotFoundError, ConnectionRefusedError, ValueError):
         return False  # a sequencer does not listen while it repairs its log or waits for committers
     except OSError:

@@ -12,13 +12,13 @@ from tests.gateway.fix_client import numbers, utc_now, values
 from tests.gateway.in_process_venue import on_uvloop, venue
 
 
-def test_whatever_a_member_sends_is_read_or_refused_or_closes_by_rule() -> None:
+def test_whatever_a_member_sends_is_read_or_rejected_or_closes_by_rule() -> None:
     found = set()
     for seed in range(20):
         outcome = play(seed)
         assert not outcome.failure, str(smallest(outcome))
         found |= set(outcome.fates)
-    assert found == {"read", "refused", "closed", "awaits more", "passed over"}
+    assert found == {"read", "rejected", "closed", "awaits more", "passed over"}
 
 
 def test_a_seed_has_the_same_frames_each_time() -> None:

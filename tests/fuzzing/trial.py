@@ -1,4 +1,4 @@
-"""A member that keeps to no rule, beside one that does: whatever it sends is read, refused by rule, or closes by rule.
+"""A member that keeps to no rule, beside one that does: whatever it sends is read, rejected by rule, or closes by rule.
 
 Never is there an unhandled exception, memory or time without bound, or an effect on the other session. Everything that
 reads, judges and answers is the product's own: this file only drives it, as a gateway does.
@@ -23,7 +23,7 @@ from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.acceptor import TAKEN_TYPES
 from gateway.drop_copy.application_replay import ask_for_messages
 from gateway.drop_copy.dispatcher import AnyReplay
-from gateway.drop_copy.encoder import refused
+from gateway.drop_copy.encoder import rejected
 from gateway.drop_copy.trade_replay import Replay, ask_for_trades
 from gateway.fix.codec.fields import FieldFault, split_fields
 from gateway.fix.codec.messages import ApplicationMessage, Message
@@ -33,13 +33,13 @@ from gateway.fix.dictionary.version import Version
 from gateway.fix.dictionary.wire_format import rendering_of
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRefusal, code_of
+from gateway.fix.reject_reasons import SessionRejectReason, code_of
 from gateway.fix.session.events import Event, ResetReceived
 from gateway.fix.session.session import Numbers, Session, UnidentifiedConnection
 from gateway.messages.order_rejects import CODES
-from gateway.order_entry.admission import let_through
+from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.sessions.context import ServedSession
+from gateway.sessions.context import SessionContext
 from gateway.sessions.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.fix.wire import ORDER, Venue, at, from_client, from_venue, stamp, text
@@ -76,9 +76,9 @@ class Trial:
             random.choice((ORDER_TYPES, ORDER_TYPES, TAKEN_TYPES | {APPLICATION_MESSAGE_REQUEST})),
             random.choice((Numbers(), Numbers(epoch=2))),
             LIMITS,
-            rendering=rendering_of(version.begin_string, random.choice(tuple(Dialect)).value, None),
+            wire_format=rendering_of(version.begin_string, random.choice(tuple(Dialect)).value, None),
         )
-        self._served = ServedSession(SessionEntry("CL1", "ACME", "", "sym-1", ""), "user-1", throttle=Throttle(LIMITS))
+        self._served = SessionContext(SessionEntry("CL1", "ACME", "", "sym-1", ""), "user-1", throttle=Throttle(LIMITS))
         self._connection: UnidentifiedConnection | None = None
         self._logon_waits = False
         self._number = 1
@@ -113,7 +113,7 @@ class Trial:
             self._act(session.on_time(now), now)
             connection.on_time(now)
         if chance > 0.99:
-            session.logout(SessionRefusal.VENUE_STOPS.text(), now)
+            session.logout(SessionRejectReason.VENUE_STOPS.text(), now)
         elif chance > 0.98:
             session.probe(now)
         elif chance > 0.5:
@@ -138,7 +138,7 @@ class Trial:
         session = self._session
         if self._connection is None:
             self._connection = UnidentifiedConnection(LIMITS, now)
-        before = self._refused(), self._numbers()
+        before = self._rejected(), self._numbers()
         reason = ""
         if session.connected:
             self._act(session.receive(frame, now), now)
@@ -187,25 +187,25 @@ class Trial:
         elif message.msg_type == APPLICATION_MESSAGE_REQUEST:
             answer = ask_for_messages(message, _SCOPE, {}, False)
         else:
-            answer = refused(message, SessionRefusal.NOT_ON_A_DROP_COPY)
+            answer = rejected(message, SessionRejectReason.NOT_ON_A_DROP_COPY)
         for said in answer.start() if isinstance(answer, Replay) else [answer]:
-            self._session.send_made(*said, now)
+            self._session.send_stored(*said, now)
 
     def _enter(self, order: ApplicationMessage, now: Instant) -> None:
         session = self._session
-        outcome, too_much = let_through(self._entry, self._served, order, session.asked_until, now.monotonic, True)
+        outcome, too_much = admit(self._entry, self._served, order, session.asked_until, now.monotonic, True)
         if isinstance(outcome, SessionReject):
-            session.reject(order.msg_seq_num, order.fields, outcome.refusal, outcome.tag, outcome.detail, now)
+            session.reject(order.msg_seq_num, order.fields, outcome.reject_reason, outcome.tag, outcome.detail, now)
         else:
             session.send_applications(0, (order.msg_seq_num,), ((b"8", _REPORT),), now)
         if too_much:
-            session.logout(SessionRefusal.TOO_MANY_BREACHES.text(LIMITS.throttle_breaches), now)
+            session.logout(SessionRejectReason.TOO_MANY_BREACHES.text(LIMITS.throttle_breaches), now)
 
     # What must hold.
 
-    def _refused(self) -> int:
+    def _rejected(self) -> int:
         assert self._connection is not None
-        return self._connection.framing.garbled + self._session.refusals.total()
+        return self._connection.framing.garbled + self._session.rejections.total()
 
     def _numbers(self) -> tuple[int, int, int]:
         return self._session.epoch, self._session.next_in, self._done
@@ -213,12 +213,12 @@ class Trial:
     def _fate(self, frame: bytes, reason: str, before: tuple[int, tuple[int, int, int]]) -> str:
         session, connection = self._session, self._connection
         assert connection is not None
-        assert set(session.refusals) <= RULES, f"refused by no rule: {session.refusals}"
+        assert set(session.rejections) <= RULES, f"rejected by no rule: {session.rejections}"
         if reason:
             assert code_of(reason) in RULES, f"closed by no rule: {reason}"
             return "closed"
-        if self._refused() != before[0]:
-            return "refused"
+        if self._rejected() != before[0]:
+            return "rejected"
         if self._numbers() != before[1]:
             return "read"
         if self._logon_waits or connection.framing.unread_bytes or session._gap.highest:

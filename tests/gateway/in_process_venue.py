@@ -30,7 +30,7 @@ from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import (
     CONFIG,
     SessionOptions,
-    copy_scope_set,
+    drop_copy_scope_set,
     instrument_added,
     participant_added,
 )
@@ -51,7 +51,7 @@ from exchange.symbol_partition.projection import ProjectionEntry, make_projectio
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.fix.session.session import Session
 from gateway.run_gateway import Gateway
-from gateway.sessions.context import ServedSession
+from gateway.sessions.context import SessionContext
 from gateway.transport.fix_connection import FixConnection
 from operations.config.limits import DEFAULTS
 from tests.gateway.fix_client import FixClient
@@ -231,7 +231,7 @@ class Venue:
 
     async def set_scopes(self, copies: Mapping[str, tuple[str, ...]] = COPIES) -> None:
         """From here on the drop copies get what happens to these participants."""
-        scopes = [encode(copy_scope_set(*entry, (), (), CONFIG, "")) for entry in copies.items()]
+        scopes = [encode(drop_copy_scope_set(*entry, (), (), CONFIG, "")) for entry in copies.items()]
         await self.command("sym-1", reference_data.STREAM, scopes)
 
     async def command(self, partition: str, stream: str, records: list[bytes]) -> int:
@@ -310,7 +310,7 @@ class Venue:
     def gateway_clients(self) -> list[StreamClient]:
         return list(self.gateway._distinct)
 
-    def session(self, name: str = "ACME-1") -> ServedSession:
+    def session(self, name: str = "ACME-1") -> SessionContext:
         """The gateway's side of a session."""
         return (self.gateway.copies.sessions if name in COPIES else self.gateway.sessions)[name]
 

@@ -13,12 +13,12 @@ from exchange.records.codec import decode, encode
 from exchange.records.trading import clock, operator_commands, reference_data
 from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted
 from exchange.records.trading.reference_data import Units, day_end_set, instrument_added, participant_added
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
-from gateway.fix.dictionary.wire_format import Rendering
-from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.dictionary.wire_format import WireFormat
+from gateway.fix.session.memory_session import MemorySession
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.messages.execution_report import render
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
@@ -51,7 +51,7 @@ class VenueOfCores:
         self._begin_string = begin_string
         self.now = NINE_O_CLOCK
         self.unanswered = dict.fromkeys(PARTICIPANTS, 0)
-        self.at_the_gate: Refusal | None = None
+        self.at_the_gate: RejectReason | None = None
         self.entitled: Collection[str] = ()
         self.is_down = ""
         self.mass_requests = {name: MassRequests(name) for name in PARTICIPANTS}
@@ -127,10 +127,10 @@ class VenueOfCores:
     def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], bytes] | SessionReject:
         if message.msg_type in MASS_REQUEST_TYPES:
             return self._entry.convert_mass_request("sym-1", message, name in self.entitled, self.at_the_gate)
-        if isinstance(message, UnusualOrder):
+        if isinstance(message, SlowPathRequest):
             outcome = self._entry.convert_unusual("sym-1", message, 30, self.at_the_gate)
         elif self.at_the_gate is not None and message.msg_type in (b"D", b"G"):
-            outcome = self._entry.refuse("sym-1", message, self.at_the_gate)
+            outcome = self._entry.reject("sym-1", message, self.at_the_gate)
         else:
             outcome = self._entry.convert("sym-1", message)
         return outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
@@ -150,12 +150,12 @@ class VenueOfCores:
 
 
 def _fields_of(reject: SessionReject) -> tuple[object, bytes, str]:
-    return reject.refusal, reject.tag, reject.detail
+    return reject.reject_reason, reject.tag, reject.detail
 
 
-def _logged_on(name: str, begin_string: str) -> RememberingSession:
-    session = RememberingSession(
-        b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, rendering=Rendering(begin_string)
+def _logged_on(name: str, begin_string: str) -> MemorySession:
+    session = MemorySession(
+        b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, wire_format=WireFormat(begin_string)
     )
     connection = UnidentifiedConnection(session._limits, at(0))
     body = f"35=A|49={name}|56=XCHG|34=1|52={stamp(0)}|98=0|108=30|141=Y|"

@@ -20,7 +20,7 @@ ANSWER = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"
 async def reset(running: Venue, session: str = "ACME-1") -> None:
     """The operator's command, given and read by the gateway."""
     end = await running.command("sym-1", "operator", [encode(session_reset(session, "ana", "store lost"))])
-    await until(lambda: running.gateway.facts()["operator"]["sym-1"] == end)
+    await until(lambda: running.gateway.status()["operator"]["sym-1"] == end)
 
 
 async def add_dune(running: Venue) -> None:
@@ -91,7 +91,7 @@ async def test_a_removed_session_is_logged_out_and_unknown_until_it_is_added_aga
         stranger = await running.connect("DUNE-1", dune.number)
         await stranger.log_on()
         assert await stranger.until_closed() == []
-        assert [refused["reason"] for refused in running.gateway.facts()["refused_logons"]] == [
+        assert [rejected["reason"] for rejected in running.gateway.status()["rejected_logons"]] == [
             "UNKNOWN_SENDER_COMP_ID: SenderCompID(49) is no session here (DUNE-1)"
         ]
         await running.command("sym-1", "refdata", [dune_1("new")])
@@ -146,7 +146,7 @@ async def test_what_is_removed_is_never_a_session_that_the_gateway_has_from_the_
     async with venue() as running:
         client = await running.logged_on()
         end = await running.command("sym-1", "refdata", [encode(session_removed("ACME-1", "config", ""))])
-        await until(lambda: running.gateway.facts()["refdata"]["sym-1"] == end)
+        await until(lambda: running.gateway.status()["refdata"]["sym-1"] == end)
         await client.order("A1", "buy 10 ALFA 9.90")
         assert "|150=0|39=0|" in (await client.frames(1))[0]
 

@@ -1,4 +1,4 @@
-"""The refusal table: what a member sent, and the exact message that refused it; one row for each refusal at least."""
+"""The rejection table: what a member sent, and the exact message that rejected it; one row for each rejection at least."""
 
 from pathlib import Path
 
@@ -7,12 +7,12 @@ import pytest
 from exchange.records.codec import encode
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import account_added
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SILENCE, SessionRefusal, code_of
-from gateway.messages.order_rejects import CODES, REQUEST_REFUSALS
-from operations.fix_tools.rejects_page import refusals_page
+from gateway.fix.reject_reasons import SILENCE, SessionRejectReason, code_of
+from gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
+from operations.fix_tools.rejects_page import rejections_page
 from tests.gateway.fix.wire import ORDER, Venue, at, framed, from_client, from_venue, soh, text
 from tests.gateway.sans_io_venue import VenueOfCores
 
@@ -34,7 +34,7 @@ def prepared(*quarantined: int) -> VenueOfCores:
     return venue
 
 
-def order_refused(reason: int, said: str, terms: str = "", symbol: str = "ABC", cl_ord_id: str = "X1") -> str:
+def order_rejected(reason: int, said: str, terms: str = "", symbol: str = "ABC", cl_ord_id: str = "X1") -> str:
     """`terms` are what the order asked for, if it could be converted."""
     ids = f"37=sym-1-20|17=sym-1-20-0|150=8|39=8|103={reason}|11={cl_ord_id}|"
     return f"35=8|{ids}55={symbol}|54=1|{terms}151=0|14=0|6=0|{AT}58={said}|"
@@ -61,17 +61,17 @@ MISMATCH = (
 
 REQUESTS = [
     ("D", f"11=A1|{A}38=10|44=9.90|",
-     order_refused(
+     order_rejected(
          6, "DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before", "40=2|59=0|38=10|44=9.90|", cl_ord_id="A1")),
     ("F", f"11=A1|41=A1|55=ABC|54=1|{TIME}",
      f"35=9|37=sym-1-7|11=A1|41=A1|39=1|434=1|102=6|{AT}58=DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before|"),
     ("D", f"43=Y|122=20260105-08:59:29.999|11=X1|{A}38=10|44=9.90|",
-     order_refused(8, STALE, "40=2|59=0|38=10|44=9.90|")),
-    ("D", f"43=Y|122=20260105-08:59:29.999|11=X1|{A}38=10|44=9.901|", order_refused(8, STALE)),
+     order_rejected(8, STALE, "40=2|59=0|38=10|44=9.90|")),
+    ("D", f"43=Y|122=20260105-08:59:29.999|11=X1|{A}38=10|44=9.901|", order_rejected(8, STALE)),
     ("G", f"43=Y|122=20260105-08:59:29.999|11=X1|41=A1|{A}38=12|44=9.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={STALE}|"),
     ("D", f"11=X1|55=NONE|54=1|{TIME}38=10|40=2|44=9.90|",
-     order_refused(1, "UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)", symbol="NONE")),
+     order_rejected(1, "UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)", symbol="NONE")),
     ("F", f"11=X1|41=A1|55=NONE|54=1|{TIME}",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}"
      "58=UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)|"),
@@ -83,31 +83,31 @@ REQUESTS = [
      "58=UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)|"),
     ("H", "11=A1|55=NONE|54=1|",
      unknown_status("UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue", "NONE", "A1")),
-    ("D", f"11=X1|55=ABC|54=1|{TIME}38=10|40=3|99=9.90|", order_refused(11, f"{ORDER_TYPE} (3; allowed: 1, 2)")),
+    ("D", f"11=X1|55=ABC|54=1|{TIME}38=10|40=3|99=9.90|", order_rejected(11, f"{ORDER_TYPE} (3; allowed: 1, 2)")),
     ("G", f"11=X1|41=A1|55=ABC|54=1|{TIME}38=10|40=1|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={ORDER_TYPE} (1; allowed: 2)|"),
-    ("D", f"11=X1|{A}38=10|44=9.90|59=6|", order_refused(11, f"{TIME_IN_FORCE} (6; allowed: 0, 1, 3, 4)")),
+    ("D", f"11=X1|{A}38=10|44=9.90|59=6|", order_rejected(11, f"{TIME_IN_FORCE} (6; allowed: 0, 1, 3, 4)")),
     ("G", f"11=X1|41=A1|{A}38=10|44=9.90|59=3|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TIME_IN_FORCE} (3; allowed: 0, 1)|"),
     ("D", f"11=X1|{A}38=10|44=9.90|99=9.80|110=5|",
-     order_refused(11, f"{TERM} (StopPx(99)=9.80; omit it or send 0)")),
+     order_rejected(11, f"{TERM} (StopPx(99)=9.80; omit it or send 0)")),
     ("G", f"11=X1|41=A1|{A}38=10|44=9.90|18=G|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TERM} (ExecInst(18)=G; omit it or send 1 or 5)|"),
-    ("D", f"11=X1|{A}38=10|", order_refused(99, "PRICE_MISSING: a limit order needs Price(44)")),
-    ("D", f"11=X1|{A}38=10|44=-1|", order_refused(99, f"PRICE_MALFORMED: {PRICE} (-1; {NUMBERS})")),
+    ("D", f"11=X1|{A}38=10|", order_rejected(99, "PRICE_MISSING: a limit order needs Price(44)")),
+    ("D", f"11=X1|{A}38=10|44=-1|", order_rejected(99, f"PRICE_MALFORMED: {PRICE} (-1; {NUMBERS})")),
     ("D", f"11=X1|{A}38=10|44=9.901|",
-     order_refused(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)")),
+     order_rejected(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)")),
     ("D", f"11=X1|{A}38=10|44=10.500000000000002|",
-     order_refused(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (10.500000000000002; tick size 0.01)")),
+     order_rejected(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (10.500000000000002; tick size 0.01)")),
     ("F", f"11=X1|41=A1|55=ABC|54=8|{TIME}",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}"
      "58=UNSUPPORTED_SIDE: Side(54) is not supported (8; allowed: 1, 2, 5, 6)|"),
-    ("D", f"11=X1|{A}44=9.90|", order_refused(13, "QUANTITY_MISSING: OrderQty(38) is missing")),
-    ("D", f"11=X1|{A}38=-1|44=9.90|", order_refused(13, f"QUANTITY_MALFORMED: {QUANTITY} (-1; {NUMBERS})")),
+    ("D", f"11=X1|{A}44=9.90|", order_rejected(13, "QUANTITY_MISSING: OrderQty(38) is missing")),
+    ("D", f"11=X1|{A}38=-1|44=9.90|", order_rejected(13, f"QUANTITY_MALFORMED: {QUANTITY} (-1; {NUMBERS})")),
     ("D", f"11=X1|{A}38=1.5|44=9.90|",
-     order_refused(13, "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (1.5; lot size 1)")),
+     order_rejected(13, "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (1.5; lot size 1)")),
     ("D", f"11=X1|{A}38=1001|44=9.90|",
-     order_refused(
+     order_rejected(
          3, "QUANTITY_TOO_LARGE: OrderQty(38) is above the largest order (1001; allowed: 1 to 1000)",
          "40=2|59=0|38=1001|44=9.90|")),
     ("G", f"11=X1|41=A1|{A}38=1001|44=9.90|",
@@ -136,9 +136,9 @@ REQUESTS = [
      f"35=9|37=sym-1-16|11=X1|41=A3|39=0|434=2|102=99|{AT}"
      "58=SUPERSEDED_CL_ORD_ID: the order was replaced and has another ClOrdID now (use A4)|"),
     ("D", f"11=X1|55=OLD|54=1|{TIME}38=10|40=1|",
-     order_refused(2, "INSTRUMENT_HALTED: the instrument is halted", "40=1|59=0|38=10|", "OLD")),
+     order_rejected(2, "INSTRUMENT_HALTED: the instrument is halted", "40=1|59=0|38=10|", "OLD")),
     ("D", f"11=X1|{A}38=10|44=10.90|",
-     order_refused(
+     order_rejected(
          99, "PRICE_OUTSIDE_BAND: Price(44) is too far from the last trade's price (10.90; allowed: 8.91 to 10.89)",
          "40=2|59=0|38=10|44=10.90|")),
     ("G", f"11=X1|41=A1|{A}38=10|44=8.90|",
@@ -148,7 +148,7 @@ REQUESTS = [
 
 
 @pytest.mark.parametrize(("msg_type", "body", "answer"), REQUESTS)
-def test_a_refused_request_is_answered_with_its_code(msg_type: str, body: str, answer: str) -> None:
+def test_a_rejected_request_is_answered_with_its_code(msg_type: str, body: str, answer: str) -> None:
     venue = prepared()
     assert venue.send("CL1", msg_type, body) == [answer]
     assert venue.unanswered == {"CL1": 0, "CL2": 0, "CL3": 0}
@@ -170,7 +170,7 @@ MASS_REQUESTS = [
 
 
 @pytest.mark.parametrize(("msg_type", "body", "answer", "said"), MASS_REQUESTS)
-def test_a_refused_request_on_many_orders_is_answered_with_its_code(
+def test_a_rejected_request_on_many_orders_is_answered_with_its_code(
     msg_type: str, body: str, answer: str, said: str
 ) -> None:
     venue = prepared()
@@ -179,19 +179,19 @@ def test_a_refused_request_on_many_orders_is_answered_with_its_code(
 
 
 AT_THE_GATE = [
-    (Refusal.THROTTLED, "THROTTLED: more orders than the session may send in so short a time"),
-    (Refusal.NOT_ENTITLED, "NOT_ENTITLED: the session may not ask for this"),
+    (RejectReason.THROTTLED, "THROTTLED: more orders than the session may send in so short a time"),
+    (RejectReason.NOT_ENTITLED, "NOT_ENTITLED: the session may not ask for this"),
     (
-        Refusal.GATE_CLOSED,
+        RejectReason.GATE_CLOSED,
         "GATE_CLOSED: the instrument's partition was stalled; send the order again after the GATE_OPEN News",
     ),
 ]
 
 
-@pytest.mark.parametrize(("refusal", "said"), AT_THE_GATE)
-def test_what_is_not_let_through_is_no_order_and_its_id_is_free(refusal: Refusal, said: str) -> None:
+@pytest.mark.parametrize(("reject_reason", "said"), AT_THE_GATE)
+def test_what_is_not_let_through_is_no_order_and_its_id_is_free(reject_reason: RejectReason, said: str) -> None:
     venue = prepared()
-    venue.at_the_gate = refusal
+    venue.at_the_gate = reject_reason
     order, replacement = f"11=X1|{A}38=10|44=9.90|", f"11=X1|41=A1|{A}38=12|44=9.90|"
     assert venue.send("CL1", "D", order) == [f"35=j|45=7|372=D|379=X1|380=0|58={said}|"]
     assert venue.send("CL1", "G", replacement) == [f"35=j|45=8|372=G|379=X1|380=0|58={said}|"]
@@ -206,10 +206,10 @@ def test_what_is_not_let_through_is_no_order_and_its_id_is_free(refusal: Refusal
     assert "|150=5|39=1|11=X1|41=A1|" in venue.send("CL1", "G", replacement)[0]
 
 
-@pytest.mark.parametrize("refusal", [refusal for refusal, _ in AT_THE_GATE])
-def test_who_asks_what_became_of_an_order_is_told_also_when_nothing_is_let_through(refusal: Refusal) -> None:
+@pytest.mark.parametrize("reject_reason", [reject_reason for reject_reason, _ in AT_THE_GATE])
+def test_who_asks_what_became_of_an_order_is_told_also_when_nothing_is_let_through(reject_reason: RejectReason) -> None:
     venue = prepared()
-    venue.at_the_gate = refusal
+    venue.at_the_gate = reject_reason
     (status,) = venue.send("CL1", "D", f"97=Y|11=A1|{A}38=10|44=9.90|")
     assert "|150=I|39=1|11=A1|" in status
     assert venue.unanswered == {"CL1": 0, "CL2": 0, "CL3": 0}
@@ -217,9 +217,9 @@ def test_who_asks_what_became_of_an_order_is_told_also_when_nothing_is_let_throu
 
 UNREAD = "QUARANTINED: the venue could not process the message, and has done nothing of it"
 QUARANTINED = [
-    ("D", f"11=X1|{A}38=10|44=9.90|", order_refused(99, UNREAD)),
-    ("D", f"11=X1|1=HOUSE|{A}38=10|44=-1|", order_refused(99, UNREAD).replace("|55=", "|1=HOUSE|55=")),
-    ("D", f"97=Y|11=X1|{A}38=10|44=9.90|", order_refused(99, UNREAD)),
+    ("D", f"11=X1|{A}38=10|44=9.90|", order_rejected(99, UNREAD)),
+    ("D", f"11=X1|1=HOUSE|{A}38=10|44=-1|", order_rejected(99, UNREAD).replace("|55=", "|1=HOUSE|55=")),
+    ("D", f"97=Y|11=X1|{A}38=10|44=9.90|", order_rejected(99, UNREAD)),
     ("G", f"43=Y|122=20260105-08:59:59|11=X1|41=A1|{A}38=12|44=9.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={UNREAD}|"),
     ("F", f"11=X1|41=A1|55=ABC|54=1|{TIME}", f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}58={UNREAD}|"),
@@ -233,7 +233,7 @@ QUARANTINED = [
 
 
 @pytest.mark.parametrize(("msg_type", "body", "answer"), QUARANTINED)
-def test_a_quarantined_request_is_refused_to_whoever_sent_it_and_changes_nothing(
+def test_a_quarantined_request_is_rejected_to_whoever_sent_it_and_changes_nothing(
     msg_type: str, body: str, answer: str
 ) -> None:
     venue = prepared(20)
@@ -246,22 +246,27 @@ def test_a_quarantined_request_is_refused_to_whoever_sent_it_and_changes_nothing
 
 LOGON = "98=0|108=30|"
 LOGONS = [
-    (SessionRefusal.INVALID_LOGON_OPTION, 2, "98=1|108=30|", "unsupported value (EncryptMethod(98)=1; allowed: 0)"),
-    (SessionRefusal.RESET_NEEDS_34_1, 2, f"{LOGON}141=Y|", "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1"),
-    (SessionRefusal.MSG_SEQ_NUM_TOO_LOW, 1, LOGON, "MsgSeqNum too low, expecting 2 but received 1"),
+    (
+        SessionRejectReason.INVALID_LOGON_OPTION,
+        2,
+        "98=1|108=30|",
+        "unsupported value (EncryptMethod(98)=1; allowed: 0)",
+    ),
+    (SessionRejectReason.RESET_NEEDS_34_1, 2, f"{LOGON}141=Y|", "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1"),
+    (SessionRejectReason.MSG_SEQ_NUM_TOO_LOW, 1, LOGON, "MsgSeqNum too low, expecting 2 but received 1"),
 ]
 
 
-@pytest.mark.parametrize(("refusal", "number", "body", "sentence"), LOGONS)
-def test_a_refused_logon_is_answered_with_its_code(
-    refusal: SessionRefusal, number: int, body: str, sentence: str
+@pytest.mark.parametrize(("reject_reason", "number", "body", "sentence"), LOGONS)
+def test_a_rejected_logon_is_answered_with_its_code(
+    reject_reason: SessionRejectReason, number: int, body: str, sentence: str
 ) -> None:
     venue = Venue()
     venue.log_on()
     venue.session.disconnected()
     assert venue.connect(from_client("A", number, body)) == []
-    assert venue.take() == [text(from_venue("5", 2, f"58={refusal.name}: {sentence}|"))]
-    assert (venue.numbers(), venue.session.refusals.total()) == ((2, 3), 0), "the driver counts refused logons"
+    assert venue.take() == [text(from_venue("5", 2, f"58={reject_reason.name}: {sentence}|"))]
+    assert (venue.numbers(), venue.session.rejections.total()) == ((2, 3), 0), "the driver counts rejected logons"
 
 
 DUP = "43=Y|122=20260105-09:00:01|"
@@ -301,7 +306,7 @@ def test_a_session_that_is_ended_is_told_why_with_a_code(data: bytes, seconds: i
         venue.on_time(seconds)
     last = venue.take()[-1]
     assert last == text(from_venue("5", venue.session.next_out - 1, f"58={said}|", seconds))
-    assert (venue.session.close_expected, dict(venue.session.refusals)) == (True, {code_of(said): 1})
+    assert (venue.session.close_expected, dict(venue.session.rejections)) == (True, {code_of(said): 1})
 
 
 @pytest.mark.parametrize(("data", "seconds", "said"), SILENT_ENDS)
@@ -313,7 +318,7 @@ def test_a_peer_that_is_gone_or_lacks_messages_is_left_without_a_word_and_the_co
     if seconds:
         venue.on_time(seconds)
     assert not [frame for frame in venue.take() if "|35=5|" in frame]
-    assert (venue.session.close_reason, dict(venue.session.refusals)) == (said, {code_of(said): 1})
+    assert (venue.session.close_reason, dict(venue.session.rejections)) == (said, {code_of(said): 1})
 
 
 SYMBOL = "55=ABC|"
@@ -344,16 +349,16 @@ def test_a_message_that_breaks_fix_is_rejected_with_a_code(msg_type: str, body: 
     venue.feed(from_client(msg_type, 2, body))
     named, _, reason = tags.rpartition("373=")
     assert venue.take() == [text(from_venue("3", 2, f"45=2|{named}372={msg_type}|373={reason}|58={said}|"))]
-    assert (venue.numbers(), dict(venue.session.refusals)) == ((3, 3), {code_of(said): 1})
+    assert (venue.numbers(), dict(venue.session.rejections)) == ((3, 3), {code_of(said): 1})
 
 
-def test_a_message_that_the_session_does_not_take_is_refused_with_a_code() -> None:
+def test_a_message_that_the_session_does_not_take_is_rejected_with_a_code() -> None:
     venue = Venue()
     venue.log_on()
     venue.feed(from_client("V", 2, "262=M1|"))
     said = "UNSUPPORTED_MESSAGE_TYPE: this session does not take this MsgType(35)"
     assert venue.take() == [text(from_venue("j", 2, f"45=2|372=V|380=3|58={said}|"))]
-    assert venue.session.refusals == {"UNSUPPORTED_MESSAGE_TYPE": 1}
+    assert venue.session.rejections == {"UNSUPPORTED_MESSAGE_TYPE": 1}
 
 
 @pytest.mark.parametrize(
@@ -375,7 +380,7 @@ def test_who_and_when_are_rejected_and_end_the_session(frame: bytes, reason: int
     ]
 
 
-def test_an_order_for_an_account_of_somebody_else_is_refused() -> None:
+def test_an_order_for_an_account_of_somebody_else_is_rejected() -> None:
     venue = prepared()
     venue.sequence("sym-1", reference_data.STREAM, encode(account_added("HOUSE", "BOLT")))
     assert venue.send("CL1", "D", f"11=X1|1=HOUSE|{A}38=10|44=9.90|") == [
@@ -384,19 +389,21 @@ def test_an_order_for_an_account_of_somebody_else_is_refused() -> None:
     ]
 
 
-def test_every_refusal_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -> None:
+def test_every_rejection_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -> None:
     told = [answer.rpartition("|58=")[2] for _, _, answer in (*REQUESTS, *QUARANTINED)]
     told += [said for _, _, _, said in MASS_REQUESTS] + [said for _, said in AT_THE_GATE]
-    # No session of an unknown participant is opened, and only the operator is refused for asking in vain. An account
+    # No session of an unknown participant is opened, and only the operator is rejected for asking in vain. An account
     # is unknown only where some have been added: that has a test of its own.
-    assert {code_of(said) for said in told} == {refusal.name for refusal in Refusal} - {
+    assert {code_of(said) for said in told} == {reject_reason.name for reject_reason in RejectReason} - {
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO",
         "LATE_ORDER",  # tests/processes/test_stalls.py
     }  # fmt: skip
-    shown = {refusal.name for refusal, *_ in LOGONS} | {code_of(said) for *_, said in (*ENDS, *SILENT_ENDS, *REJECTS)}
+    shown = {reject_reason.name for reject_reason, *_ in LOGONS} | {
+        code_of(said) for *_, said in (*ENDS, *SILENT_ENDS, *REJECTS)
+    }
     shown |= {"UNSUPPORTED_MESSAGE_TYPE", "COMP_ID_PROBLEM", "SENDING_TIME_ACCURACY"}
     # What needs a gateway is in tests of its own, literally too.
-    elsewhere = {refusal.name for refusal in SessionRefusal if refusal.msg_type == SILENCE}
+    elsewhere = {reject_reason.name for reject_reason in SessionRejectReason if reject_reason.msg_type == SILENCE}
     elsewhere -= shown
     elsewhere |= {
         "VERSION_NOT_ALLOWED",
@@ -406,7 +413,7 @@ def test_every_refusal_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -
         "NEXT_EXPECTED_TOO_HIGH",
         "UNSUPPORTED_APPL_VERSION",
         "RESET_NOT_ALLOWED",
-        "LOGON_REFUSED",
+        "LOGON_REJECTED",
         "PASSWORD_CHANGE_NOT_ALLOWED",
         "PASSWORD_TOO_SHORT",
         "VENUE_STOPS",
@@ -420,15 +427,20 @@ def test_every_refusal_has_a_row_here_or_is_known_to_have_its_test_elsewhere() -
     }
     literal = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py") if path != Path(__file__))
     assert [code for code in elsewhere if f"{code}: " not in literal] == []
-    assert shown | elsewhere == {refusal.name for refusal in SessionRefusal}
+    assert shown | elsewhere == {reject_reason.name for reject_reason in SessionRejectReason}
 
 
 def test_the_table_is_whole_and_its_codes_differ() -> None:
-    assert list(REQUEST_REFUSALS) == list(Refusal), "the order is the precedence"
-    assert len(set(CODES)) == len(CODES) == len(Refusal) + len(SessionRefusal)
-    assert {refusal.msg_type for refusal in SessionRefusal} == {SILENCE, LOGOUT, REJECT, BUSINESS_MESSAGE_REJECT}
+    assert list(REJECT_MAPPINGS) == list(RejectReason), "the order is the precedence"
+    assert len(set(CODES)) == len(CODES) == len(RejectReason) + len(SessionRejectReason)
+    assert {reject_reason.msg_type for reject_reason in SessionRejectReason} == {
+        SILENCE,
+        LOGOUT,
+        REJECT,
+        BUSINESS_MESSAGE_REJECT,
+    }
 
 
-def test_the_page_of_refusals_is_the_table() -> None:
-    page = Path(__file__).parents[2] / "docs" / "refusals.md"
-    assert page.read_text() == refusals_page(), "python -m operations.fix_tools.rejects_page > docs/refusals.md"
+def test_the_page_of_rejections_is_the_table() -> None:
+    page = Path(__file__).parents[2] / "docs" / "rejects.md"
+    assert page.read_text() == rejections_page(), "python -m operations.fix_tools.rejects_page > docs/rejects.md"

@@ -13,19 +13,24 @@ from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import epoch_began
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Draft, Record
-from exchange.records.trading.connection_state import disconnect_completed, gateway_alive, session_gone, session_present
+from exchange.records.trading.connection_state import (
+    disconnect_completed,
+    gateway_alive,
+    session_connected,
+    session_disconnected,
+)
 from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed
 from exchange.records.trading.order_entry import (
     cancel_order,
+    invalid_cancel,
+    invalid_order,
+    invalid_replace,
     mass_cancel,
     mass_status_request,
     new_order,
     replace_order,
     sent_again,
     status_request,
-    unacceptable_cancel,
-    unacceptable_order,
-    unacceptable_replace,
 )
 from exchange.records.trading.reference_data import (
     day_end_set,
@@ -34,7 +39,7 @@ from exchange.records.trading.reference_data import (
     participant_added,
     session_added,
 )
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import split_route, with_route
 from exchange.records.trading.trade_tape import OrderAccepted
 from exchange.symbol_partition.drop_copy_scope import Scope
@@ -102,7 +107,7 @@ class SequencedPartition:
 
 
 def program(seed: int, length: int) -> list[Record]:
-    """A seeded input partition: late reference data, requests, refusals, commands, days that end and damaged bytes."""
+    """A seeded input partition: late reference data, requests, rejections, commands, days that end and damaged bytes."""
     choice = random.Random(seed)
     sequence = SequencedPartition()
     sequence.put("refdata", encode(instrument_added("ALFA", (1, 2, 1, 0), 50, 500)))
@@ -188,7 +193,7 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence
         )  # fmt: skip
     if draw < 0.95:
         return new_order(1, position, cl_ord_id, None, symbol, side, 1, 3, choice.randrange(1, 40), None)
-    return unacceptable_order(1, position, cl_ord_id, None, "?", side, Refusal.PRICE_OFF_TICK, "Price(44) 0.001")
+    return invalid_order(1, position, cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
 
 
 def _sign_of_life(choice: random.Random) -> tuple[str, bytes]:
@@ -205,9 +210,9 @@ def _about_the_session(choice: random.Random, position: int, cl_ord_id: str) -> 
         make = choice.choice((mass_cancel, mass_status_request, mass_status_request))
         return make(1, position, cl_ord_id, *scope, choice.random() < 0.5, ("sym-1", "sym-2"))
     if draw < 0.8:
-        return session_present(1, position, position, "gateway-1", choice.randrange(1, 4), True, 2, draw < 0.6)
+        return session_connected(1, position, position, "gateway-1", choice.randrange(1, 4), True, 2, draw < 0.6)
     if draw < 0.9:
-        return session_gone(1, position, choice.randrange(position), draw < 0.85)
+        return session_disconnected(1, position, choice.randrange(position), draw < 0.85)
     return disconnect_completed(1, position, choice.randrange(position), draw < 0.95)
 
 
@@ -227,8 +232,8 @@ def _request_on(choice: random.Random, position: int, cl_ord_id: str, order: Ord
         request_id = choice.choice((None, "Q"))
         return status_request(1, position, request_id, order.cl_ord_id, by_position, order.symbol, order.side)
     if draw < 0.95:
-        return unacceptable_cancel(1, position, *which, "?", 1, Refusal.UNKNOWN_SYMBOL, "Symbol(55) ?")
-    return unacceptable_replace(1, position, *which, "?", 1, Refusal.UNKNOWN_SYMBOL, "Symbol(55) ?")
+        return invalid_cancel(1, position, *which, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
+    return invalid_replace(1, position, *which, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
 
 
 def apply_all(decoder: Decoder, records: Sequence[Record]) -> list[list[Draft]]:

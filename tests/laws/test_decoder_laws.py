@@ -197,7 +197,7 @@ def check_that_it_goes_on(case: Case, hostile: Hostile) -> None:
 
 @given_hostile_records
 @settings(max_examples=300, deadline=None)
-def test_a_record_refused_unread_is_answered_whatever_it_is_and_changes_nothing(hostile: Hostile) -> None:
+def test_a_record_rejected_unread_is_answered_whatever_it_is_and_changes_nothing(hostile: Hostile) -> None:
     """What members are told of it can be told: reports are rendered without an error."""
     for case in CASES:
         check_that_it_is_answered(case, hostile)
@@ -210,7 +210,7 @@ def check_that_it_is_answered(case: Case, hostile: Hostile) -> None:
     apply_all(partitioner, program(8, 25))
     before = whole(decoder.snapshot())
     for place, (stream, payload) in enumerate(hostile, len(history)):
-        outputs = decoder.refuse_unread(place, stream, 0, place, place, payload)
+        outputs = decoder.reject_quarantined(place, stream, 0, place, place, payload)
         assert outputs
         if case.name.startswith("projection"):
             continue  # no member reads it
@@ -223,7 +223,7 @@ def check_that_it_is_answered(case: Case, hostile: Hostile) -> None:
 
 
 def told_of(fields: tuple[Any, ...], session: str) -> bytes:
-    """What a session is told of a refusal; of a request on many orders when all partitions have answered."""
+    """What a session is told of a rejection; of a request on many orders when all partitions have answered."""
     if fields[0] not in TAKEN_IN:
         return render(fields, b"sym-1", session)[1]
     requests = MassRequests(session)

@@ -20,7 +20,7 @@ from typing import Any
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from exchange.telemetry.status import ask_facts
+from exchange.telemetry.status import fetch_status
 from tests.operations.venues import DEMO
 
 ROOT = Path(__file__).parents[2]
@@ -85,8 +85,8 @@ class RunningVenue:
         """What the supervisor says of each process."""
         # In a thread: an asynchronous test has a loop already.
         with ThreadPoolExecutor(1) as thread:
-            facts = thread.submit(asyncio.run, ask_facts(self.data / "run" / "node.sock")).result()
-        return {process["name"]: process for process in facts["processes"]}
+            status = thread.submit(asyncio.run, fetch_status(self.data / "run" / "node.sock")).result()
+        return {process["name"]: process for process in status["processes"]}
 
     def pids(self) -> dict[str, int]:
         """Process name to pid."""

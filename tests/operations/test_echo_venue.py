@@ -76,7 +76,7 @@ def test_a_venue_that_trades_asks_for_passwords_and_no_other_is_started_unasked(
          "partition.sym-1: no process runs matcher:sym-1:a or b; allowed: one of each"),
     ],
 )  # fmt: skip
-def test_what_only_a_trading_venue_reads_is_refused(old: str, new: str, line: str, tmp_path: Path) -> None:
+def test_what_only_a_trading_venue_reads_is_rejected(old: str, new: str, line: str, tmp_path: Path) -> None:
     text = CERTIFICATION.read_text()
     assert old in text
     file = tmp_path / "venue.toml"

@@ -49,8 +49,8 @@ async def say(port: int, logon: bytes, *then: bytes) -> str:
     return "".join(await client.until_closed())
 
 
-async def say_what_is_refused(port: int) -> list[str]:
-    """Logons that are refused, for each reason that looks into them."""
+async def provoke_rejected_logons(port: int) -> list[str]:
+    """Logons that are rejected, for each reason that looks into them."""
     return [
         await say(port, message("A", 1, f"98=0|108=30|554={MARK}-wrong|")),
         await say(port, message("A", 1, LOGON, "NOBODY")),
@@ -89,8 +89,8 @@ def shown(venue: RunningVenue) -> list[str]:
 
 
 async def test_passwords_and_raw_data_reach_no_file_and_no_output(venue: RunningVenue) -> None:
-    came = await say_what_is_refused(venue.port_base + 1)
-    came += await say_what_is_refused(venue.port_base + 2)
+    came = await provoke_rejected_logons(venue.port_base + 1)
+    came += await provoke_rejected_logons(venue.port_base + 2)
     assert [answer for answer in came if answer.startswith("35=A|")] == []
     came.append(await say_what_is_rejected(venue.port_base + 1))
     assert came[-1].startswith("35=A|") and "|373=" in came[-1]

@@ -102,9 +102,9 @@ def test_one_lost_log_of_several_is_brought_back_or_all_begin_anew(tmp_path: Pat
     lost, left = data / "sequencers" / "sequencer-2" / "log", data / "log"
     lost.rename(tmp_path / "lost")
     port_base = str(free_port_base(PORT_OFFSETS))
-    refused = ordinal("run", str(config), "--data", str(data), "--port-base", port_base)
+    rejected = ordinal("run", str(config), "--data", str(data), "--port-base", port_base)
     accept = f"bring it back, or go on without: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
-    assert (refused.returncode, refused.stderr.splitlines()[-1].endswith(accept)) == (1, True)
+    assert (rejected.returncode, rejected.stderr.splitlines()[-1].endswith(accept)) == (1, True)
     command = ("admin", str(config), "accept-loss", "--why", "it burnt", "--data", str(data), "--by", "ana")
     alone = ordinal(*command)
     assert (alone.returncode, alone.stderr) == (
@@ -134,7 +134,7 @@ def test_history_stays_where_several_sequencers_share_the_checkpoints_of_one(tmp
     ]
 
 
-def test_a_sequencer_without_a_partition_is_refused(tmp_path: Path) -> None:
+def test_a_sequencer_without_a_partition_is_rejected(tmp_path: Path) -> None:
     assert faults(tmp_path, append=SEQUENCER_2) == [
         "venue.toml: process.sequencer-2: the home of no partition; allowed: a sequencer with at least one"
     ]

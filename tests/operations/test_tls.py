@@ -125,8 +125,8 @@ def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
 def test_the_sequencer_s_port_takes_the_venue_s_own_certificate_and_no_other(venue: RunningVenue, files: Path) -> None:
     shown = {name: client_context(files / "authority.pem", files / f"{name}.pem") for name in ("venue", "member")}
     assert {name: greeted(venue, context) for name, context in shown.items()} == {"venue": True, "member": False}
-    refused = [event["reason"] for event in venue.events() if event["event"] == "peer refused"]
-    assert refused == ["TLS handshake failed: CERTIFICATE_VERIFY_FAILED"]
+    rejected = [event["reason"] for event in venue.events() if event["event"] == "peer rejected"]
+    assert rejected == ["TLS handshake failed: CERTIFICATE_VERIFY_FAILED"]
 
 
 def test_plain_text_is_answered_with_no_fix(venue: RunningVenue) -> None:
@@ -174,16 +174,16 @@ def test_a_certificate_that_processes_would_not_take_from_each_other_is_a_fault_
     expired = trustme.CA().issue_cert("127.0.0.1", not_after=datetime(2020, 1, 1, tzinfo=UTC))
     expired.private_key_and_cert_chain_pem.write_to_path(tmp_path / "venue.pem")
     config = write_venue(tmp_path)
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as rejected:
         load_venue(config)
     allowed = "one that clients may show as well as servers, as there is a streams_port"
-    assert refused.value.lines == (f"{config}: tls.certificate: certificate has expired; allowed: {allowed}",)
+    assert rejected.value.lines == (f"{config}: tls.certificate: certificate has expired; allowed: {allowed}",)
 
 
 def test_a_faulty_certificate_is_a_fault_of_the_config(files: Path, tmp_path: Path) -> None:
     config = write_demo(tmp_path, append=TLS)
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as rejected:
         load_venue(config)
-    assert refused.value.lines == (
+    assert rejected.value.lines == (
         f"{config}: tls: No such file or directory; allowed: PEM files, and the key of the certificate",
     )

@@ -16,7 +16,7 @@ from gateway.clock import instant
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
-from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.session.memory_session import MemorySession
 
 HEART_BT_INT_S = 5
 REPORTS = frozenset((b"8", b"9", b"r", b"j"))
@@ -53,7 +53,7 @@ class Member(asyncio.Protocol):
 
     def forget(self) -> None:
         """The store is lost: the next Logon begins both numberings again."""
-        self.fix = RememberingSession(self.comp_id.encode(), VENUE.encode(), REPORTS)
+        self.fix = MemorySession(self.comp_id.encode(), VENUE.encode(), REPORTS)
         self._sent: list[tuple[bytes, bytes]] = []
         self._reset = True
 

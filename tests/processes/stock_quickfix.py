@@ -75,7 +75,7 @@ def _numbering(message: quickfix.Message) -> tuple[int, bool]:
 
 
 class StockClient:
-    """One QuickFIX initiator. `rejected` holds every Reject it sent: what we sent that its dictionary refuses.
+    """One QuickFIX initiator. `rejected` holds every Reject it sent: what we sent that its dictionary rejects.
 
     `tls` is where the files lie by which it connects with TLS. With `stored` it keeps its numbers in files, and
     connects again after a Logout. `dictionaries` is where its own lie, in place of the stock ones. `logons` are those
@@ -107,7 +107,7 @@ class StockClient:
         self._application = _Application(self)
         self._settings = quickfix.SessionSettings(str(path))
         self._stores = quickfix.FileStoreFactory(self._settings) if stored else quickfix.MemoryStoreFactory()
-        # The plain SocketInitiator does not always connect again after it was refused.
+        # The plain SocketInitiator does not always connect again after it was rejected.
         initiator = quickfix.ThreadedSocketInitiator if tls is None else quickfix.SSLSocketInitiator
         self._initiator = initiator(self._application, self._stores, self._settings)
 

@@ -1,7 +1,7 @@
 """Connections that all break in a burst: a member that sends again what had no answer has each order once.
 
 FIX numbers live in the gateway's memory, so its successor wants a Logon with MsgSeqNum 1 and ResetSeqNumFlag(141)=Y. An
-order that was sequenced before the connection broke is refused the second time, as a duplicate.
+order that was sequenced before the connection broke is rejected the second time, as a duplicate.
 """
 
 import asyncio

@@ -53,7 +53,7 @@ async def trade(venue: VenueProcess) -> None:
 
 
 async def ends(venue: VenueProcess, level: str) -> dict[str, int]:
-    return {entry["name"]: entry["levels"][level] for entry in (await venue.facts("sequencer"))["partitions"]}
+    return {entry["name"]: entry["levels"][level] for entry in (await venue.status("sequencer"))["partitions"]}
 
 
 def records(data: Path, upto: dict[str, int]) -> dict[str, list[Record]]:
@@ -95,13 +95,13 @@ async def test_a_venue_opens_without_a_committer_that_it_can_do_without(scratch:
     (data / OTHER_DISK).write_text("no directory")
     with venue_on(data, scratch / "venue.log", config) as venue:
         await venue.wait_until_open(without="committer-2")
-        states = {entry["name"]: entry["state"] for entry in (await venue.facts("node"))["processes"]}
+        states = {entry["name"]: entry["state"] for entry in (await venue.status("node"))["processes"]}
         assert states["committer-2"] != "running"
         client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
         await client.close()
 
 
-async def test_a_log_lost_at_level_1_is_refused_until_somebody_answers_for_it(scratch: Path) -> None:
+async def test_a_log_lost_at_level_1_is_rejected_until_somebody_answers_for_it(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with venue_on(data, scratch / "venue.log", config) as venue:
         await trade(venue)

@@ -15,7 +15,7 @@ DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 ORDERS = 2_000
 
 
-async def test_a_stock_client_takes_copies_trades_told_again_and_the_refusal_of_an_order(scratch: Path) -> None:
+async def test_a_stock_client_takes_copies_trades_told_again_and_the_validate_an_order(scratch: Path) -> None:
     with running_venue(scratch, DEMO) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
@@ -27,7 +27,7 @@ async def test_a_stock_client_takes_copies_trades_told_again_and_the_refusal_of_
             copy.send("AD", {568: "R1", 569: "0"}, timed=False)
             answer = [copy.report() for _ in range(3)]
             copy.send("D", {11: "a3", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "100.50"})
-            refusal = copy.report()
+            reject_reason = copy.report()
             assert (acme.rejected, copy.rejected) == ([], [])
     marks = [(report.pop(115), report.pop(627), report.pop(628), report.pop(797)) for report in copies]
     assert marks == [("ACME-1", "1", "sym-1/ACME", "Y")] * 4
@@ -35,10 +35,10 @@ async def test_a_stock_client_takes_copies_trades_told_again_and_the_refusal_of_
     assert places == sorted(places)
     assert sorted(report.items() for report in copies) == reports
     assert [message[35] for message in answer] == ["AQ", "AE", "AE"]
-    assert (refusal[35], refusal[380], refusal[372]) == ("j", "6", "D")
+    assert (reject_reason[35], reject_reason[380], reject_reason[372]) == ("j", "6", "D")
 
 
-async def test_a_stock_client_with_an_empty_store_gets_every_copy_though_its_logons_are_refused(scratch: Path) -> None:
+async def test_a_stock_client_with_an_empty_store_gets_every_copy_though_its_logons_are_rejected(scratch: Path) -> None:
     """Each has a number too low. The engine counts the Logout in answer as a message, so that it stands for a copy."""
     with running_venue(scratch, DEMO) as venue:
         await venue.wait_until_open()

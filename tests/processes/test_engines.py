@@ -87,10 +87,10 @@ class Member:
         while not holds():
             if loop.time() > end:
                 waiting = len(self.unanswered), next(iter(self.unanswered), "")
-                pytest.fail(f"{self.engine}: unanswered {waiting}, refused {self.refused()[:3]}")
+                pytest.fail(f"{self.engine}: unanswered {waiting}, rejected {self.rejected()[:3]}")
             await asyncio.sleep(0.01)
 
-    def refused(self) -> list[str]:
+    def rejected(self) -> list[str]:
         """Each Reject and BusinessMessageReject of either end."""
         return [text for msg_type, text in self.line.messages() if msg_type in ("3", "j")]
 
@@ -171,13 +171,13 @@ def states_in(streams: Mapping[str, Sequence[Told]]) -> dict[str, tuple[str, ...
 
 
 async def assert_in_step(member: Member, told: dict[str, tuple[str, ...]]) -> None:
-    """It has been told what it must have been told, each once, and neither end has refused a message or said Logout."""
+    """It has been told what it must have been told, each once, and neither end has rejected a message or said Logout."""
     await member.until(lambda: len(member.heard) >= len(told))
     said = member.line.messages()
     types = Counter(msg_type for msg_type, _ in said)
     new = sum("|43=Y|" not in text for _, text in said)
     print(f"{member.engine}: {new} messages, {len(said) - new} sent again, {member.line.cuts} cuts, {dict(types)}")
-    assert member.refused() == []
+    assert member.rejected() == []
     assert (types["A"], types["5"]) == (2 * (CUTS + 1), 0)
     assert (member.heard, member.twice) == (told, [])
     assert (new >= 10_000, member.line.cuts) == (True, CUTS)

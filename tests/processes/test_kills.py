@@ -84,7 +84,7 @@ async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, 
 async def rewinds(venue: VenueProcess) -> int:
     """How often copies of decoders have gone back to their checkpoints."""
     processes = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b")
-    return sum([copy["rewinds"] for name in processes for copy in (await venue.facts(name))["decoders"]])
+    return sum([copy["rewinds"] for name in processes for copy in (await venue.status(name))["decoders"]])
 
 
 async def kill_at(venue: VenueProcess, processes: tuple[str, ...], moments: list[float]) -> int:

@@ -29,7 +29,7 @@ async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Pat
             acme.send("F", {11: "a3", 41: "a1", 55: "ALFA", 54: BUY, 38: "10"})
             too_late = acme.report()
             acme.send("D", {11: "a4", 55: "NONE", 54: BUY, 38: "10", 40: LIMIT, 44: "100.50", 59: GTC})
-            refused = acme.report()
+            rejected = acme.report()
             assert acme.rejected == []
             assert bolt.rejected == []
             assert acme.reports.empty()
@@ -50,7 +50,7 @@ async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Pat
     assert (too_late[35], too_late[11], too_late[41], too_late[39], too_late[434], too_late[102]) == (
         "9", "a3", "a1", "4", "1", "0",
     )  # fmt: skip
-    assert (refused[35], refused[150], refused[39], refused[103], refused[58].split(":")[0]) == (
+    assert (rejected[35], rejected[150], rejected[39], rejected[103], rejected[58].split(":")[0]) == (
         "8", "8", "8", "1", "UNKNOWN_SYMBOL",
     )  # fmt: skip
     check_ids_and_times(accepted, acme_filled, canceled, bolt_accepted, bolt_filled, too_late)
@@ -86,9 +86,15 @@ async def test_stock_clients_replace_ask_for_the_status_and_have_a_fill_or_kill_
     assert (unknown[150], unknown[39], unknown[103], unknown[37], unknown[17]) == ("I", "8", "5", "NONE", "0")
     assert (accepted[150], killed[150], killed[39], killed[14], killed[151]) == ("0", "4", "4", "0", "0")
     assert killed[58].split(":")[0] == "FILL_OR_KILL"
-    for refused, code in ((superseded, "SUPERSEDED_CL_ORD_ID"), (off_tick, "PRICE_OFF_TICK")):
-        assert (refused[35], refused[434], refused[39], refused[102], refused[37]) == ("9", "2", "0", "99", order_id)
-        assert refused[58].split(":")[0] == code
+    for rejected, code in ((superseded, "SUPERSEDED_CL_ORD_ID"), (off_tick, "PRICE_OFF_TICK")):
+        assert (rejected[35], rejected[434], rejected[39], rejected[102], rejected[37]) == (
+            "9",
+            "2",
+            "0",
+            "99",
+            order_id,
+        )
+        assert rejected[58].split(":")[0] == code
 
 
 def check_ids_and_times(

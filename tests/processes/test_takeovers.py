@@ -95,7 +95,7 @@ def again(frame: bytes, number: int) -> bytes:
     return framed((text + rest[: rest.rindex(b"10=")]).decode().replace("\x01", "|"))
 
 
-async def test_a_second_logon_is_refused_though_it_meets_a_restarted_sequencer_before_the_first_gateway(
+async def test_a_second_logon_is_rejected_though_it_meets_a_restarted_sequencer_before_the_first_gateway(
     scratch: Path,
 ) -> None:
     limit = "\n[limits]\nowner_return_ms = 20_000\n"

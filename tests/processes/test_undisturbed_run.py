@@ -1,4 +1,4 @@
-"""A venue that nothing disturbs: both twins carry the tape, and it is what the input says under any hash seed."""
+"""A venue that nothing disturbs: both replicas carry the tape, and it is what the input says under any hash seed."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ DEADLINE_S = 60
 ORDERS, RATE = 10_000, 2_000
 
 
-async def test_both_twins_fill_their_share_and_the_tape_is_what_the_input_says(scratch: Path) -> None:
+async def test_both_replicas_fill_their_share_and_the_tape_is_what_the_input_says(scratch: Path) -> None:
     program = seeded_program(ORDERS, len(COMP_IDS), 1)
     with running_venue(scratch) as venue:
         await venue.wait_until_open()
@@ -25,7 +25,7 @@ async def test_both_twins_fill_their_share_and_the_tape_is_what_the_input_says(s
         await client.run_rate(program.turns, RATE, DEADLINE_S)
         check_run(client, program)
         await client.close()
-        fills = (await venue.facts("sequencer"))["fills"]
+        fills = (await venue.status("sequencer"))["fills"]
         venue.stop()
         outputs = [assert_audit_holds(CONFIG, venue.data, hash_seed) for hash_seed in ("0", "1")]
     assert outputs[0] == outputs[1]

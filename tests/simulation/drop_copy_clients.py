@@ -22,7 +22,7 @@ class CopyPlace(NamedTuple):
     number: int
 
 
-class CopyClient(FixClient):
+class DropCopyClient(FixClient):
     """A drop-copy session's other end.
 
     `places` are those of the events that it was ever told. `disordered` are copies that came behind later ones of their

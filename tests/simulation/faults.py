@@ -85,7 +85,7 @@ class Faults:
         kind = self._choice.choice(DECODERS)
         pair = [f"{kind}-a", f"{kind}-b"]
         if all(self._venue.processes[name].alive for name in pair):
-            self._hit("killed with its twin", kind)
+            self._hit("killed with its replica", kind)
             self._venue.kill(*pair)
 
     def flip_bit(self) -> None:

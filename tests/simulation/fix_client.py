@@ -15,7 +15,7 @@ from gateway.fix.dictionary.tags import HEARTBEAT, LOGON, RESEND_REQUEST
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, ResendRequested
-from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.session.memory_session import MemorySession
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess
 
@@ -33,7 +33,7 @@ def body_of(fields: Mapping[bytes, bytes]) -> Told:
     return tuple(sorted(item for item in fields.items() if item[0] not in _HEADER))
 
 
-class _Engine(RememberingSession):
+class _Engine(MemorySession):
     """A client's FIX engine. `confirmed` is the last number that it has told the venue to have."""
 
     def __init__(self, name: str, venue: str, reports: frozenset[bytes], confirms: bool, wishes: bytes) -> None:

@@ -47,7 +47,7 @@ class FlippedBits:
     def _look(self, partition: str, stream: str, first: int) -> None:
         sequencer = self._world.running
         assert sequencer is not None
-        assert sequencer.facts is not None
+        assert sequencer.status is not None
         difference = {"partition": partition, "stream": stream, "stream_position": first}
-        if difference not in sequencer.facts()["twin_differences"]:
+        if difference not in sequencer.status()["replica_differences"]:
             self.unnoticed.append(f"{partition} {stream} {first}")

@@ -152,8 +152,8 @@ def _replaced(world: World) -> list[tuple[ModuleType, str, Any]]:
             super().__init__(*arguments)
             running().gateway = self
 
-    async def serve(config: ProcessConfig, facts: Callable[[], Any], *_: object) -> Listener:
-        running().facts = facts
+    async def serve(config: ProcessConfig, status: Callable[[], Any], *_: object) -> Listener:
+        running().status = status
         return Listener(lambda: None)
 
     def verify(_: str, password: bytes) -> bool:

@@ -146,7 +146,7 @@ def unsynced_settled(_: World) -> Iterator[Replacement]:
 
 
 def unheard_alarm(_: World) -> Iterator[Replacement]:
-    """What a copy says behind its twin is absorbed unseen."""
+    """What a copy says behind its replica is absorbed unseen."""
     yield appender, "_compare", lambda *_: None
 
 

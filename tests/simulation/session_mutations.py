@@ -5,18 +5,18 @@ from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import Occasion
+from exchange.records.platform.session_journal import StateChangeReason
 from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from exchange.streams.local import client
 from exchange.streams.local.appender import Appender
 from exchange.streams.local.stream_writer import OwnedWriter
-from gateway.reports.dispatcher import Delivery
+from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.history_reader import ReadBack
-from gateway.reports.replayer import CatchingUp
-from gateway.sessions.acquirer import Taker
-from gateway.sessions.connection_state import SessionPresence
-from gateway.sessions.context import Ownership
-from gateway.sessions.journal import SessionJournal, Standing
+from gateway.reports.replayer import Replayer
+from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.connection_state import SessionConnectionState
+from gateway.sessions.context import OwnedSession
+from gateway.sessions.journal import JournalState, SessionJournal
 from gateway.transport import fix_connection
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
@@ -29,7 +29,7 @@ def forgotten_fence(_: World) -> Iterator[Replacement]:
     def begin_without(self: Appender, *arguments: Any) -> None:
         begin(self, *arguments)
         for stream in self.streams:
-            stream.incarnation = 0
+            stream.fencing_token = 0
 
     def go_on(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
         if not self.numbers_on_from_end and end > self.next:
@@ -48,8 +48,8 @@ def stubborn_owner(_: World) -> Iterator[Replacement]:
 
     def claimed(self: Any, writer: OwnedWriter, answer: Any, kind: Any, fields: Any) -> None:
         if answer is None and kind == client.FrameType.FAILED:
-            self._claim(writer, writer.incarnation + 1, None)
-            writer.incarnation += 1
+            self._claim(writer, writer.fencing_token + 1, None)
+            writer.fencing_token += 1
         else:
             original(self, writer, answer, kind, fields)
 
@@ -58,33 +58,35 @@ def stubborn_owner(_: World) -> Iterator[Replacement]:
 
 def remembered_session(_: World) -> Iterator[Replacement]:
     """A gateway goes on with what it remembers of a session that it has let go."""
-    leave, original = Taker.leave, Taker._standing
-    remembered: dict[tuple[Taker, str], Standing] = {}
+    leave, original = SessionAcquirer.leave, SessionAcquirer._standing
+    remembered: dict[tuple[SessionAcquirer, str], JournalState] = {}
 
-    async def leave_remembering(self: Taker, owned: Ownership, *arguments: Any) -> None:
+    async def leave_remembering(self: SessionAcquirer, owned: OwnedSession, *arguments: Any) -> None:
         await leave(self, owned, *arguments)
         remembered[self, owned.journal_writer.name] = owned.journal.standing
 
-    async def standing(self: Taker, entry: SessionEntry, *arguments: Any) -> tuple[Standing, Occasion]:
+    async def standing(
+        self: SessionAcquirer, entry: SessionEntry, *arguments: Any
+    ) -> tuple[JournalState, StateChangeReason]:
         found = await original(self, entry, *arguments)
         known = remembered.get((self, entry.comp_id))
-        return found if known is None else (known, Occasion.OPENED)
+        return found if known is None else (known, StateChangeReason.OPENED)
 
-    yield Taker, "leave", leave_remembering
-    yield Taker, "_standing", standing
+    yield SessionAcquirer, "leave", leave_remembering
+    yield SessionAcquirer, "_standing", standing
 
 
 def reports_by_partition(_: World) -> Iterator[Replacement]:
     """What a new epoch brings back is taken for new, since it stands behind the cut."""
-    original = Delivery.received
+    original = ReportDispatcher.received
 
-    def received(self: Delivery, run: Any) -> None:
+    def received(self: ReportDispatcher, run: Any) -> None:
         feed = self._feeds.get(run.stream)
         if feed is not None:
             feed.end = min(feed.end, run.first)
         original(self, run)
 
-    yield Delivery, "received", received
+    yield ReportDispatcher, "received", received
 
 
 def half_a_mass_cancel(_: World) -> Iterator[Replacement]:
@@ -93,29 +95,29 @@ def half_a_mass_cancel(_: World) -> Iterator[Replacement]:
     async def nothing(*_: Any) -> None:
         """Nobody looks."""
 
-    yield Taker, "_complete_mass_requests", nothing
+    yield SessionAcquirer, "_complete_mass_requests", nothing
 
 
 def half_a_disconnect(_: World) -> Iterator[Replacement]:
     """Nobody has partitions cancel for a disconnect that others have canceled for."""
-    yield SessionPresence, "_behind", lambda _: []
+    yield SessionConnectionState, "_behind", lambda _: []
 
 
 def no_jump(_: World) -> Iterator[Replacement]:
     """Numbers go on where the journal ends, though its last records may be lost."""
-    yield Taker, "_knows_all", lambda *_: True
+    yield SessionAcquirer, "_knows_all", lambda *_: True
 
 
 def silent_jump(_: World) -> Iterator[Replacement]:
     """What the last owner may have sent under lost numbers is sent as if it were new."""
-    original = Taker._standing
+    original = SessionAcquirer._standing
 
-    async def standing(self: Taker, *arguments: Any) -> tuple[Standing, Occasion]:
+    async def standing(self: SessionAcquirer, *arguments: Any) -> tuple[JournalState, StateChangeReason]:
         found, occasion = await original(self, *arguments)
         found.doubtful.clear()
         return found, occasion
 
-    yield Taker, "_standing", standing
+    yield SessionAcquirer, "_standing", standing
 
 
 def hasty_logon(_: World) -> Iterator[Replacement]:
@@ -150,7 +152,7 @@ def sequenced_twice(_: World) -> Iterator[Replacement]:
     async def nothing(*_: Any) -> list[Any]:
         return []
 
-    yield Taker, "_behind", nothing
+    yield SessionAcquirer, "_behind", nothing
 
 
 def forgetful_journal(_: World) -> Iterator[Replacement]:
@@ -167,9 +169,9 @@ def forgetful_journal(_: World) -> Iterator[Replacement]:
 
 def covered_report(_: World) -> Iterator[Replacement]:
     """A resend covers with a GapFill whatever report a new epoch has not brought back yet."""
-    original = CatchingUp._messages_of
+    original = Replayer._messages_of
 
-    async def messages_of(self: CatchingUp, runs: Any, asked: Any) -> AsyncGenerator[Any, None]:
+    async def messages_of(self: Replayer, runs: Any, asked: Any) -> AsyncGenerator[Any, None]:
         try:
             async for message in original(self, runs, asked):
                 yield message
@@ -185,7 +187,7 @@ def covered_report(_: World) -> Iterator[Replacement]:
             raise _NotBackError
         return [payload for _, payloads in runs for payload in payloads]
 
-    yield CatchingUp, "_messages_of", messages_of
+    yield Replayer, "_messages_of", messages_of
     yield ReadBack, "_stretch_from", stretch_from
 
 

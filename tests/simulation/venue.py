@@ -25,7 +25,7 @@ from exchange.symbol_partition.decoders import DECODERS
 from operations.admin.operator_peer import operator_peer
 from operations.admin.reference_data import publish_reference_data
 from operations.errors import CheckFailedError, UnreachableError
-from tests.simulation.drop_copy_clients import CopyClient
+from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import DATA, planned, simulated_venue
 from tests.simulation.machines import Machine
@@ -74,7 +74,7 @@ class SimulatedVenue:
             if purpose == "order_entry"
         ]
         self.copies = [
-            CopyClient(name, simulated_venue().comp_id, outside.process(name), self._port(purpose))
+            DropCopyClient(name, simulated_venue().comp_id, outside.process(name), self._port(purpose))
             for name, purpose in sessions.items()
             if purpose == "drop_copy"
         ]
@@ -162,7 +162,7 @@ class SimulatedVenue:
 
     def is_caught_up(self) -> bool:
         """Whether all decoders and gateways have read everything, members too, and all that was written is settled."""
-        sequencer = self.processes["sequencer"].facts
+        sequencer = self.processes["sequencer"].status
         gateways = [process.gateway for process in self.processes.values() if process.alive and process.gateway]
         if sequencer is None or len(gateways) < 2:
             return False
@@ -175,11 +175,11 @@ class SimulatedVenue:
         published = [writer for driver in drivers for writer in driver._writers.values()]
         return (
             len(drivers) == 8
-            and all(driver.facts()["position"] == ends[driver.partition] for driver in drivers)
+            and all(driver.status()["position"] == ends[driver.partition] for driver in drivers)
             and all(
-                delivery["position"] == ends[name]
+                dispatcher["position"] == ends[name]
                 for gateway in gateways
-                for name, delivery in gateway.facts()["user_partitions"].items()
+                for name, dispatcher in gateway.status()["user_partitions"].items()
             )
             and not any(writer.retained for writer in published)
             and all(any(_is_served(client, gateway) for gateway in gateways) for client in self.clients)
@@ -194,7 +194,7 @@ class SimulatedVenue:
         """Who waits for what, for whoever must find out why."""
         waiting = {member.name: list(member.unanswered)[:3] for member in self.members if member.unanswered}
         dead = [name for name, process in self.processes.items() if not process.alive]
-        reading = {f"{d.decoder.kind}:{d.partition}": d.facts()["position"] for d in self.drivers()}
+        reading = {f"{d.decoder.kind}:{d.partition}": d.status()["position"] for d in self.drivers()}
         return f"unanswered {waiting}, dead {dead}, read {reading}"
 
     def kill(self, *names: str) -> None:
@@ -215,7 +215,7 @@ class SimulatedVenue:
 
 def _is_served(client: FixClient, gateway: Any) -> bool:
     """Whether a client is on a gateway, is owed nothing, and both know the same numbers."""
-    session = (gateway.copies.sessions if isinstance(client, CopyClient) else gateway.sessions)[client.name]
+    session = (gateway.copies.sessions if isinstance(client, DropCopyClient) else gateway.sessions)[client.name]
     if not session.live or session.owned is None:
         return False
     fix = session.owned.fix

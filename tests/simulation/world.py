@@ -70,7 +70,7 @@ class SimulatedProcess:
         self.ends: dict[End, None] = {}
         self.signals: dict[int, Callable[..., object]] = {}
         self.tasks: list[asyncio.Task[Any]] = []
-        self.facts: Callable[[], dict[str, Any]] | None = None
+        self.status: Callable[[], dict[str, Any]] | None = None
         """What it would answer on its facts socket."""
         self.drivers: list[Any] = []
         """The decoders' drivers that it made."""

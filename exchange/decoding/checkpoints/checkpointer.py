@@ -38,7 +38,7 @@ from exchange.streams.local.client import StreamClient
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 _PORTION_BYTES = 512 * 1024
 """So much of a snapshot is settled before more is published: orders share the disk with it."""
@@ -83,12 +83,12 @@ class Checkpointer:
     async def open(self, version: str, since: End, resume: Callable[[Resumption], None]) -> None:
         """Resume from the latest checkpoint that can be used; where the partition begins when there is none.
 
-        One is refused when it does not verify, and when `resume` raises ValueError: another version has another format.
+        One is rejected when it does not verify, and when `resume` raises ValueError: another version has another format.
 
-        It is this copy's own, so that a twin that is wrong stays alone with it. But where another version ends,
+        It is this copy's own, so that a replica that is wrong stays alone with it. But where another version ends,
         at `since`, that version's state is needed, and whichever copy came so far has it.
 
-        What the states of this `version` were is told as if the copy had never stopped, for its twin tells the same.
+        What the states of this `version` were is told as if the copy had never stopped, for its replica tells the same.
         """
         while True:
             await self._clients[COMMAND].opened(self._names)
@@ -105,25 +105,25 @@ class Checkpointer:
         for named in own:
             if named.version == version:
                 self._remember(cut_of(named).end, named.digest)
-        found = own + await self._newest_of_twins()
+        found = own + await self._newest_of_replicas()
         found.sort(key=lambda named: (min(cut_of(named).end, since), self._is_own(named), cut_of(named).end))
         for named in found[: -1 - CHECKPOINTS_KEPT : -1]:
             try:
                 resume(await self._load(named, version))
                 return
             except ValueError as error:
-                self._log.warning("checkpoint refused", position=cut_of(named).end, reason=reason_of(error))
+                self._log.warning("checkpoint rejected", position=cut_of(named).end, reason=reason_of(error))
         self.latest, self._stored = FROM_START, {}
         resume(FROM_START)
 
     def _is_own(self, named: Checkpoint) -> bool:
         return named.tag == self._copy[2]
 
-    async def _newest_of_twins(self) -> list[Checkpoint]:
+    async def _newest_of_replicas(self) -> list[Checkpoint]:
         *_, streams = await self._clients[COMMAND].state(COMMAND)
         pair = checkpoint_stream(*self._copy[:2], "")
-        twins = [(name, end) for _, name, end, _ in streams if name.startswith(pair) and name != self._names.name]
-        return [named for name, end in twins for named in await self._newest(name, end)]
+        replicas = [(name, end) for _, name, end, _ in streams if name.startswith(pair) and name != self._names.name]
+        return [named for name, end in replicas for named in await self._newest(name, end)]
 
     async def _newest(self, name: str, end: int) -> list[Checkpoint]:
         """The newest checkpoints of one copy, the latest last."""
@@ -134,7 +134,7 @@ class Checkpointer:
                 runs, _ = await self._clients[COMMAND].read_stream(COMMAND, name, position)
             except LogError as error:
                 # The disk has spoiled this one, or what lies beside it: those behind it may be sound.
-                self._log.warning("checkpoint refused", checkpoint=position, reason=reason_of(error))
+                self._log.warning("checkpoint rejected", checkpoint=position, reason=reason_of(error))
                 position = StreamPosition(position + 1)
                 continue
             if not runs:
@@ -147,7 +147,7 @@ class Checkpointer:
         stream = snapshot_stream(named.decoder, named.partition, named.tag)
         contents, parts = await SnapshotReading(self._clients[STATE], stream).parts_of(named)
         self.latest = Resumption(cut_of(named), parts)
-        # What another version has written may be spelled otherwise, and what a twin has written is in its own stream.
+        # What another version has written may be spelled otherwise, and what a replica has written is in its own stream.
         is_known = self._is_own(named) and named.version == version
         self._stored = {part.name: part for part in contents} if is_known else {}
         return self.latest
@@ -252,6 +252,6 @@ class Checkpointer:
         if len(self._digests) > _DIGESTS_KEPT:
             del self._digests[next(iter(self._digests))]
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """The end of the latest checkpoint, and the digests of the newest states by the end they account for."""
         return {"checkpoint": self.latest.cut.end, "digests": list(self._digests.items())}

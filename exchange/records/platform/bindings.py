@@ -19,14 +19,14 @@ class StreamBound(NamedTuple):
 
 
 class StreamOwned(NamedTuple):
-    """From here on a stream has one writer: whoever opened it with this incarnation. Lower ones are refused for ever.
+    """From here on a stream has one writer: whoever opened it with this incarnation. Lower ones are rejected for ever.
 
     `owner` is the process.
     """
 
     kind: int
     number: int
-    incarnation: int
+    fencing_token: int
     owner: str
 
 
@@ -36,9 +36,9 @@ def binding_payload(number: int, name: str) -> bytes:
     return payload
 
 
-def owner_payload(number: int, incarnation: int, owner: str) -> bytes:
+def owner_payload(number: int, fencing_token: int, owner: str) -> bytes:
     """The record that gives a stream to an owner."""
-    payload: bytes = msgpack.packb(StreamOwned(Kind.STREAM_OWNED, number, incarnation, owner))
+    payload: bytes = msgpack.packb(StreamOwned(Kind.STREAM_OWNED, number, fencing_token, owner))
     return payload
 
 

@@ -11,7 +11,7 @@ STREAM = "operator"
 
 
 class PositionQuarantined(NamedTuple):
-    """The record at `position` of `partition` crashes decoders of kind `decoder`: they refuse it unread."""
+    """The record at `position` of `partition` crashes decoders of kind `decoder`: they reject it unread."""
 
     kind: int
     decoder: str

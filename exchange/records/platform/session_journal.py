@@ -17,7 +17,7 @@ Places = Sequence[tuple[str, int]]
 """(stream or partition, position or end) each."""
 
 
-class Occasion(IntEnum):
+class StateChangeReason(IntEnum):
     """Why a SessionState was written."""
 
     OPENED = 1
@@ -49,7 +49,7 @@ class SessionState(NamedTuple):
     clock says.
     `cancels` says that the last presence was one with cancel on disconnect. `mass_requests` are those that have not
     been answered in full, as gateway.sessions.mass_requests gives them, of those that came up to the member's number `asked`.
-    `rendering` is (BeginString, dialect, decimals of a second) of what is sent from here on. `copies` is what a drop
+    `wire_format` is (BeginString, dialect, decimals of a second) of what is sent from here on. `copies` is what a drop
     copy has been sent (gateway.drop_copy.feed_state), empty for others.
     """
 
@@ -70,7 +70,7 @@ class SessionState(NamedTuple):
     obeyed: Places
     cancels: bool
     mass_requests: Sequence[Any]
-    rendering: tuple[str, str, int]
+    wire_format: tuple[str, str, int]
     copies: tuple[Any, ...] = ()
     asked: int = 0
     due: Places = ()

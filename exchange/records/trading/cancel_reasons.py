@@ -3,7 +3,7 @@
 from enum import IntEnum
 
 
-class EndReason(IntEnum):
+class CancelReason(IntEnum):
     """`reason` of OrderCanceled."""
 
     REQUESTED = 1

@@ -15,18 +15,18 @@ GATEWAY_LAPSE_TICKS = 30
 """Ticks without a GatewayAlive after which a gateway counts as dead, and its sessions as disconnected: 3 seconds."""
 
 
-class SessionPresent(NamedTuple):
+class SessionConnected(NamedTuple):
     """A session has logged on at `gateway`: what was to be canceled for an earlier presence is not, if it still lives.
 
-    `incarnation` counts from 1 and grows with each presence of the session, `life` with each start of the gateway.
-    `cancels`: if the presence ends, and no SessionGone says that it should, the session's orders are canceled
+    `fencing_token` counts from 1 and grows with each presence of the session, `life` with each start of the gateway.
+    `cancels`: if the presence ends, and no SessionDisconnected says that it should, the session's orders are canceled
     `grace_ticks` later, those good till cancel only with `good_till_cancel`.
     """
 
     kind: int
     session_epoch: int
     msg_seq_num: int
-    incarnation: int
+    fencing_token: int
     gateway: str
     life: int
     cancels: bool
@@ -34,13 +34,13 @@ class SessionPresent(NamedTuple):
     good_till_cancel: bool
 
 
-class SessionGone(NamedTuple):
-    """The presence `incarnation` has ended. `cancels` False: as it should, so that its orders stay."""
+class SessionDisconnected(NamedTuple):
+    """The presence `fencing_token` has ended. `cancels` False: as it should, so that its orders stay."""
 
     kind: int
     session_epoch: int
     msg_seq_num: int
-    incarnation: int
+    fencing_token: int
     cancels: bool
 
 
@@ -52,7 +52,7 @@ class GatewayAlive(NamedTuple):
 
 
 class DisconnectCompleted(NamedTuple):
-    """Another partition has canceled for the disconnect of the presence `incarnation`: so must this one.
+    """Another partition has canceled for the disconnect of the presence `fencing_token`: so must this one.
 
     What the session entered under later presences is not touched.
     """
@@ -60,30 +60,32 @@ class DisconnectCompleted(NamedTuple):
     kind: int
     session_epoch: int
     msg_seq_num: int
-    incarnation: int
+    fencing_token: int
     good_till_cancel: bool
 
 
-def session_present(
+def session_connected(
     session_epoch: int,
     msg_seq_num: int,
-    incarnation: int,
+    fencing_token: int,
     gateway: str,
     life: int,
     cancels: bool,
     grace_ticks: int,
     good_till_cancel: bool = False,
-) -> SessionPresent:
-    """A SessionPresent with its kind filled in."""
-    return SessionPresent(
-        Kind.SESSION_PRESENT, session_epoch, msg_seq_num, incarnation, gateway, life, cancels, grace_ticks,
+) -> SessionConnected:
+    """A SessionConnected with its kind filled in."""
+    return SessionConnected(
+        Kind.SESSION_CONNECTED, session_epoch, msg_seq_num, fencing_token, gateway, life, cancels, grace_ticks,
         good_till_cancel,
     )  # fmt: skip
 
 
-def session_gone(session_epoch: int, msg_seq_num: int, incarnation: int, cancels: bool) -> SessionGone:
-    """A SessionGone with its kind filled in."""
-    return SessionGone(Kind.SESSION_GONE, session_epoch, msg_seq_num, incarnation, cancels)
+def session_disconnected(
+    session_epoch: int, msg_seq_num: int, fencing_token: int, cancels: bool
+) -> SessionDisconnected:
+    """A SessionDisconnected with its kind filled in."""
+    return SessionDisconnected(Kind.SESSION_DISCONNECTED, session_epoch, msg_seq_num, fencing_token, cancels)
 
 
 def gateway_alive(life: int) -> GatewayAlive:
@@ -92,10 +94,10 @@ def gateway_alive(life: int) -> GatewayAlive:
 
 
 def disconnect_completed(
-    session_epoch: int, msg_seq_num: int, incarnation: int, good_till_cancel: bool
+    session_epoch: int, msg_seq_num: int, fencing_token: int, good_till_cancel: bool
 ) -> DisconnectCompleted:
     """A DisconnectCompleted with its kind filled in."""
-    return DisconnectCompleted(Kind.DISCONNECT_COMPLETED, session_epoch, msg_seq_num, incarnation, good_till_cancel)
+    return DisconnectCompleted(Kind.DISCONNECT_COMPLETED, session_epoch, msg_seq_num, fencing_token, good_till_cancel)
 
 
 def gateway_stream(gateway: str) -> str:

@@ -9,7 +9,7 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 from exchange.records.kinds import Kind
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 
 NO_ORDER = -1
 """An order position that no order has: of an id that never named one, or of an OrderID(37) of no known form."""
@@ -19,7 +19,7 @@ def is_request(fields: tuple[Any, ...]) -> bool:
     """Whether a record of an order stream is a member's message, and not one that the gateway has written by itself."""
     if fields[0] == Kind.MASS_STATUS_REQUEST and fields[4] == MassScope.AT_LOGON:
         return False
-    return Kind.SENT_AGAIN <= int(fields[0]) < Kind.INSTRUMENT_ADDED
+    return Kind.POSS_DUP_REQUEST <= int(fields[0]) < Kind.INSTRUMENT_ADDED
 
 
 class Side(IntEnum):
@@ -38,7 +38,7 @@ SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F
 """Every Side(54) of FIX 4.4, keyed by the integer stored in records. Rejects echo unsupported sides too."""
 
 
-class OrderState(IntEnum):
+class OrdStatus(IntEnum):
     """FIX OrdStatus(39), whose characters are hexadecimal digits here."""
 
     NEW = 0
@@ -150,10 +150,10 @@ class StatusRequest(NamedTuple):
     side: int
 
 
-class UnacceptableOrder(NamedTuple):
-    """A NewOrderSingle(D) that the gateway could not route or convert; the matcher refuses it with `refusal`.
+class InvalidOrder(NamedTuple):
+    """A NewOrderSingle(D) that the gateway could not route or convert; the matcher rejects it with `reject_reason`.
 
-    Written to the session's home symbol partition, so that the refusal has ids, a copy and an audit.
+    Written to the session's home symbol partition, so that the rejection has ids, a copy and an audit.
     `symbol` and `detail` are the message's own text.
     """
 
@@ -164,12 +164,12 @@ class UnacceptableOrder(NamedTuple):
     account: str | None
     symbol: str
     side: int
-    refusal: int
+    reject_reason: int
     detail: str
 
 
-class UnacceptableRequest(NamedTuple):
-    """A request on an order that could not be routed or converted; the matcher refuses it with `refusal`.
+class InvalidRequest(NamedTuple):
+    """A request on an order that could not be routed or converted; the matcher rejects it with `reject_reason`.
 
     Written to its symbol's partition if there is one, so that the answer has the order's state, else to the home one.
     Names its order as a CancelOrder does; `symbol` and `detail` are the message's own text.
@@ -183,17 +183,17 @@ class UnacceptableRequest(NamedTuple):
     order_position: int | None
     symbol: str
     side: int
-    refusal: int
+    reject_reason: int
     detail: str
 
 
-class UnacceptableCancel(UnacceptableRequest):
+class InvalidCancel(InvalidRequest):
     """An OrderCancelRequest(F)."""
 
     __slots__ = ()
 
 
-class UnacceptableReplace(UnacceptableRequest):
+class InvalidReplace(InvalidRequest):
     """An OrderCancelReplaceRequest(G)."""
 
     __slots__ = ()
@@ -202,9 +202,9 @@ class UnacceptableReplace(UnacceptableRequest):
 class MassRequest(NamedTuple):
     """A request on many orders: the same record in each of `targets`, the symbol partitions that are to answer it.
 
-    `request_id` is given back. `scope` is what 530 or 585 said: a MassScope, or what is refused. `symbol` and `side`
+    `request_id` is given back. `scope` is what 530 or 585 said: a MassScope, or what is rejected. `symbol` and `side`
     narrow it. `whole_participant` says that the orders of all the participant's sessions are meant, not only those that
-    this session entered. With a `refusal` the gateway has found what is wrong, and the home partition refuses it.
+    this session entered. With a `reject_reason` the gateway has found what is wrong, and the home partition rejects it.
     """
 
     kind: int
@@ -216,7 +216,7 @@ class MassRequest(NamedTuple):
     side: int | None
     whole_participant: bool
     targets: tuple[str, ...]
-    refusal: int | None
+    reject_reason: int | None
     detail: str
 
 
@@ -232,7 +232,7 @@ class MassStatusRequest(MassRequest):
     __slots__ = ()
 
 
-class ScopedQuestion(NamedTuple):
+class ScopedStatusRequest(NamedTuple):
     """What a drop copy asks that does not have the whole participant: answered as if it had no other orders than these.
 
     They name one of `accounts`, or one of `sessions` entered them. `question` is the payload of a StatusRequest or of
@@ -247,12 +247,12 @@ class ScopedQuestion(NamedTuple):
     question: bytes
 
 
-class SentAgain(NamedTuple):
+class PossDupRequest(NamedTuple):
     """A new order or a replacement of which the member says that it has sent it before, or may have.
 
     `request` are the fields of the record that it would be otherwise; its ClOrdID, account and symbol stand here too.
     By the member's clock it was `first_sent` and now `sent_again`, in nanoseconds UTC; `first_sent` is None for what it
-    does not know to have sent. A request first sent longer than `stale_after` nanoseconds before is refused; 0: none
+    does not know to have sent. A request first sent longer than `stale_after` nanoseconds before is rejected; 0: none
     is. `may_be_known` is PossResend(97)=Y.
     """
 
@@ -339,23 +339,23 @@ def status_request(
     )
 
 
-def unacceptable_order(
+def invalid_order(
     session_epoch: int,
     msg_seq_num: int,
     cl_ord_id: str,
     account: str | None,
     symbol: str,
     side: int,
-    refusal: Refusal,
+    reject_reason: RejectReason,
     detail: str,
-) -> UnacceptableOrder:
-    """An UnacceptableOrder with its kind filled in."""
-    return UnacceptableOrder(
-        Kind.UNACCEPTABLE_ORDER, session_epoch, msg_seq_num, cl_ord_id, account, symbol, side, int(refusal), detail
+) -> InvalidOrder:
+    """An InvalidOrder with its kind filled in."""
+    return InvalidOrder(
+        Kind.INVALID_ORDER, session_epoch, msg_seq_num, cl_ord_id, account, symbol, side, int(reject_reason), detail
     )
 
 
-def unacceptable_cancel(
+def invalid_cancel(
     session_epoch: int,
     msg_seq_num: int,
     cl_ord_id: str,
@@ -363,17 +363,17 @@ def unacceptable_cancel(
     order_position: int | None,
     symbol: str,
     side: int,
-    refusal: Refusal,
+    reject_reason: RejectReason,
     detail: str,
-) -> UnacceptableCancel:
-    """An UnacceptableCancel with its kind filled in."""
-    return UnacceptableCancel(
-        Kind.UNACCEPTABLE_CANCEL, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
-        int(refusal), detail,
+) -> InvalidCancel:
+    """An InvalidCancel with its kind filled in."""
+    return InvalidCancel(
+        Kind.INVALID_CANCEL, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
+        int(reject_reason), detail,
     )  # fmt: skip
 
 
-def unacceptable_replace(
+def invalid_replace(
     session_epoch: int,
     msg_seq_num: int,
     cl_ord_id: str,
@@ -381,13 +381,13 @@ def unacceptable_replace(
     order_position: int | None,
     symbol: str,
     side: int,
-    refusal: Refusal,
+    reject_reason: RejectReason,
     detail: str,
-) -> UnacceptableReplace:
-    """An UnacceptableReplace with its kind filled in."""
-    return UnacceptableReplace(
-        Kind.UNACCEPTABLE_REPLACE, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
-        int(refusal), detail,
+) -> InvalidReplace:
+    """An InvalidReplace with its kind filled in."""
+    return InvalidReplace(
+        Kind.INVALID_REPLACE, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
+        int(reject_reason), detail,
     )  # fmt: skip
 
 
@@ -400,13 +400,13 @@ def mass_cancel(
     side: int | None,
     whole_participant: bool,
     targets: tuple[str, ...],
-    refusal: Refusal | None = None,
+    reject_reason: RejectReason | None = None,
     detail: str = "",
 ) -> MassCancel:
     """A MassCancel with its kind filled in."""
     return MassCancel(
         Kind.MASS_CANCEL, session_epoch, msg_seq_num, cl_ord_id, scope, symbol, side, whole_participant, targets,
-        refusal, detail,
+        reject_reason, detail,
     )  # fmt: skip
 
 
@@ -419,21 +419,21 @@ def mass_status_request(
     side: int | None,
     whole_participant: bool,
     targets: tuple[str, ...],
-    refusal: Refusal | None = None,
+    reject_reason: RejectReason | None = None,
     detail: str = "",
 ) -> MassStatusRequest:
     """A MassStatusRequest with its kind filled in."""
     return MassStatusRequest(
         Kind.MASS_STATUS_REQUEST, session_epoch, msg_seq_num, request_id, scope, symbol, side, whole_participant,
-        targets, refusal, detail,
+        targets, reject_reason, detail,
     )  # fmt: skip
 
 
-def scoped_question(
+def scoped_status_request(
     session_epoch: int, msg_seq_num: int, accounts: tuple[str, ...], sessions: tuple[str, ...], question: bytes
-) -> ScopedQuestion:
-    """A ScopedQuestion with its kind filled in."""
-    return ScopedQuestion(Kind.SCOPED_QUESTION, session_epoch, msg_seq_num, accounts, sessions, question)
+) -> ScopedStatusRequest:
+    """A ScopedStatusRequest with its kind filled in."""
+    return ScopedStatusRequest(Kind.SCOPED_STATUS_REQUEST, session_epoch, msg_seq_num, accounts, sessions, question)
 
 
 def sent_again(
@@ -444,11 +444,11 @@ def sent_again(
     stale_after: int,
     may_be_known: bool,
     request: tuple[Any, ...],
-) -> SentAgain:
-    """A SentAgain with its kind and the head of its request filled in."""
+) -> PossDupRequest:
+    """A PossDupRequest with its kind and the head of its request filled in."""
     _, session_epoch, msg_seq_num, cl_ord_id = request[:4]
-    return SentAgain(
-        Kind.SENT_AGAIN, session_epoch, msg_seq_num, cl_ord_id, account, symbol, first_sent, sent_again, stale_after,
+    return PossDupRequest(
+        Kind.POSS_DUP_REQUEST, session_epoch, msg_seq_num, cl_ord_id, account, symbol, first_sent, sent_again, stale_after,
         may_be_known, request,
     )  # fmt: skip
 

@@ -76,7 +76,7 @@ class SessionOptions(NamedTuple):
     second in what it is sent; None: as many as the version has. `ignored_tags` may stand where FIX does not have them.
     `sequence_reset`: the client may set its numbers by SequenceReset in reset mode. It is told of a scheduled reset
     `reset_notice_s` seconds before; 0: not at all. With `password_change` a Logon may bring a NewPassword(925). Orders
-    and replacements that come again more than `stale_after_s` seconds after they were first sent are refused; 0: none
+    and replacements that come again more than `stale_after_s` seconds after they were first sent are rejected; 0: none
     are. `orders_at_logon`: each Logon is followed by the state of the session's live orders.
     """
 
@@ -155,7 +155,7 @@ Owned = tuple[str, str]
 """An account, a session or a projection, and the participant that it belongs to, or whose streams it reads."""
 
 
-class CopyScopeSet(NamedTuple):
+class DropCopyScopeSet(NamedTuple):
     """What the drop-copy session `session` is sent from here on: what concerns any of those named.
 
     It is read where `projections` have it, each of one participant's streams; without any, in the user streams.
@@ -231,7 +231,7 @@ def account_added(account: str, participant: str, who: str = CONFIG, why: str = 
     return AccountAdded(Kind.ACCOUNT_ADDED, account, participant, who, why)
 
 
-def copy_scope_set(
+def drop_copy_scope_set(
     session: str,
     participants: tuple[str, ...],
     accounts: tuple[Owned, ...],
@@ -239,9 +239,9 @@ def copy_scope_set(
     who: str,
     why: str,
     projections: tuple[Owned, ...] = (),
-) -> CopyScopeSet:
-    """A CopyScopeSet with its kind filled in."""
-    return CopyScopeSet(Kind.COPY_SCOPE_SET, session, participants, accounts, sessions, who, why, projections)
+) -> DropCopyScopeSet:
+    """A DropCopyScopeSet with its kind filled in."""
+    return DropCopyScopeSet(Kind.DROP_COPY_SCOPE_SET, session, participants, accounts, sessions, who, why, projections)
 
 
 def reset_schedule_set(schedule: str, who: str = CONFIG, why: str = "") -> ResetScheduleSet:

@@ -1,4 +1,4 @@
-"""Why a request of a member, or a command of the operator, is refused: a closed list (architecture, rule 10).
+"""Why a request of a member, or a command of the operator, is rejected: a closed list (architecture, rule 10).
 
 It is in order of precedence: when several hold, the first is given. Names travel to members at the front of Text(58).
 """
@@ -6,7 +6,7 @@ It is in order of precedence: when several hold, the first is given. Names trave
 from enum import IntEnum
 
 
-class Refusal(IntEnum):
+class RejectReason(IntEnum):
     """Numbers are written into records and never change meaning; the order of members is the precedence."""
 
     QUARANTINED = 50
@@ -20,7 +20,7 @@ class Refusal(IntEnum):
     UNKNOWN_PARTICIPANT = 1
     """The participant is not in this partition's reference data."""
     DUPLICATE_CL_ORD_ID = 2
-    """ClOrdID(11) names a live order of this participant, or one of the remembered ended or refused ones."""
+    """ClOrdID(11) names a live order of this participant, or one of the remembered ended or rejected ones."""
     LATE_ORDER = 54
     """The request was sequenced more than `stall_timeout_ms` after the gateway received it."""
     STALE_ORDER = 15
@@ -69,6 +69,6 @@ class Refusal(IntEnum):
     """A command of the operator finds what it asks for done already."""
 
 
-REFUSED_AT_THE_GATE = frozenset((Refusal.THROTTLED, Refusal.NOT_ENTITLED, Refusal.GATE_CLOSED))
+REJECTED_AT_THE_GATE = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
 """What a gateway decides at its own moment, and would decide otherwise at another. Nothing of the request counts: its
 ClOrdID is not used up."""

@@ -13,7 +13,7 @@ from exchange.records.kinds import Kind
 Route = bytes
 """The header fields of whatever answers, as FIX has them: `57=DESK-1` and SOH. Empty for none."""
 
-_SCOPED_QUESTION = int(Kind.SCOPED_QUESTION)
+_SCOPED_QUESTION = int(Kind.SCOPED_STATUS_REQUEST)
 # How msgpack begins an array of less than 16 fields, and one of more, whose number has two bytes.
 _FIX_ARRAY, _ARRAY_16, _MANY_FIELDS = 0x90, 0xDC, 3
 

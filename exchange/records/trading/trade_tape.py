@@ -40,8 +40,8 @@ class OrderAccepted(NamedTuple):
     price: int | None
 
 
-class OrderRefused(NamedTuple):
-    """An order was not taken. Its position is the cause's own: a refused order has an id too.
+class OrderRejected(NamedTuple):
+    """An order was not taken. Its position is the cause's own: a rejected order has an id too.
 
     `units` and the terms that need them, from `order_type` to `price`, are None where the gateway could not convert the
     order, or the partition does not have the symbol.
@@ -64,7 +64,7 @@ class OrderRefused(NamedTuple):
     time_in_force: int | None
     quantity: int | None
     price: int | None
-    refusal: int
+    reject_reason: int
     detail: str
 
 
@@ -142,10 +142,10 @@ class OrderCanceled(NamedTuple):
     reason: int
 
 
-class RequestRefused(NamedTuple):
+class RequestRejected(NamedTuple):
     """A request on an order changed nothing.
 
-    `order_position`, `order_state`, an OrderState, and `account` are the order's, and None when it is not known.
+    `order_position`, `ord_status`, an OrdStatus, and `account` are the order's, and None when it is not known.
     """
 
     kind: int
@@ -159,19 +159,19 @@ class RequestRefused(NamedTuple):
     cl_ord_id: str
     orig_cl_ord_id: str
     order_position: int | None
-    order_state: int | None
+    ord_status: int | None
     account: str | None
-    refusal: int
+    reject_reason: int
     detail: str
 
 
-class CancelRefused(RequestRefused):
+class CancelRejected(RequestRejected):
     """A cancel changed nothing."""
 
     __slots__ = ()
 
 
-class ReplaceRefused(RequestRefused):
+class ReplaceRejected(RequestRejected):
     """A replacement changed nothing."""
 
     __slots__ = ()
@@ -264,7 +264,7 @@ class OrderRestated(NamedTuple):
 class OrderStatus(NamedTuple):
     """What a member asked about an order; nothing has changed. `session` asked.
 
-    `order_state` is an OrderState; `cl_ord_id` is the latest that the order has. `request_id` is the request's own
+    `ord_status` is an OrdStatus; `cl_ord_id` is the latest that the order has. `request_id` is the request's own
     OrdStatusReqID(790).
     """
 
@@ -290,7 +290,7 @@ class OrderStatus(NamedTuple):
     cumulative: int
     leaves: int
     notional: Notional
-    order_state: int
+    ord_status: int
 
 
 class StatusUnknown(NamedTuple):
@@ -308,7 +308,7 @@ class StatusUnknown(NamedTuple):
     cl_ord_id: str
     symbol: str
     side: int
-    refusal: int
+    reject_reason: int
 
 
 class OrderListed(OrderStatus):
@@ -339,7 +339,7 @@ class MassAnswer(NamedTuple):
     whole_participant: bool
     targets: tuple[str, ...]
     orders: int
-    refusal: int | None
+    reject_reason: int | None
     detail: str
 
 
@@ -349,16 +349,16 @@ class MassCanceled(MassAnswer):
     __slots__ = ()
 
 
-class MassStatusTold(MassAnswer):
+class MassStatusReported(MassAnswer):
     """The answer to a MassStatusRequest."""
 
     __slots__ = ()
 
 
-class PresenceTold(NamedTuple):
+class ConnectionStateReported(NamedTuple):
     """What this partition makes of a session's presence: the answer to each record about it, and said when it cancels.
 
-    `incarnation` is the latest presence that the session has had here. `canceled_for` is the latest for whose
+    `fencing_token` is the latest presence that the session has had here. `canceled_for` is the latest for whose
     disconnect its orders were canceled here, 0 for none; `good_till_cancel` says whether such orders went, too.
     """
 
@@ -368,7 +368,7 @@ class PresenceTold(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    incarnation: int
+    fencing_token: int
     canceled_for: int
     good_till_cancel: bool
 
@@ -384,18 +384,18 @@ class InstrumentStateChanged(NamedTuple):
     halted: bool
 
 
-class CommandRefused(NamedTuple):
-    """A command of the operator changed nothing; `refusal` says why."""
+class CommandRejected(NamedTuple):
+    """A command of the operator changed nothing; `reject_reason` says why."""
 
     kind: int
     cause: int
     ordinal: int
     transact_time: int
-    refusal: int
+    reject_reason: int
     detail: str
 
 
-class InputRefused(NamedTuple):
+class InputRejected(NamedTuple):
     """A record in an order stream was none that a gateway writes. Nobody is told but the tape's readers."""
 
     kind: int

@@ -11,7 +11,7 @@ from exchange.records.codec import Notional
 from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import Units
 
-EVERYBODY = "*"
+ALL_PARTICIPANTS = "*"
 """In the place of a participant, whose name it cannot be: the stream of what concerns all of a user partition."""
 
 
@@ -50,7 +50,7 @@ class Fill(NamedTuple):
     trade_number: int
 
 
-class Beacon(NamedTuple):
+class FeedHeartbeat(NamedTuple):
     """A matcher heartbeat, seen downstream: everything below `symbol_position` has been delivered.
 
     `sequencing_time` is that of the clock tick which the matcher acknowledged.
@@ -75,9 +75,9 @@ class NotDelivered(NamedTuple):
     symbol_position: int
 
 
-def beacon(tick: int, symbol_position: int, sequencing_time: int) -> Beacon:
+def beacon(tick: int, symbol_position: int, sequencing_time: int) -> FeedHeartbeat:
     """A Beacon with its kind filled in."""
-    return Beacon(Kind.BEACON, tick, symbol_position, sequencing_time)
+    return FeedHeartbeat(Kind.FEED_HEARTBEAT, tick, symbol_position, sequencing_time)
 
 
 def not_delivered(symbol_position: int) -> NotDelivered:
@@ -94,4 +94,4 @@ def tick_stream(stream: str) -> str:
     """Where the ticks stand that belong to a participant's stream: `sym-1/*/desk` for `sym-1/ACME/desk`."""
     symbol_partition, _, rest = stream.partition("/")
     _, slash, projection = rest.partition("/")
-    return user_stream(symbol_partition, f"{EVERYBODY}{slash}{projection}")
+    return user_stream(symbol_partition, f"{ALL_PARTICIPANTS}{slash}{projection}")

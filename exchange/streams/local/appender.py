@@ -39,18 +39,18 @@ Writer = object
 class Stream:
     """A stream of a live partition. `writers` maps each replica tag (None: untagged) to who writes under it.
 
-    `incarnation` is that of its owner (0: it never had one), whose claim stands once everything below `owned_from` is
+    `fencing_token` is that of its owner (0: it never had one), whose claim stands once everything below `owned_from` is
     settled; an owner that has `yielded` writes on until somebody else claims the stream.
 
     `checksums` are those of the newest runs that filled it, (record count, CRC) by first position; `differing_at` is
-    the first position of the first run that a twin published with other bytes.
+    the first position of the first run that a replica published with other bytes.
     """
 
     name: str
     number: int
     end: StreamEnd
     settled: StreamEnd
-    incarnation: int = 0
+    fencing_token: int = 0
     owned_from: End = End(0)
     yielded: bool = False
     writers: dict[str | None, Writer] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class Stream:
 
 
 class Gap(NamedTuple):
-    """A run published beyond the end of its stream: refused, nothing written."""
+    """A run published beyond the end of its stream: rejected, nothing written."""
 
     stream: Stream
     first: StreamPosition
@@ -177,7 +177,7 @@ class Appender:
         self.recent = RecentBlocks(recent_bytes, table.end)
         self._streams_limit = streams_limit
         self.streams = [
-            Stream(stream.name, stream.number, stream.end, stream.end, stream.incarnation)
+            Stream(stream.name, stream.number, stream.end, stream.end, stream.fencing_token)
             for stream in sorted(table.streams.values(), key=lambda stream: stream.number)
         ]
         self._by_name = {stream.name: stream for stream in self.streams}
@@ -214,12 +214,12 @@ class Appender:
         self._by_name[name] = stream
         return stream
 
-    def record_owner(self, stream: Stream, incarnation: int, owner: str, now: Nanoseconds) -> None:
+    def record_owner(self, stream: Stream, fencing_token: int, owner: str, now: Nanoseconds) -> None:
         """Write down who has a stream from here on."""
         bindings = self.streams[BINDING_NUMBER]
-        payload = owner_payload(stream.number, incarnation, owner)
+        payload = owner_payload(stream.number, fencing_token, owner)
         self._fill(bindings, make_run(BINDING_NUMBER, StreamPosition(bindings.end), now, [payload]))
-        stream.incarnation, stream.owned_from = incarnation, self.end
+        stream.fencing_token, stream.owned_from = fencing_token, self.end
 
     def publish(self, stream: Stream, tag: str | None, run: Run) -> Gap | None:
         """Apply the positional rule to a run and append what fills."""
@@ -288,7 +288,7 @@ class Appender:
 def _compare(stream: Stream, run: Run, absorbed: int) -> None:
     """The cheap alarm of a pair: a run absorbed whole must have the bytes of the run that filled its place.
 
-    Twins publish once per input block, so their runs have the same bounds; a run with other bounds is not compared.
+    Replicas publish once per input block, so their runs have the same bounds; a run with other bounds is not compared.
     """
     if not absorbed:
         stream.checksums[run.first] = (run.record_count, zlib.crc32(memoryview(run.data)[RUN_HEADER_SIZE:]))

@@ -24,7 +24,7 @@ from exchange.streams.local.protocol.wire import (
     ISSUE,
     PROTOCOL_VERSION,
     RECORDS_BODY,
-    ClaimRefusal,
+    ClaimRejectReason,
     FrameSplitter,
     FrameType,
     ProtocolError,
@@ -46,21 +46,21 @@ _LAST_RETRY_S = 0.1
 _REOPEN_S = 0.1
 _LAST_WORDS_S = 2.0
 _Answer = TypeVar("_Answer")
-_Claimed = asyncio.Future[tuple[ClaimRefusal, str] | None]
-_CLAIM_REFUSALS = frozenset(map(str, ClaimRefusal))
+_Claimed = asyncio.Future[tuple[ClaimRejectReason, str] | None]
+_CLAIM_REJECTIONS = frozenset(map(str, ClaimRejectReason))
 log = logger()
 
 
 class StreamClientError(Exception):
-    """The sequencer refused what this process cannot do without, in one line."""
+    """The sequencer rejected what this process cannot do without, in one line."""
 
 
-class ClaimRefusedError(Exception):
-    """A stream could not be taken over; `refusal` says why."""
+class ClaimRejectedError(Exception):
+    """A stream could not be taken over; `reject_reason` says why."""
 
-    def __init__(self, refusal: ClaimRefusal, reason: str) -> None:
+    def __init__(self, reject_reason: ClaimRejectReason, reason: str) -> None:
         super().__init__(reason)
-        self.refusal = refusal
+        self.reject_reason = reject_reason
 
 
 class Reader(Protocol):
@@ -135,7 +135,7 @@ class StreamClient(asyncio.Protocol):
             FrameType.DISPOSSESSED: self._dispossessed,
             FrameType.WANTED: self._wanted,
             FrameType.GAP: self._gap,
-            FrameType.REFUSED: self._refused,
+            FrameType.REJECTED: self._rejected,
         }
 
     # --- what the process asks for
@@ -193,14 +193,14 @@ class StreamClient(asyncio.Protocol):
         self,
         partition: str,
         stream: str,
-        incarnation: int = ISSUE,
+        fencing_token: int = ISSUE,
         acknowledged: bool = False,
         is_wanted: bool = False,
     ) -> OwnedWriter:
         """Take a stream over, and write on from its end: everything before is settled by then.
 
         One that somebody else has is told so if it `is_wanted`, and may find that it has no use for the stream.
-        Outlives a sequencer. Raises ClaimRefusedError when somebody else has the stream. What is refused for another
+        Outlives a sequencer. Raises ClaimRejectedError when somebody else has the stream. What is rejected for another
         reason ends the process, as with `writer`.
         """
         former = self._writers.get((partition, stream))
@@ -212,7 +212,7 @@ class StreamClient(asyncio.Protocol):
                 await asyncio.sleep(_FIRST_RETRY_S)
                 continue
             answer: _Claimed = self._loop.create_future()
-            self._claim(writer, incarnation, answer, is_wanted)
+            self._claim(writer, fencing_token, answer, is_wanted)
             assert self._lost is not None
             try:
                 await asyncio.wait((answer, self._lost), return_when=asyncio.FIRST_COMPLETED)
@@ -220,9 +220,9 @@ class StreamClient(asyncio.Protocol):
                 answer.cancel()  # whoever abandons a claim gives it up
                 raise
             if answer.done():
-                refused = answer.result()
-                if refused is not None:
-                    raise ClaimRefusedError(*refused)
+                rejected = answer.result()
+                if rejected is not None:
+                    raise ClaimRejectedError(*rejected)
                 return writer
 
     async def finished(self, writer: OwnedWriter) -> None:
@@ -254,13 +254,15 @@ class StreamClient(asyncio.Protocol):
     async def settled(self, writer: StreamWriter) -> None:
         """Wait until everything that this writer has staged by now is settled.
 
-        Raises ClaimRefusedError when the stream has another owner by now: then nobody here knows what became of it.
+        Raises ClaimRejectedError when the stream has another owner by now: then nobody here knows what became of it.
         """
         end = writer.next
         while writer.settled < end and not _is_lost(writer):
             await self._progress_made()
         if _is_lost(writer):
-            raise ClaimRefusedError(ClaimRefusal.FENCED, f"{writer.partition} {writer.name} has another owner by now")
+            raise ClaimRejectedError(
+                ClaimRejectReason.FENCED, f"{writer.partition} {writer.name} has another owner by now"
+            )
 
     async def _progress_made(self) -> None:
         if self._progress_told is None:
@@ -281,7 +283,7 @@ class StreamClient(asyncio.Protocol):
 
         ConnectionError when the sequencer is away; HistoryRemovedError when `first` was removed by retention, LogError
         when it is damaged, RecordsLostError once the operator has accepted the loss;
-        StreamClientError when the sequencer refuses.
+        StreamClientError when the sequencer rejects.
         """
         kind, body = await self._ask(FrameType.READ, partition, stream, first, most)
         if kind == FrameType.FAILED and body[1] == HISTORY_REMOVED:
@@ -431,8 +433,8 @@ class StreamClient(asyncio.Protocol):
                 if writer.partition not in before:
                     self._open(writer)
 
-    def _refused(self, body: bytes) -> None:
-        raise StreamClientError(f"the sequencer refused this process: {control_fields(body, 1)[0]}")
+    def _rejected(self, body: bytes) -> None:
+        raise StreamClientError(f"the sequencer rejected this process: {control_fields(body, 1)[0]}")
 
     def _answer(self, kind: FrameType, body: bytes) -> None:
         fields = control_fields(body, 2)
@@ -510,24 +512,24 @@ class StreamClient(asyncio.Protocol):
             assert self._transport is not None
             self._transport.write(control_frame(FrameType.RETURNED))
 
-    def _claim(self, writer: OwnedWriter, incarnation: int, answer: _Claimed | None, is_wanted: bool = False) -> None:
+    def _claim(self, writer: OwnedWriter, fencing_token: int, answer: _Claimed | None, is_wanted: bool = False) -> None:
         """Claim a stream; an answer that nobody waits for is that of an owner who comes back."""
         assert self._transport is not None
         request = self._request()
         self._waiting[request] = lambda kind, fields: self._claimed(writer, answer, kind, fields)
-        fields = request, writer.partition, writer.name, incarnation, writer.acknowledged, is_wanted
+        fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted
         self._transport.write(control_frame(FrameType.OWN, *fields))
 
     def _claimed(self, writer: OwnedWriter, answer: _Claimed | None, kind: FrameType, fields: Any) -> None:
         if kind == FrameType.FAILED:
-            if fields[1] not in _CLAIM_REFUSALS:
+            if fields[1] not in _CLAIM_REJECTIONS:
                 raise StreamClientError(fields[2])
             if answer is None:
                 self._lose(writer)
             elif not answer.done():
-                answer.set_result((ClaimRefusal(fields[1]), fields[2]))
+                answer.set_result((ClaimRejectReason(fields[1]), fields[2]))
             return
-        _, number, _, end, settled, writer.incarnation = fields
+        _, number, _, end, settled, writer.fencing_token = fields
         self._writers[writer.partition, writer.name] = writer
         self._open_writers[self._partitions[writer.partition][0], number] = writer
         writer.opened(number, end, settled)
@@ -569,14 +571,14 @@ class StreamClient(asyncio.Protocol):
     def _write_yield(self, writer: OwnedWriter) -> None:
         assert self._transport is not None
         partition = self._partitions[writer.partition][0]
-        self._transport.write(control_frame(FrameType.YIELD, partition, writer.number, writer.incarnation))
+        self._transport.write(control_frame(FrameType.YIELD, partition, writer.number, writer.fencing_token))
 
     def _open(self, writer: StreamWriter) -> None:
         if self._transport is None or writer.partition not in self._partitions:
             return
         if isinstance(writer, OwnedWriter):
             if not writer.lost:
-                self._claim(writer, writer.incarnation, None)
+                self._claim(writer, writer.fencing_token, None)
             return
         request = self._request()
         self._waiting[request] = lambda kind, fields: self._opened(writer, kind, fields)

@@ -1,7 +1,7 @@
 """Who may write a stream that changes hands: a FIX session's, which any gateway can take over. Pure.
 
 A claim carries an incarnation. The stream's record of the highest one lies in the partition itself, so that no restart
-forgets it; whoever comes with a lower one is refused for ever (architecture, sessions: owners).
+forgets it; whoever comes with a lower one is rejected for ever (architecture, sessions: owners).
 
 Who holds a stream at present is no record, but a connection (decision 20). After a start of the sequencer all are gone,
 those of living owners too: `Returns` says how long these are waited for.
@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from exchange.records.positions import End, Nanoseconds
 from exchange.streams.local.appender import Appender, Stream, Writer
-from exchange.streams.local.protocol.wire import ISSUE, ClaimRefusal
+from exchange.streams.local.protocol.wire import ISSUE, ClaimRejectReason
 
 
 def claim(
@@ -20,29 +20,29 @@ def claim(
     stream: Stream,
     claimant: Writer,
     process: str,
-    incarnation: int,
+    fencing_token: int,
     now: Nanoseconds,
     others_return: bool,
-) -> ClaimRefusal | None:
+) -> ClaimRejectReason | None:
     """Make `claimant` the only writer of a stream. None: it is, once `stream.owned_from` is settled.
 
-    With ISSUE a stream that another live process holds is refused, and so is one that nobody has claimed since the
+    With ISSUE a stream that another live process holds is rejected, and so is one that nobody has claimed since the
     start while `others_return`: one of them may be its owner. With an incarnation of its own, which a journal has
     issued, the claimant takes it over from whoever has it. Coming back with the present one appends nothing.
     """
     if stream.writers.keys() - {None}:
-        return ClaimRefusal.TAGGED
+        return ClaimRejectReason.TAGGED
     holder = stream.writers.get(None)
-    if incarnation == ISSUE:
+    if fencing_token == ISSUE:
         if holder is not None and holder is not claimant and not stream.yielded:
-            return ClaimRefusal.HELD
-        if holder is None and others_return and stream.incarnation and not stream.owned_from:
-            return ClaimRefusal.RETURNING
-        incarnation = stream.incarnation + 1
-    elif incarnation < stream.incarnation:
-        return ClaimRefusal.FENCED
-    if incarnation > stream.incarnation:
-        appender.record_owner(stream, incarnation, process, now)
+            return ClaimRejectReason.HELD
+        if holder is None and others_return and stream.fencing_token and not stream.owned_from:
+            return ClaimRejectReason.RETURNING
+        fencing_token = stream.fencing_token + 1
+    elif fencing_token < stream.fencing_token:
+        return ClaimRejectReason.FENCED
+    if fencing_token > stream.fencing_token:
+        appender.record_owner(stream, fencing_token, process, now)
     stream.writers[None] = claimant
     stream.yielded = False
     return None

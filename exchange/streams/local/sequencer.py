@@ -32,7 +32,7 @@ from exchange.streams.local.storage.lineage import Held
 from exchange.streams.local.storage.log import Log
 from exchange.streams.local.subscription import Subscription
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 _SYNCS_REMEMBERED = 1024
 log = logger()
@@ -72,8 +72,8 @@ class Sequencer:
         self._levels = range(1, len(committers) + 2)
         self._now = max(table.sequencing_time for table in self.log.reader.partitions.values())
         self.peers: dict[Peer, None] = {}
-        self.refused_peers = 0
-        self.refused_requests = 0
+        self.rejected_peers = 0
+        self.rejected_requests = 0
         self.failed: str | None = None
         self.stopped: asyncio.Future[int] = self._loop.create_future()
         self._unsynced: deque[tuple[int, Appender, SealedBlock]] = deque()
@@ -311,7 +311,7 @@ class Sequencer:
 
     def _deliver(self, appender: Appender, level: int) -> None:
         readers = self._readers[appender.number, level]
-        # Whoever is served first answers first, so the order turns round each time and the twins of a pair take turns.
+        # Whoever is served first answers first, so the order turns round each time and the replicas of a pair take turns.
         readers.reverse()
         for subscription in tuple(readers):
             subscription.peer.deliver(subscription)
@@ -427,10 +427,10 @@ class Sequencer:
         except OSError as error:
             return 0, _reason(error)
 
-    def peer_refused(self, reason: str, process: str | None) -> None:
+    def peer_rejected(self, reason: str, process: str | None) -> None:
         """A peer broke the protocol or its rights: counted and logged, nobody else notices."""
-        self.refused_peers += 1
-        log.warning("peer refused", peer=process, reason=reason)
+        self.rejected_peers += 1
+        log.warning("peer rejected", peer=process, reason=reason)
 
     def close(self) -> None:
         """Tell the peers, write and sync what is left, release the directory."""
@@ -441,16 +441,16 @@ class Sequencer:
         if self.failed is None:
             self.log.close()
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """What the facts socket answers."""
         syncs = sorted(self._sync_ns)
         free_bytes, gone = self._room()
         return {
             "ready": True,
-            "partitions": [_partition_facts(appender) for appender in self.appenders.values()],
+            "partitions": [_partition_status(appender) for appender in self.appenders.values()],
             "fills": {name: _by_tag(appender, "filled") for name, appender in self.appenders.items()},
             "absorbed": {name: _by_tag(appender, "absorbed") for name, appender in self.appenders.items()},
-            "twin_differences": [
+            "replica_differences": [
                 {"partition": appender.name, "stream": stream.name, "stream_position": stream.differing_at}
                 for appender in self.appenders.values()
                 for stream in appender.streams
@@ -466,9 +466,9 @@ class Sequencer:
                 "failed": self.failed or gone,
             },
             "damage": [str(damage) for damage in self.log.reader.damage.values()],
-            "committers": {committer.name: committer.facts(self.log.end) for committer in self._committers},
-            "refused_peers": self.refused_peers,
-            "refused_requests": self.refused_requests,
+            "committers": {committer.name: committer.status(self.log.end) for committer in self._committers},
+            "rejected_peers": self.rejected_peers,
+            "rejected_requests": self.rejected_requests,
             "connections": len(self.peers),
         }
 
@@ -477,7 +477,7 @@ def _reason(error: OSError) -> str:
     return f"{error.strerror} ({error.filename or 'log'})"
 
 
-def _partition_facts(appender: Appender) -> Facts:
+def _partition_status(appender: Appender) -> ProcessStatus:
     levels: dict[str, End] = {level_name(SEQUENCED): appender.sequenced}
     levels |= {level_name(level): end for level, end in enumerate(appender.committed, 1)}
     return {

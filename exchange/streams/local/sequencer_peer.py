@@ -23,7 +23,7 @@ from exchange.streams.local.protocol.wire import (
     ISSUE,
     PROTOCOL_VERSION,
     PUBLISH_BODY,
-    ClaimRefusal,
+    ClaimRejectReason,
     FrameSplitter,
     FrameType,
     ProtocolError,
@@ -62,11 +62,11 @@ class Claim(NamedTuple):
     request: int
     appender: Appender
     stream: Stream
-    incarnation: int
+    fencing_token: int
 
 
 class Peer(asyncio.Protocol):
-    """A process at the other end. Whatever is wrong with what it sends refuses this peer and no other."""
+    """A process at the other end. Whatever is wrong with what it sends rejects this peer and no other."""
 
     def __init__(self, sequencer: Sequencer) -> None:
         self._sequencer = sequencer
@@ -89,7 +89,7 @@ class Peer(asyncio.Protocol):
         self._transport = transport
         transport.set_write_buffer_limits(high=self._sequencer.limits.reader_buffer_bytes)
         self._sequencer.peers[self] = None
-        self._hello_due = asyncio.get_running_loop().call_later(HELLO_S, self._refuse, "no hello in time")
+        self._hello_due = asyncio.get_running_loop().call_later(HELLO_S, self._reject, "no hello in time")
         transport.write(control_frame(FrameType.GREETING, PROTOCOL_VERSION, self._nonce))
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -128,14 +128,14 @@ class Peer(asyncio.Protocol):
                         raise ProtocolError(f"frame type {kind} is not a request")
                     handler(self, body)
         except (ProtocolError, MalformedRunError, LogError, OSError, struct.error) as error:
-            self._refuse(reason_of(error))
+            self._reject(reason_of(error))
 
-    def _refuse(self, reason: str) -> None:
+    def _reject(self, reason: str) -> None:
         if self._transport is None or self._transport.is_closing():
             return
-        self._sequencer.peer_refused(reason, self.process)
+        self._sequencer.peer_rejected(reason, self.process)
         self._unsubscribe()
-        self._transport.write(control_frame(FrameType.REFUSED, reason))
+        self._transport.write(control_frame(FrameType.REJECTED, reason))
         self._transport.close()
 
     def _hello(self, kind: int, body: bytes) -> None:
@@ -186,7 +186,7 @@ class Peer(asyncio.Protocol):
         stream = self._bound(request, appender, stream_name)
         if stream is None:
             return
-        if stream.incarnation:
+        if stream.fencing_token:
             self._fail(request, "owned", f"{appender.name} {stream_name} is written by its owner only")
             return
         if stream.writers.get(tag, self) is not self and tag is None:
@@ -225,7 +225,7 @@ class Peer(asyncio.Protocol):
 
     def _own(self, body: bytes) -> None:
         """A claim to a stream that changes hands: answered when it is settled."""
-        request, name, stream_name, incarnation, acknowledged = typed_fields(body, int, str, str, int, bool)
+        request, name, stream_name, fencing_token, acknowledged = typed_fields(body, int, str, str, int, bool)
         is_wanted = control_fields(body, 5)[5:6]
         self._hears_of_claims |= bool(is_wanted)  # builds before this one would not know what to make of it
         appender = self._appender(name)
@@ -234,12 +234,12 @@ class Peer(asyncio.Protocol):
         if stream is None:
             return
         holder = stream.writers.get(None)
-        others_return = incarnation == ISSUE and self._sequencer.others_return(self.process, name, stream_name)
-        refusal = claim(appender, stream, self, self.process, incarnation, self._sequencer.now(), others_return)
-        if refusal is not None:
-            reason = f"{appender.name} {stream_name} has an owner, of incarnation {stream.incarnation}"
-            self._fail(request, refusal, reason)
-            if refusal == ClaimRefusal.HELD and isinstance(holder, Peer) and is_wanted == (True,):
+        others_return = fencing_token == ISSUE and self._sequencer.others_return(self.process, name, stream_name)
+        reject_reason = claim(appender, stream, self, self.process, fencing_token, self._sequencer.now(), others_return)
+        if reject_reason is not None:
+            reason = f"{appender.name} {stream_name} has an owner, of incarnation {stream.fencing_token}"
+            self._fail(request, reject_reason, reason)
+            if reject_reason == ClaimRejectReason.HELD and isinstance(holder, Peer) and is_wanted == (True,):
                 holder.tell_wanted(appender, stream)
             return
         if isinstance(holder, Peer) and holder is not self:
@@ -247,7 +247,7 @@ class Peer(asyncio.Protocol):
         self._writes(appender, stream, None)
         if acknowledged:
             self._acknowledged.add((appender.number, stream.number))
-        self._sequencer.claimed(Claim(self, request, appender, stream, stream.incarnation))
+        self._sequencer.claimed(Claim(self, request, appender, stream, stream.fencing_token))
 
     def _returned(self, _: bytes) -> None:
         """The process has claimed again all streams that it had before it lost the sequencer."""
@@ -256,13 +256,13 @@ class Peer(asyncio.Protocol):
 
     def answer_claim(self, made: Claim) -> None:
         """A claim is settled: the end is told to the present owner alone."""
-        _, request, appender, stream, incarnation = made
-        if stream.incarnation > incarnation:
-            self._fail(request, ClaimRefusal.FENCED, f"{appender.name} {stream.name} has another owner by now")
+        _, request, appender, stream, fencing_token = made
+        if stream.fencing_token > fencing_token:
+            self._fail(request, ClaimRejectReason.FENCED, f"{appender.name} {stream.name} has another owner by now")
             return
         self._send(
             control_frame(
-                FrameType.OWNED, request, stream.number, appender.epoch, stream.end, stream.settled, incarnation
+                FrameType.OWNED, request, stream.number, appender.epoch, stream.end, stream.settled, fencing_token
             )
         )
 
@@ -281,12 +281,12 @@ class Peer(asyncio.Protocol):
 
         One that has claimed it again since keeps it: what is yielded is the claim of that incarnation.
         """
-        number, stream_number, incarnation = typed_fields(body, int, int, int)
+        number, stream_number, fencing_token = typed_fields(body, int, int, int)
         appender = self._sequencer.by_number.get(number)
         if appender is None or (number, stream_number) not in self._written:
             raise ProtocolError(f"stream number {stream_number} of partition number {number} is not open for writing")
         stream = appender.streams[stream_number]
-        if stream.writers.get(None) is self and stream.incarnation == incarnation:
+        if stream.writers.get(None) is self and stream.fencing_token == fencing_token:
             stream.yielded = True
 
     def _publish(self, body: bytes) -> None:
@@ -332,7 +332,7 @@ class Peer(asyncio.Protocol):
 
     def _report_difference(self, appender: Appender, stream: Stream) -> None:
         log.error(
-            "twins differ", partition=appender.name, stream=stream.name, stream_position=stream.differing_at,
+            "replicas differ", partition=appender.name, stream=stream.name, stream_position=stream.differing_at,
             peer=self.process,
         )  # fmt: skip
 
@@ -343,7 +343,7 @@ class Peer(asyncio.Protocol):
 
     def _tell_gap(self, appender: Appender, stream: Stream, first: StreamPosition) -> None:
         log.warning(
-            "gap refused", peer=self.process, partition=appender.name, stream=stream.name, first=first, end=stream.end
+            "gap rejected", peer=self.process, partition=appender.name, stream=stream.name, first=first, end=stream.end
         )
         self._send(control_frame(FrameType.GAP, appender.number, stream.number, first, stream.end))
 
@@ -478,10 +478,10 @@ class Peer(asyncio.Protocol):
         self._send(control_frame(FrameType.STATE_IS, request, appender.sequenced, appender.settled, epochs, streams))
 
     def _fail(self, request: int, code: str, reason: str) -> None:
-        self._sequencer.refused_requests += 1
+        self._sequencer.rejected_requests += 1
         # Answers like others, and asked for fifty times a second.
-        if code not in (ClaimRefusal.HELD, ClaimRefusal.RETURNING):
-            log.warning("request refused", peer=self.process, code=code, reason=reason)
+        if code not in (ClaimRejectReason.HELD, ClaimRejectReason.RETURNING):
+            log.warning("request rejected", peer=self.process, code=code, reason=reason)
         self._send(control_frame(FrameType.FAILED, request, code, reason))
 
     def _send(self, frame: bytes) -> None:
@@ -497,7 +497,7 @@ class Peer(asyncio.Protocol):
         except (LogError, OSError) as error:
             # History that is damaged or cannot be opened stops who needs it, with the place; whoever reads at the edge
             # trades on.
-            self._refuse(reason_of(error))
+            self._reject(reason_of(error))
 
     def _send_blocks(self, subscription: Subscription, transport: asyncio.Transport) -> None:
         share = min(_TURN_BYTES, self._sequencer.limits.reader_buffer_bytes)

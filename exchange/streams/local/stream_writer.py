@@ -144,16 +144,16 @@ class StreamWriter:
 
 
 class OwnedWriter(StreamWriter):
-    """The writer of a stream that changes hands: it has it until somebody comes with a higher `incarnation`.
+    """The writer of a stream that changes hands: it has it until somebody comes with a higher `fencing_token`.
 
     Then it is `lost`: what it staged and was not settled is the new owner's affair, and nothing it stages goes out.
     With `acknowledged` it is told at once how far the stream has been appended, as `appended`. `on_resumed` is called
     when it has come back after a lost connection and its retained records are on their way again, `on_wanted` when
-    another process has claimed the stream and was refused.
+    another process has claimed the stream and was rejected.
     """
 
     __slots__ = (
-        "acknowledged", "appended", "incarnation", "lost", "on_appended", "on_lost", "on_resumed", "on_wanted",
+        "acknowledged", "appended", "fencing_token", "lost", "on_appended", "on_lost", "on_resumed", "on_wanted",
         "yielded",
     )  # fmt: skip
 
@@ -161,7 +161,7 @@ class OwnedWriter(StreamWriter):
         super().__init__(partition, name, None, from_end=True)
         self.yielded = False
         self.acknowledged = acknowledged
-        self.incarnation = 0
+        self.fencing_token = 0
         self.appended = StreamEnd(0)
         self.lost = False
         self.on_appended: Callable[[], None] | None = None

@@ -1,7 +1,7 @@
 """Which ClOrdIDs a participant has used: those of live orders, and the latest of those that have ended.
 
 Ids are a participant's own, whatever session uses them. They are remembered for orders that ended, for orders that
-were refused, for requests that are no orders, and for what an order was called before it was replaced: so that a second
+were rejected, for requests that are no orders, and for what an order was called before it was replaced: so that a second
 use is seen (FIX 4.4 vol. 1, ClOrdID(11) is unique) and a late cancel gets the order's true state.
 """
 

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from exchange.records.trading.connection_state import (
     GATEWAY_LAPSE_TICKS,
     DisconnectCompleted,
-    SessionGone,
-    SessionPresent,
+    SessionConnected,
+    SessionDisconnected,
 )
 
 PRESENCES_REMEMBERED = 16
@@ -35,19 +35,28 @@ class Disconnect(NamedTuple):
     good_till_cancel: bool
 
 
-class Presence:
+class ConnectionState:
     """What this partition knows of one session. `gone` is the tick count at its disconnect, None while it is connected.
 
     `begun` holds (incarnation, position) of the presences since the last for which orders were canceled.
     """
 
     __slots__ = (
-        "begun", "canceled_for", "canceled_good_till_cancel", "cancels", "forgotten", "gateway", "gone",
-        "good_till_cancel", "grace", "incarnation", "life",
+        "begun",
+        "canceled_for",
+        "canceled_good_till_cancel",
+        "cancels",
+        "fencing_token",
+        "forgotten",
+        "gateway",
+        "gone",
+        "good_till_cancel",
+        "grace",
+        "life",
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.incarnation = self.canceled_for = self.forgotten = self.life = self.grace = 0
+        self.fencing_token = self.canceled_for = self.forgotten = self.life = self.grace = 0
         self.gateway = ""
         self.gone: int | None = None
         self.cancels = self.good_till_cancel = self.canceled_good_till_cancel = False
@@ -55,46 +64,51 @@ class Presence:
 
     def state(self) -> tuple[Any, ...]:
         """All of it."""
-        return tuple(getattr(self, name) for name in self.__slots__)
+        return (
+            self.begun, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.forgotten, self.gateway,
+            self.gone, self.good_till_cancel, self.grace, self.fencing_token, self.life,
+        )  # fmt: skip
 
     def restore(self, state: tuple[Any, ...]) -> None:
         """Take what `state` gave."""
-        for name, value in zip(self.__slots__, state, strict=True):
-            setattr(self, name, value)
+        (
+            self.begun, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.forgotten, self.gateway,
+            self.gone, self.good_till_cancel, self.grace, self.fencing_token, self.life,
+        ) = state  # fmt: skip
         self.begun = list(self.begun)
 
-    def begin(self, position: int, present: SessionPresent) -> None:
+    def begin(self, position: int, present: SessionConnected) -> None:
         """A new presence, which voids the disconnect of the one before. One that is not new changes nothing."""
-        if present.incarnation <= max(self.incarnation, self.canceled_for):
+        if present.fencing_token <= max(self.fencing_token, self.canceled_for):
             return
-        self.begun.append((present.incarnation, position))
+        self.begun.append((present.fencing_token, position))
         if len(self.begun) > PRESENCES_REMEMBERED:
             self.forgotten, _ = self.begun.pop(0)
         self.gone = None
-        self.incarnation, self.gateway, self.life = present.incarnation, present.gateway, present.life
+        self.fencing_token, self.gateway, self.life = present.fencing_token, present.gateway, present.life
         self.cancels, self.grace = present.cancels, present.grace_ticks
         self.good_till_cancel = present.good_till_cancel
 
-    def end(self, gone: SessionGone, ticks: int) -> None:
+    def end(self, gone: SessionDisconnected, ticks: int) -> None:
         """This presence has ended; a former one's end is void."""
-        if gone.incarnation != self.incarnation:
+        if gone.fencing_token != self.fencing_token:
             return
         if not gone.cancels:
             self.cancels = False
         elif self.gone is None:
             self.gone = ticks
 
-    def settle(self, incarnation: int, good_till_cancel: bool) -> int | None:
-        """Orders are canceled for presences up to `incarnation`: from below which position, None for all."""
+    def settle(self, fencing_token: int, good_till_cancel: bool) -> int | None:
+        """Orders are canceled for presences up to `fencing_token`: from below which position, None for all."""
         before = None
-        if incarnation < self.forgotten:
+        if fencing_token < self.forgotten:
             before = 0
-        elif incarnation < self.incarnation:
-            before = next(position for begun, position in self.begun if begun > incarnation)
+        elif fencing_token < self.fencing_token:
+            before = next(position for begun, position in self.begun if begun > fencing_token)
         else:
             self.cancels = False
-        self.canceled_for, self.canceled_good_till_cancel = incarnation, good_till_cancel
-        self.begun = [begun for begun in self.begun if begun[0] > incarnation]
+        self.canceled_for, self.canceled_good_till_cancel = fencing_token, good_till_cancel
+        self.begun = [begun for begun in self.begun if begun[0] > fencing_token]
         return before
 
 
@@ -108,21 +122,21 @@ class Gateway:
         self.heard = heard
 
 
-class Presences:
+class ConnectionTracker:
     """All sessions and gateways of one partition."""
 
     def __init__(self) -> None:
         self._ticks = 0
         self._ticks_before_epoch = 0
         self._gateways: dict[str, Gateway] = {}
-        self._sessions: dict[SessionKey, Presence] = {}
+        self._sessions: dict[SessionKey, ConnectionState] = {}
         self._canceled_at: dict[SessionKey, int] = {}
 
-    def of(self, participant: str, session: str) -> Presence:
+    def of(self, participant: str, session: str) -> ConnectionState:
         """What is known of a session, from now on at least that somebody has asked."""
         presence = self._sessions.get((participant, session))
         if presence is None:
-            presence = self._sessions[participant, session] = Presence()
+            presence = self._sessions[participant, session] = ConnectionState()
         return presence
 
     def canceled_at(self, participant: str, session: str) -> int:
@@ -145,7 +159,7 @@ class Presences:
                 for presence in self._sessions.values():
                     self._end_with_former_life(presence)
 
-    def begin(self, position: int, participant: str, session: str, present: SessionPresent) -> Presence:
+    def begin(self, position: int, participant: str, session: str, present: SessionConnected) -> ConnectionState:
         """A session is present, which its gateway has said and so runs."""
         self.hear(present.gateway, present.life)
         presence = self.of(participant, session)
@@ -153,12 +167,12 @@ class Presences:
         self._end_with_former_life(presence)
         return presence
 
-    def _end_with_former_life(self, presence: Presence) -> None:
+    def _end_with_former_life(self, presence: ConnectionState) -> None:
         gateway = self._gateways.get(presence.gateway)
         if gateway is not None and presence.life < gateway.life and presence.gone is None:
             presence.gone = self._ticks
 
-    def end(self, participant: str, session: str, gone: SessionGone) -> Presence:
+    def end(self, participant: str, session: str, gone: SessionDisconnected) -> ConnectionState:
         """A session is gone."""
         presence = self.of(participant, session)
         presence.end(gone, self._ticks)
@@ -169,9 +183,9 @@ class Presences:
     ) -> Disconnect | None:
         """What is to go because it went elsewhere, as a gateway has `asked_at`; None when it is gone here, too."""
         presence = self.of(participant, session)
-        if completed.incarnation <= presence.canceled_for:
+        if completed.fencing_token <= presence.canceled_for:
             return None
-        before = presence.settle(completed.incarnation, completed.good_till_cancel)
+        before = presence.settle(completed.fencing_token, completed.good_till_cancel)
         self._canceled_at[participant, session] = asked_at
         return Disconnect(participant, session, before, completed.good_till_cancel)
 
@@ -188,7 +202,7 @@ class Presences:
                 continue
             gone = silent.get(presence.gateway) if presence.gone is None else presence.gone
             if gone is not None and self._ticks - max(gone, self._ticks_before_epoch) > presence.grace:
-                before = presence.settle(presence.incarnation, presence.good_till_cancel)
+                before = presence.settle(presence.fencing_token, presence.good_till_cancel)
                 self._canceled_at[participant, session] = now
                 due.append(Disconnect(participant, session, before, presence.good_till_cancel))
         return due

@@ -10,7 +10,7 @@ from typing import Any
 from exchange.records.codec import decode, encode_with_notional
 from exchange.records.kinds import Kind
 from exchange.records.record import Outputs
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.routes import Route, kind_of, with_route
 from exchange.records.trading.trade_tape import (
     OrderCanceled,
@@ -24,8 +24,8 @@ _ANSWERS = frozenset(
     map(
         int,
         (
-            Kind.ORDER_ACCEPTED, Kind.ORDER_REFUSED, Kind.CANCEL_REFUSED, Kind.REPLACE_REFUSED, Kind.ORDER_STATUS,
-            Kind.STATUS_UNKNOWN, Kind.MASS_CANCELED, Kind.MASS_STATUS_TOLD, Kind.ORDER_LISTED,
+            Kind.ORDER_ACCEPTED, Kind.ORDER_REJECTED, Kind.CANCEL_REJECTED, Kind.REPLACE_REJECTED, Kind.ORDER_STATUS,
+            Kind.STATUS_UNKNOWN, Kind.MASS_CANCELED, Kind.MASS_STATUS_REPORTED, Kind.ORDER_LISTED,
         ),
     )
 )  # fmt: skip
@@ -89,7 +89,9 @@ class OrderRoutes:
         if kind == Kind.ORDER_CANCELED:
             canceled = OrderCanceled(*fields)
             own = self.live.pop(canceled.order_position, b"")
-            return asked if canceled.requester == canceled.session and canceled.reason == EndReason.REQUESTED else own
+            return (
+                asked if canceled.requester == canceled.session and canceled.reason == CancelReason.REQUESTED else own
+            )
         if kind == Kind.ORDER_EXPIRED:
             return self.live.pop(OrderExpired(*fields).order_position, b"")
         return self.live.get(OrderRestated(*fields).order_position, b"") if kind == Kind.ORDER_RESTATED else b""

@@ -9,17 +9,17 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import SentAgain
+from exchange.records.trading.order_entry import PossDupRequest
 from exchange.symbol_partition.order_rules import (
     LARGEST_INT,
     has_head,
+    is_invalid_order,
+    is_invalid_request,
     is_new_order,
     is_replace_order,
-    is_unacceptable_order,
-    is_unacceptable_request,
 )
 
-ORDERS = (int(Kind.NEW_ORDER), int(Kind.UNACCEPTABLE_ORDER))
+ORDERS = (int(Kind.NEW_ORDER), int(Kind.INVALID_ORDER))
 """The kinds of request that enter an order, or would."""
 
 _TYPES = {
@@ -29,17 +29,17 @@ _TYPES = {
 }
 _REQUESTS: Mapping[int, Callable[[tuple[Any, ...]], bool]] = {
     int(Kind.NEW_ORDER): is_new_order,
-    int(Kind.UNACCEPTABLE_ORDER): is_unacceptable_order,
+    int(Kind.INVALID_ORDER): is_invalid_order,
     int(Kind.REPLACE_ORDER): is_replace_order,
-    int(Kind.UNACCEPTABLE_REPLACE): is_unacceptable_request,
+    int(Kind.INVALID_REPLACE): is_invalid_request,
 }
 
 
-def decode_sent_again(fields: tuple[Any, ...]) -> SentAgain | None:
+def decode_poss_dup_request(fields: tuple[Any, ...]) -> PossDupRequest | None:
     """The record that a gateway has written with these fields, None if it is none."""
-    if fields[0] != Kind.SENT_AGAIN or tuple(map(type, fields)) not in _TYPES or not has_head(fields):
+    if fields[0] != Kind.POSS_DUP_REQUEST or tuple(map(type, fields)) not in _TYPES or not has_head(fields):
         return None
-    again = SentAgain(*fields)
+    again = PossDupRequest(*fields)
     request = again.request
     times = (again.first_sent or 0, again.sent_again, again.stale_after)
     if not all(0 <= time <= LARGEST_INT for time in times) or not request or type(request[0]) is not int:
@@ -48,7 +48,7 @@ def decode_sent_again(fields: tuple[Any, ...]) -> SentAgain | None:
     return again if is_request is not None and is_request(request) else None
 
 
-def is_stale(again: SentAgain, now: int, canceled_at: int) -> bool:
+def is_stale(again: PossDupRequest, now: int, canceled_at: int) -> bool:
     """Whether a request comes too late: too long after it was first sent, or from before a cancel on disconnect.
 
     `canceled_at` is when the session's orders were last canceled so, 0 for never; `now` the sequencing time. A member's

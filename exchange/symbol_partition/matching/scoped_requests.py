@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple
 
 from exchange.records.kinds import Kind
-from exchange.symbol_partition.book.order_attributes import ACCOUNT, SESSION, Terms
+from exchange.symbol_partition.book.order_attributes import ACCOUNT, SESSION, OrderAttributes
 from exchange.symbol_partition.order_rules import decode_input, has_head, is_mass_request, is_status_request
 
 _TYPES = (int, int, int, tuple, tuple, bytes)
@@ -15,17 +15,17 @@ class OrdersInScope(NamedTuple):
     accounts: frozenset[str]
     sessions: frozenset[str]
 
-    def have(self, terms: Terms) -> bool:
+    def have(self, terms: OrderAttributes) -> bool:
         """Whether the order with these terms is among them."""
         return terms[SESSION] in self.sessions or terms[ACCOUNT] in self.accounts
 
 
 def question_in_scope(fields: tuple[Any, ...]) -> tuple[tuple[Any, ...], OrdersInScope] | None:
-    """The fields of what a ScopedQuestion asks, and about which orders; None if these are none that a gateway writes.
+    """The fields of what a ScopedStatusRequest asks, and about which orders; None if these are none that a gateway writes.
 
     A StatusRequest or a MassStatusRequest: nobody cancels anything through a drop copy.
     """
-    if fields[0] != Kind.SCOPED_QUESTION or tuple(map(type, fields)) != _TYPES or not has_head(fields):
+    if fields[0] != Kind.SCOPED_STATUS_REQUEST or tuple(map(type, fields)) != _TYPES or not has_head(fields):
         return None
     accounts, sessions, question = fields[3:]
     if any(type(name) is not str for name in (*accounts, *sessions)):

@@ -8,32 +8,39 @@ from typing import Any, NamedTuple
 from exchange.records.codec import encode, encode_with_notional
 from exchange.records.kinds import Kind
 from exchange.records.trading import trade_tape
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.reference_data import Units
-from exchange.records.trading.reject_reasons import Refusal
-from exchange.symbol_partition.book.order_attributes import ACCOUNT, CL_ORD_ID, ORDER_POSITION, QUANTITY, SESSION, Terms
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.symbol_partition.book.order_attributes import (
+    ACCOUNT,
+    CL_ORD_ID,
+    ORDER_POSITION,
+    QUANTITY,
+    SESSION,
+    OrderAttributes,
+)
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.cl_ord_ids import ClOrdIds
-from exchange.symbol_partition.matching.connection_tracker import Presence
-from exchange.symbol_partition.matching.order_lookup import Target
+from exchange.symbol_partition.matching.connection_tracker import ConnectionState
+from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
 
 _ORDER_CANCELED = int(Kind.ORDER_CANCELED)
 _ORDER_REPLACED = int(Kind.ORDER_REPLACED)
 _ORDER_EXPIRED = int(Kind.ORDER_EXPIRED)
 _ORDER_RESTATED = int(Kind.ORDER_RESTATED)
-_ORDER_REFUSED = int(Kind.ORDER_REFUSED)
+_ORDER_REJECTED = int(Kind.ORDER_REJECTED)
 _ORDER_STATUS = int(Kind.ORDER_STATUS)
 _ORDER_LISTED = int(Kind.ORDER_LISTED)
 _ANSWERS_TO_MANY = {
     int(Kind.MASS_CANCEL): int(Kind.MASS_CANCELED),
-    int(Kind.MASS_STATUS_REQUEST): int(Kind.MASS_STATUS_TOLD),
+    int(Kind.MASS_STATUS_REQUEST): int(Kind.MASS_STATUS_REPORTED),
 }
 _NO_TERMS = (None, None, None, None)
 
-Asked = tuple[str | None, int | None, int | None, str | None]
+Requester = tuple[str | None, int | None, int | None, str | None]
 """A requester's session, session epoch, MsgSeqNum and ClOrdID; all None when no member asked."""
 
-NOBODY: Asked = (None, None, None, None)
+NOBODY: Requester = (None, None, None, None)
 
 
 class Cause(NamedTuple):
@@ -43,7 +50,7 @@ class Cause(NamedTuple):
     now: int
 
 
-class Entrance(NamedTuple):
+class OrderSource(NamedTuple):
     """An order stream: who speaks there. `ids` is None while the participant is unknown to the reference data."""
 
     participant: str
@@ -52,7 +59,7 @@ class Entrance(NamedTuple):
 
 
 def canceled(
-    cause: Cause, ordinal: int, asked: Asked, symbol: str, units: Units, order: Order, reason: EndReason
+    cause: Cause, ordinal: int, asked: Requester, symbol: str, units: Units, order: Order, reason: CancelReason
 ) -> bytes:
     """An OrderCanceled of an order that has just left the book, or never rested."""
     participant, session, order_position, cl_ord_id, account, side, order_type, time_in_force, quantity, price = (
@@ -70,11 +77,11 @@ def canceled(
 
 def replaced(
     cause: Cause,
-    entrance: Entrance,
+    source: OrderSource,
     fields: tuple[Any, ...],
     units: Units,
-    target: Target,
-    terms: Terms,
+    target: ResolvedOrder,
+    terms: OrderAttributes,
     keeps_priority: bool,
 ) -> bytes:
     """An OrderReplaced. `fields` are the ReplaceOrder's, `terms` the new ones; the target is as it was before."""
@@ -82,7 +89,7 @@ def replaced(
     # The order of the fields is that of OrderReplaced.
     return encode_with_notional(
         (
-            _ORDER_REPLACED, cause.position, 0, cause.now, entrance.participant, terms[SESSION], entrance.session,
+            _ORDER_REPLACED, cause.position, 0, cause.now, source.participant, terms[SESSION], source.session,
             session_epoch, msg_seq_num, terms[CL_ORD_ID], target.terms[CL_ORD_ID], target.position, terms[ACCOUNT],
             target.symbol, units, *terms[ACCOUNT + 1 :], target.cumulative, terms[QUANTITY] - target.cumulative,
             target.notional, keeps_priority,
@@ -114,7 +121,7 @@ def restated(cause: Cause, ordinal: int, symbol: str, units: Units, order: Order
     )  # fmt: skip
 
 
-def status(cause: Cause, entrance: Entrance, fields: tuple[Any, ...], units: Units, target: Target) -> bytes:
+def status(cause: Cause, source: OrderSource, fields: tuple[Any, ...], units: Units, target: ResolvedOrder) -> bytes:
     """An OrderStatus: what the StatusRequest whose fields these are asked for."""
     _, session_epoch, msg_seq_num, request_id = fields[:4]
     terms = target.terms
@@ -122,7 +129,7 @@ def status(cause: Cause, entrance: Entrance, fields: tuple[Any, ...], units: Uni
     # The order of the fields is that of OrderStatus: a terms' from the order's position on, with the instrument.
     return encode_with_notional(
         (
-            _ORDER_STATUS, cause.position, 0, cause.now, entrance.participant, entrance.session, session_epoch,
+            _ORDER_STATUS, cause.position, 0, cause.now, source.participant, source.session, session_epoch,
             msg_seq_num, request_id, *terms[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
             *terms[ACCOUNT + 1 :], target.cumulative, leaves, target.notional, target.state,
         )
@@ -130,7 +137,7 @@ def status(cause: Cause, entrance: Entrance, fields: tuple[Any, ...], units: Uni
 
 
 def listed(
-    cause: Cause, ordinal: int, entrance: Entrance, fields: tuple[Any, ...], units: Units, target: Target
+    cause: Cause, ordinal: int, source: OrderSource, fields: tuple[Any, ...], units: Units, target: ResolvedOrder
 ) -> bytes:
     """An OrderListed of a live order, for the MassStatusRequest whose fields these are."""
     _, session_epoch, msg_seq_num, request_id = fields[:4]
@@ -138,7 +145,7 @@ def listed(
     assert target.order is not None
     return encode_with_notional(
         (
-            _ORDER_LISTED, cause.position, ordinal, cause.now, entrance.participant, entrance.session, session_epoch,
+            _ORDER_LISTED, cause.position, ordinal, cause.now, source.participant, source.session, session_epoch,
             msg_seq_num, request_id, *terms[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
             *terms[ACCOUNT + 1 :], target.cumulative, target.order.leaves, target.notional, target.state,
         )
@@ -148,39 +155,41 @@ def listed(
 def mass_answered(
     cause: Cause,
     ordinal: int,
-    entrance: Entrance,
+    source: OrderSource,
     fields: tuple[Any, ...],
     orders: int,
-    refusal: Refusal | None = None,
+    reject_reason: RejectReason | None = None,
     detail: str = "",
 ) -> bytes:
-    """A MassCanceled or a MassStatusTold, by the kind of the request whose fields these are."""
+    """A MassCanceled or a MassStatusReported, by the kind of the request whose fields these are."""
     return encode(
         (
-            _ANSWERS_TO_MANY[fields[0]], cause.position, ordinal, cause.now, entrance.participant, entrance.session,
-            *fields[1:9], orders, None if refusal is None else int(refusal), detail,
+            _ANSWERS_TO_MANY[fields[0]], cause.position, ordinal, cause.now, source.participant, source.session,
+            *fields[1:9], orders, None if reject_reason is None else int(reject_reason), detail,
         )
     )  # fmt: skip
 
 
-def presence_told(cause: Cause, ordinal: int, participant: str, session: str, presence: Presence) -> bytes:
-    """A PresenceTold."""
+def connection_state_reported(
+    cause: Cause, ordinal: int, participant: str, session: str, presence: ConnectionState
+) -> bytes:
+    """A ConnectionStateReported."""
     return encode(
-        trade_tape.PresenceTold(
-            kind=int(Kind.PRESENCE_TOLD),
+        trade_tape.ConnectionStateReported(
+            kind=int(Kind.CONNECTION_STATE_REPORTED),
             cause=cause.position,
             ordinal=ordinal,
             transact_time=cause.now,
             participant=participant,
             session=session,
-            incarnation=presence.incarnation,
+            fencing_token=presence.fencing_token,
             canceled_for=presence.canceled_for,
             good_till_cancel=presence.canceled_good_till_cancel,
         )
     )
 
 
-def status_unknown(cause: Cause, entrance: Entrance, fields: tuple[Any, ...], refusal: Refusal) -> bytes:
+def status_unknown(cause: Cause, source: OrderSource, fields: tuple[Any, ...], reject_reason: RejectReason) -> bytes:
     """A StatusUnknown that answers the StatusRequest whose fields these are."""
     _, session_epoch, msg_seq_num, request_id, cl_ord_id, _, symbol, side = fields
     return encode(
@@ -189,59 +198,64 @@ def status_unknown(cause: Cause, entrance: Entrance, fields: tuple[Any, ...], re
             cause=cause.position,
             ordinal=0,
             transact_time=cause.now,
-            participant=entrance.participant,
-            session=entrance.session,
+            participant=source.participant,
+            session=source.session,
             session_epoch=session_epoch,
             msg_seq_num=msg_seq_num,
             request_id=request_id,
             cl_ord_id=cl_ord_id,
             symbol=symbol,
             side=side,
-            refusal=int(refusal),
+            reject_reason=int(reject_reason),
         )
     )
 
 
-def order_refused(
-    cause: Cause, entrance: Entrance, fields: tuple[Any, ...], units: Units | None, refusal: Refusal, detail: str
+def order_rejected(
+    cause: Cause,
+    source: OrderSource,
+    fields: tuple[Any, ...],
+    units: Units | None,
+    reject_reason: RejectReason,
+    detail: str,
 ) -> bytes:
-    """An OrderRefused. Without `units` the fields may be an UnacceptableOrder's, which begins as a NewOrder does."""
+    """An OrderRejected. Without `units` the fields may be an InvalidOrder's, which begins as a NewOrder does."""
     _, session_epoch, msg_seq_num, cl_ord_id, account, symbol, side = fields[:7]
-    # The order of the fields is that of OrderRefused.
+    # The order of the fields is that of OrderRejected.
     return encode(
         (
-            _ORDER_REFUSED, cause.position, 0, cause.now, entrance.participant, entrance.session, session_epoch,
+            _ORDER_REJECTED, cause.position, 0, cause.now, source.participant, source.session, session_epoch,
             msg_seq_num, cl_ord_id, account, symbol, units, side, *(_NO_TERMS if units is None else fields[7:]),
-            int(refusal), detail,
+            int(reject_reason), detail,
         )
     )  # fmt: skip
 
 
-def request_refused(
+def request_rejected(
     kind: Kind,
     cause: Cause,
-    entrance: Entrance,
+    source: OrderSource,
     fields: tuple[Any, ...],
-    target: Target | None,
-    refusal: Refusal,
+    target: ResolvedOrder | None,
+    reject_reason: RejectReason,
     detail: str,
 ) -> bytes:
-    """A CancelRefused or a ReplaceRefused, by `kind`. The fields are those of a request, all of which begin alike."""
+    """A CancelRejected or a ReplaceRejected, by `kind`. The fields are those of a request, all of which begin alike."""
     _, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id = fields[:5]
     order = (None, None, None) if target is None else (target.position, target.state, target.terms[ACCOUNT])
     return encode(
         (
-            int(kind), cause.position, 0, cause.now, entrance.participant, entrance.session, session_epoch,
-            msg_seq_num, cl_ord_id, orig_cl_ord_id, *order, int(refusal), detail,
+            int(kind), cause.position, 0, cause.now, source.participant, source.session, session_epoch,
+            msg_seq_num, cl_ord_id, orig_cl_ord_id, *order, int(reject_reason), detail,
         )
     )  # fmt: skip
 
 
-def input_refused(cause: Cause, stream: str, detail: str = "not a record that a writer of this stream makes") -> bytes:
-    """An InputRefused."""
+def input_rejected(cause: Cause, stream: str, detail: str = "not a record that a writer of this stream makes") -> bytes:
+    """An InputRejected."""
     return encode(
-        trade_tape.InputRefused(
-            kind=int(Kind.INPUT_REFUSED),
+        trade_tape.InputRejected(
+            kind=int(Kind.INPUT_REJECTED),
             cause=cause.position,
             ordinal=0,
             transact_time=cause.now,
@@ -260,8 +274,8 @@ def instrument_state_changed(cause: Cause, symbol: str, halted: bool) -> bytes:
     )
 
 
-def command_refused(cause: Cause, refusal: Refusal, detail: str) -> bytes:
-    """A CommandRefused."""
+def command_rejected(cause: Cause, reject_reason: RejectReason, detail: str) -> bytes:
+    """A CommandRejected."""
     return encode(
-        trade_tape.CommandRefused(int(Kind.COMMAND_REFUSED), cause.position, 0, cause.now, int(refusal), detail)
+        trade_tape.CommandRejected(int(Kind.COMMAND_REJECTED), cause.position, 0, cause.now, int(reject_reason), detail)
     )

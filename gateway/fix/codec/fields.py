@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, DATES, GROUPS
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
 """Tag to value, both as they came. The entries of a repeating group stand in the value of its count tag.
@@ -42,10 +42,10 @@ _TAG_DIGITS = 9
 class FieldFault(NamedTuple):
     """A message with a faulty field. `fields` holds what was read, of a repeated tag the first value.
 
-    `refusal` is None for a garbled message, which is ignored and uses no number; `detail` may be empty.
+    `reject_reason` is None for a garbled message, which is ignored and uses no number; `detail` may be empty.
     """
 
-    refusal: SessionRefusal | None
+    reject_reason: SessionRejectReason | None
     tag: bytes
     detail: str
     fields: Fields
@@ -54,7 +54,7 @@ class FieldFault(NamedTuple):
 def split_fields(body: bytes) -> Fields | FieldFault:
     """The fields of a frame's body, which starts at 35= and ends with SOH.
 
-    Never raises: a fault comes back as a value with its refusal (FIX 4.4 vol. 2, Reject).
+    Never raises: a fault comes back as a value with its rejection (FIX 4.4 vol. 2, Reject).
     """
     parts = body.replace(b"=", SOH).split(SOH)
     part = iter(parts)
@@ -70,9 +70,9 @@ def split_fields(body: bytes) -> Fields | FieldFault:
 
 
 class _Faulty(Exception):  # noqa: N818 (control flow inside this file: the fault leaves as a value)
-    def __init__(self, refusal: SessionRefusal | None, tag: bytes, detail: str = "") -> None:
+    def __init__(self, reject_reason: SessionRejectReason | None, tag: bytes, detail: str = "") -> None:
         super().__init__(tag)
-        self.refusal = refusal
+        self.reject_reason = reject_reason
         self.tag = tag
         self.detail = detail
 
@@ -89,8 +89,8 @@ def _read_fields(body: bytes) -> Fields | FieldFault:
         except _Faulty as faulty:
             # The first fault is the one reported, and reading goes on: MsgSeqNum(34) may lie behind it. Only a garbled
             # message outranks it, unless lengths no longer tell fields from data.
-            found = FieldFault(faulty.refusal, faulty.tag, faulty.detail, fields)
-            if fault is None or (faulty.refusal is None and fault.tag not in DATA_TAGS):
+            found = FieldFault(faulty.reject_reason, faulty.tag, faulty.detail, fields)
+            if fault is None or (faulty.reject_reason is None and fault.tag not in DATA_TAGS):
                 fault = found
             at = following
             faults += 1
@@ -102,14 +102,14 @@ def _take_field(body: bytes, at: int, fields: Fields) -> int:
     tag, value, at = _read_field(body, at)
     if tag in fields or tag == b"8" or tag == b"9":
         # A second BeginString, BodyLength or MsgType garbles the message (FIX 4.4 vol. 2, message integrity).
-        raise _Faulty(None if tag in _FRAMING_TAGS else SessionRefusal.TAG_REPEATED, tag)
+        raise _Faulty(None if tag in _FRAMING_TAGS else SessionRejectReason.TAG_REPEATED, tag)
     fields[tag] = value
     if tag == b"10":
-        raise _Faulty(SessionRefusal.TAG_OUT_OF_ORDER, tag)
+        raise _Faulty(SessionRejectReason.TAG_OUT_OF_ORDER, tag)
     if tag in DATA_TAGS:
         data_tag, data, at = _read_data(body, at, tag, value)
         if data_tag in fields:
-            raise _Faulty(SessionRefusal.TAG_REPEATED, data_tag)
+            raise _Faulty(SessionRejectReason.TAG_REPEATED, data_tag)
         fields[data_tag] = data
     elif tag in GROUPS:
         begin, at = at, _skip_group(body, at, tag, value)
@@ -124,9 +124,9 @@ def _read_field(body: bytes, at: int) -> tuple[bytes, bytes, int]:
         end = len(body)
     tag, equals, value = body[at:end].partition(b"=")
     if not equals or not tag.isdigit() or tag[0] == 0x30 or len(tag) > _TAG_DIGITS:
-        raise _Faulty(SessionRefusal.INVALID_TAG_NUMBER, tag if _is_tag_to_name(tag) else b"")
+        raise _Faulty(SessionRejectReason.INVALID_TAG_NUMBER, tag if _is_tag_to_name(tag) else b"")
     if not value:
-        raise _Faulty(SessionRefusal.TAG_WITHOUT_VALUE, tag)
+        raise _Faulty(SessionRejectReason.TAG_WITHOUT_VALUE, tag)
     return tag, value, end + 1
 
 
@@ -139,11 +139,11 @@ def _read_data(body: bytes, at: int, length_tag: bytes, length: bytes) -> tuple[
     """The data field announced by a length field: exactly so many bytes, then SOH (FIX 4.4 vol. 1, data)."""
     expected = DATA_TAGS[length_tag] + b"="
     if not body.startswith(expected, at):
-        raise _Faulty(SessionRefusal.TAG_OUT_OF_ORDER, length_tag, "its data field does not follow")
+        raise _Faulty(SessionRejectReason.TAG_OUT_OF_ORDER, length_tag, "its data field does not follow")
     begin = at + len(expected)
     end = begin + whole_number(length, 9)
     if end < begin or body[end : end + 1] != SOH:
-        raise _Faulty(SessionRefusal.INCORRECT_DATA_FORMAT, length_tag, "not the length of the data")
+        raise _Faulty(SessionRejectReason.INCORRECT_DATA_FORMAT, length_tag, "not the length of the data")
     return expected[:-1], body[begin:end], end + 1
 
 
@@ -152,7 +152,7 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
     first_tag, members = GROUPS[count_tag]
     expected = whole_number(count, 5)
     if expected < 0:
-        raise _Faulty(SessionRefusal.INCORRECT_DATA_FORMAT, count_tag, "not a whole number")
+        raise _Faulty(SessionRejectReason.INCORRECT_DATA_FORMAT, count_tag, "not a whole number")
     seen: set[bytes] = set()
     entries = 0
     while at < len(body):
@@ -164,7 +164,7 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
             entries += 1
             seen.clear()
         elif not entries or tag in seen:
-            raise _Faulty(SessionRefusal.GROUP_FIELDS_OUT_OF_ORDER, tag)
+            raise _Faulty(SessionRejectReason.GROUP_FIELDS_OUT_OF_ORDER, tag)
         seen.add(tag)
         if tag in GROUPS:
             at = _skip_group(body, at, tag, value)
@@ -172,7 +172,7 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
             data_tag, _, at = _read_data(body, at, tag, value)
             seen.add(data_tag)
     if entries != expected:
-        raise _Faulty(SessionRefusal.GROUP_COUNT_MISMATCH, count_tag)
+        raise _Faulty(SessionRejectReason.GROUP_COUNT_MISMATCH, count_tag)
     return at
 
 

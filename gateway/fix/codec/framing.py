@@ -7,7 +7,7 @@ from zlib import adler32
 
 from gateway.fix.codec.fields import SOH
 from gateway.fix.codec.layouts import Layout
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 
 _BEGIN = b"8=FIX"
 _BEGIN_STRING_BYTES = 16
@@ -184,7 +184,7 @@ class Framing:
         """One more garbled message: found here, or by a reader of a frame (a second MsgType, for one)."""
         self.garbled += 1
         if self.garbled > self._garbled_messages and not self.failure:
-            self.failure = SessionRefusal.TOO_MANY_GARBLED.text(self._garbled_messages)
+            self.failure = SessionRejectReason.TOO_MANY_GARBLED.text(self._garbled_messages)
 
     def _join(self) -> bool:
         """Make one buffer of the pieces, once it can hold what is missing."""
@@ -207,7 +207,7 @@ class Framing:
                 begin_string, body_at, end = candidate
                 behind = end + _TRAILER_BYTES
                 if behind - at > self._message_bytes:
-                    self.failure = SessionRefusal.MESSAGE_TOO_LONG.text(self._message_bytes)
+                    self.failure = SessionRejectReason.MESSAGE_TOO_LONG.text(self._message_bytes)
                     break
                 if behind > len(self._buffer):
                     self._missing_bytes = behind - len(self._buffer)

@@ -22,7 +22,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 
 FIXT: Final = Version.FIX_5_0_SP2.begin_string.encode()
 DEFAULT_APPL_VER_ID: Final = b"1137"
@@ -119,23 +119,23 @@ class MessageRules:
             return fault
         for tag in self._required.get(msg_type, ()):
             if tag not in fields:
-                return FieldFault(SessionRefusal.REQUIRED_TAG_MISSING, tag, "", fields)
+                return FieldFault(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
         for tag in self._timestamps.get(msg_type, ()):
             if parse_timestamp(fields[tag]) < 0:
-                return FieldFault(SessionRefusal.INCORRECT_DATA_FORMAT, tag, "", fields)
+                return FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
         return self.body_fault(msg_type, fields, ignored)
 
     def header_fault(self, fields: Fields) -> FieldFault | None:
         """A required tag of the header that is missing, or says what it cannot (FIX 4.4 vol. 2, standard header)."""
         for tag in (b"49", b"56", _SENDING_TIME):
             if tag not in fields:
-                return FieldFault(SessionRefusal.REQUIRED_TAG_MISSING, tag, "", fields)
+                return FieldFault(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
         if parse_timestamp(fields[_SENDING_TIME]) < 0:
-            return FieldFault(SessionRefusal.INCORRECT_DATA_FORMAT, _SENDING_TIME, "", fields)
+            return FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, _SENDING_TIME, "", fields)
         if fields.get(b"43", b"N") not in (b"Y", b"N"):
-            return FieldFault(SessionRefusal.VALUE_INCORRECT, b"43", "neither Y nor N", fields)
+            return FieldFault(SessionRejectReason.VALUE_INCORRECT, b"43", "neither Y nor N", fields)
         if fields.get(b"1128", SP2) != SP2:
-            return FieldFault(SessionRefusal.UNSUPPORTED_APPL_VERSION, b"1128", "", fields)
+            return FieldFault(SessionRejectReason.UNSUPPORTED_APPL_VERSION, b"1128", "", fields)
         return None
 
     def body_fault(self, msg_type: bytes, fields: Fields, ignored: frozenset[bytes]) -> FieldFault | None:
@@ -147,32 +147,36 @@ class MessageRules:
         for tag, value in fields.items():
             if tag in HEADER_TAGS:
                 if in_body and tag not in _SAY_AGAIN:
-                    return FieldFault(SessionRefusal.TAG_OUT_OF_ORDER, tag, "", fields)
+                    return FieldFault(SessionRejectReason.TAG_OUT_OF_ORDER, tag, "", fields)
                 continue
             in_body = True
             if tag in ignored:
                 continue
-            refusal = self._refusal_of_value(msg_type, tag, value) if tag in tags else self._refusal_of(msg_type, tag)
-            if refusal is not None:
-                return FieldFault(refusal, tag, "", fields)
+            reject_reason = (
+                self._validate_value(msg_type, tag, value) if tag in tags else self._rejection_of(msg_type, tag)
+            )
+            if reject_reason is not None:
+                return FieldFault(reject_reason, tag, "", fields)
         return None
 
-    def _refusal_of_value(self, msg_type: bytes, tag: bytes, value: bytes) -> SessionRefusal | None:
+    def _validate_value(self, msg_type: bytes, tag: bytes, value: bytes) -> SessionRejectReason | None:
         """What the session itself reads it checks when it reads it; a group's count was checked with its entries."""
         rule = _TAG_RULES.get(tag)
         if rule is None or tag in GROUPS or msg_type in self._session_types:
             return None
         if rule.is_timestamp:
-            return SessionRefusal.INCORRECT_DATA_FORMAT if parse_timestamp(value) < 0 else None
+            return SessionRejectReason.INCORRECT_DATA_FORMAT if parse_timestamp(value) < 0 else None
         if rule.format is not None and not rule.format.fullmatch(value):
-            return SessionRefusal.INCORRECT_DATA_FORMAT
+            return SessionRejectReason.INCORRECT_DATA_FORMAT
         if rule.values is not None and not rule.values.fullmatch(value):
-            return SessionRefusal.VALUE_INCORRECT
+            return SessionRejectReason.VALUE_INCORRECT
         if tag == b"530" and value > b"7" and self._version is not Version.FIX_5_0_SP2:
-            return SessionRefusal.VALUE_INCORRECT  # the report must repeat the value, which FIX 4.4 does not define
+            return (
+                SessionRejectReason.VALUE_INCORRECT
+            )  # the report must repeat the value, which FIX 4.4 does not define
         return None
 
-    def _refusal_of(self, msg_type: bytes, tag: bytes) -> SessionRefusal | None:
+    def _rejection_of(self, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
         """Of a tag that the message does not have in any version that the venue knows whole."""
         number = int(tag)
         is_extension = number in _USER_DEFINED or (number > _LAST_CHECKED and (tag in TAG_NAMES or tag in ORDER_TAGS))
@@ -181,11 +185,11 @@ class MessageRules:
         if is_extension and tag in ORDER_TAGS and msg_type in (ORDER_CANCEL_REQUEST, ORDER_STATUS_REQUEST):
             return None  # a client that adds an informational tag to every request must be able to cancel its orders
         if number > _LAST_TAGS[self._version] or number in _USER_DEFINED:
-            return SessionRefusal.INVALID_TAG_NUMBER
+            return SessionRejectReason.INVALID_TAG_NUMBER
         if number <= _LAST_CHECKED:
-            return SessionRefusal.TAG_NOT_DEFINED
+            return SessionRejectReason.TAG_NOT_DEFINED
         # FIXT has no such tags; messages of FIX 5.0 SP2 have them.
-        return SessionRefusal.INVALID_TAG_NUMBER if msg_type in self._session_types else None
+        return SessionRejectReason.INVALID_TAG_NUMBER if msg_type in self._session_types else None
 
 
 def value_pattern(tag: bytes) -> bytes | None:
@@ -246,12 +250,12 @@ def duplicate_fault(msg_type: bytes, fields: Fields) -> FieldFault | None:
     if fields.get(b"43") != b"Y" or msg_type == SEQUENCE_RESET:
         return None
     if b"122" not in fields:
-        return FieldFault(SessionRefusal.REQUIRED_TAG_MISSING, b"122", "", fields)
+        return FieldFault(SessionRejectReason.REQUIRED_TAG_MISSING, b"122", "", fields)
     original = parse_timestamp(fields[b"122"])
     if original < 0:
-        return FieldFault(SessionRefusal.INCORRECT_DATA_FORMAT, b"122", "", fields)
+        return FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, b"122", "", fields)
     if 0 <= parse_timestamp(fields.get(_SENDING_TIME, b"")) < original:
-        return FieldFault(SessionRefusal.SENDING_TIME_ACCURACY, b"", "", fields)
+        return FieldFault(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
     return None
 
 
@@ -260,11 +264,11 @@ RULES: Final = {version.begin_string.encode(): MessageRules(version) for version
 
 
 def logon_fault(limits: Limits, begin_string: bytes, fields: Fields, now: Instant) -> str:
-    """What is wrong with a Logon's own fields, as the text of its refusal; empty: nothing."""
+    """What is wrong with a Logon's own fields, as the text of its rejection; empty: nothing."""
     if abs(parse_timestamp(fields[_SENDING_TIME]) - now.wall) > limits.sending_time_skew_s * NANOSECONDS_PER_SECOND:
-        return SessionRefusal.CLOCK_TOO_FAR_OFF.text(limits.sending_time_skew_s)
+        return SessionRejectReason.CLOCK_TOO_FAR_OFF.text(limits.sending_time_skew_s)
     if fields.get(b"464") == b"Y":
-        return SessionRefusal.TEST_MESSAGE.text()
+        return SessionRejectReason.TEST_MESSAGE.text()
     lowest, highest = limits.heart_bt_int_min_s, limits.heart_bt_int_max_s
     heart_bt_int = whole_number(fields.get(b"108", b""), 9)
     options = (
@@ -287,4 +291,4 @@ def describe_invalid_option(name: str, tag: bytes, fields: Fields, allowed: str)
     """Return the Text(58) that rejects a Logon option: its tag, the value received and the values allowed."""
     value = printable_value(fields, tag)
     received = " is missing" if value is None else f"={value}"
-    return SessionRefusal.INVALID_LOGON_OPTION.text(detail=f"{name}({tag.decode()}){received}; allowed: {allowed}")
+    return SessionRejectReason.INVALID_LOGON_OPTION.text(detail=f"{name}({tag.decode()}){received}; allowed: {allowed}")

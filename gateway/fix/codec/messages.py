@@ -23,7 +23,7 @@ class RoutedMessage(ApplicationMessage):
     __slots__ = ()
 
 
-class UnusualOrder(ApplicationMessage):
+class SlowPathRequest(ApplicationMessage):
     """A request that needs further checks: a resent order, an order with an unsupported tag, or a mass request.
 
     See gateway.fix.codec.order_tags. Whoever takes it for a usual message takes what is left without that.

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields
-from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage, UnusualOrder
+from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage, SlowPathRequest
 from gateway.fix.codec.routing import ROUTING_TAGS
 from gateway.fix.dictionary.tags import (
     GROUPS,
@@ -168,7 +168,7 @@ def application_message(
 ) -> ApplicationMessage:
     """Return the event for a message that was read field by field. `ignored` is the session's `ignored_tags`.
 
-    A mass request is always an UnusualOrder, so its layout is never learned: the tags it may carry depend on its scope.
+    A mass request is always an SlowPathRequest, so its layout is never learned: the tags it may carry depend on its scope.
     """
     if msg_type in CHECKED_TYPES:
         checked = fields
@@ -177,7 +177,7 @@ def application_message(
             checked = {tag: value for tag, value in fields.items() if tag not in exempt}
         is_resent = fields.get(b"43", b"N") != b"N" or fields.get(b"97", b"N") != b"N"
         if is_resent or msg_type not in _ORDERS or term_not_offered(msg_type, checked):
-            return UnusualOrder(msg_seq_num, msg_type, checked, session_epoch)
+            return SlowPathRequest(msg_seq_num, msg_type, checked, session_epoch)
     event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
     return event(msg_seq_num, msg_type, fields, session_epoch)
 

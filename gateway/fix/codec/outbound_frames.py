@@ -71,7 +71,7 @@ class FrameParts:
         self, msg_type: bytes, msg_seq_num: int, sending_time: int, body: bytes, original_sending_time: int
     ) -> bytes:
         """One frame sent again: PossDupFlag(43)=Y and OrigSendingTime(122) (FIX 4.4 vol. 2, possible duplicates)."""
-        # Clocks are set back, and another gateway's may be behind: engines refuse what was first sent later than now.
+        # Clocks are set back, and another gateway's may be behind: engines reject what was first sent later than now.
         header = b"43=Y\x01122=%b\x01" % self._time(min(original_sending_time, sending_time))
         return self.frame(msg_type, msg_seq_num, sending_time, header + body)
 

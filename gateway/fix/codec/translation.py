@@ -13,7 +13,7 @@ from gateway.fix.codec.fields import SOH
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.message_table import HEADER, Derived, Part, derived, fields, messages, parts
 from gateway.fix.dictionary.version import BY_BEGIN_STRING
-from gateway.fix.dictionary.wire_format import MICROSECONDS, OURS, Rendering
+from gateway.fix.dictionary.wire_format import CANONICAL, MICROSECONDS, WireFormat
 
 _NEWS: Final = b"B"
 
@@ -37,8 +37,8 @@ class _Rule(NamedTuple):
 class Translation:
     """From (MsgType, body) as the venue makes it to what a rendering has. A body is everything behind the header."""
 
-    def __init__(self, rendering: Rendering) -> None:
-        version, dialect = BY_BEGIN_STRING[rendering.begin_string], Dialect(rendering.dialect)
+    def __init__(self, wire_format: WireFormat) -> None:
+        version, dialect = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
         self._header = header = _flat(parts(HEADER, version))
         self._tags = {
             message.msg_type.encode(): header | _flat(message.parts) for message in messages(version, dialect)
@@ -52,7 +52,7 @@ class Translation:
         self._rules: dict[bytes, list[_Rule]] = {}
         for msg_type, rule in derived(version, dialect):
             self._rules.setdefault(msg_type.encode(), []).append(_in_bytes(rule))
-        self._cut = MICROSECONDS - rendering.decimals
+        self._cut = MICROSECONDS - wire_format.decimals
 
     def translated(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
         """What a message is in this rendering. One that the version does not have is told as News(B)."""
@@ -108,6 +108,6 @@ def _as_news(msg_type: bytes, header: list[bytes], said: list[bytes]) -> bytes:
 
 
 @cache
-def translation_to(rendering: Rendering) -> Translation | None:
+def translation_to(wire_format: WireFormat) -> Translation | None:
     """None: the venue's messages are right as they are."""
-    return None if rendering == OURS else Translation(rendering)
+    return None if wire_format == CANONICAL else Translation(wire_format)

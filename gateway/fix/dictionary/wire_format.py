@@ -9,10 +9,10 @@ MICROSECONDS = 6
 _MILLISECONDS = 3
 
 
-class Rendering(NamedTuple):
+class WireFormat(NamedTuple):
     """BeginString(8), dialect, and decimals of a second in SendingTime(52), OrigSendingTime(122) and TransactTime(60).
 
-    The venue makes every message as FIX 4.4 has it, with microseconds (`OURS`); gateway.fix.codec.translation does the rest.
+    The venue makes every message as FIX 4.4 has it, with microseconds (`CANONICAL`); gateway.fix.codec.translation does the rest.
     """
 
     begin_string: str = Version.FIX_4_4.value
@@ -20,14 +20,14 @@ class Rendering(NamedTuple):
     decimals: int = MICROSECONDS
 
 
-OURS = Rendering()
+CANONICAL = WireFormat()
 
 
-def rendering_of(begin_string: str, dialect: str, decimals: int | None) -> Rendering:
+def rendering_of(begin_string: str, dialect: str, decimals: int | None) -> WireFormat:
     """How a session is sent its messages after a Logon of a version; None: as many decimals as the version has.
 
     FIX 4.2 has milliseconds at most (vol. 1, UTCTimestamp).
     """
     if decimals is None:
         decimals = _MILLISECONDS if begin_string == Version.FIX_4_2 else MICROSECONDS
-    return Rendering(begin_string, dialect, decimals)
+    return WireFormat(begin_string, dialect, decimals)

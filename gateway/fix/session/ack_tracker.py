@@ -7,7 +7,7 @@ What a socket has taken proves nothing, and neither does a Logout: the peer may 
 """
 
 
-class Receipt:
+class AckTracker:
     """`proven` is the last number that has arrived for certain. `ask_at` is when to ask for a proof, 0 for not at all.
 
     Time in monotonic nanoseconds. TestRequests are counted over all numberings, so that a late answer proves nothing of

@@ -45,7 +45,7 @@ class ResetReceived(NamedTuple):
 
 
 class LoggedOut(NamedTuple):
-    """Logouts have been exchanged, or the peer refused our Logon. `text` is the peer's 58, empty when absent."""
+    """Logouts have been exchanged, or the peer rejected our Logon. `text` is the peer's 58, empty when absent."""
 
     text: bytes
 

@@ -8,7 +8,7 @@ _OF_ONE_SENDING = frozenset((b"9", b"10", b"43", b"52", b"97", b"122"))
 """What differs when the same message is sent once more."""
 
 
-class ParkedMessage(NamedTuple):
+class QueuedMessage(NamedTuple):
     """A message kept for its turn. `served`: it was answered when it came, and only its number is still to pass."""
 
     parsed: Fields | FieldFault
@@ -48,7 +48,7 @@ class InboundGap:
         self._kept = kept
         self._kept_bytes = kept_bytes
         self._parked_bytes = 0
-        self._parked: dict[int, ParkedMessage] = {}
+        self._parked: dict[int, QueuedMessage] = {}
         self._taken: dict[int, int] = {}
         self._reached = 0
         self._asked_from = self._came_early = 0
@@ -63,7 +63,7 @@ class InboundGap:
         self.progress_at = 0
         """When the request went out, or a number last arrived while it was outstanding (monotonic nanoseconds)."""
 
-    def park(self, msg_seq_num: int, message: ParkedMessage) -> None:
+    def park(self, msg_seq_num: int, message: QueuedMessage) -> None:
         """Keep a message for its turn; when a limit is reached it is dropped, and will be asked for again."""
         if not self.highest:
             self._taken.clear()
@@ -75,7 +75,7 @@ class InboundGap:
             self._parked[msg_seq_num] = message
             self._parked_bytes += size
 
-    def take(self, msg_seq_num: int) -> ParkedMessage | None:
+    def take(self, msg_seq_num: int) -> QueuedMessage | None:
         """The message whose turn has come, if it is kept."""
         message = self._parked.pop(msg_seq_num, None)
         if message is not None:

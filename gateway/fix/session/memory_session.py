@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from gateway.fix.codec.fields import FieldFault, Fields
-from gateway.fix.dictionary.wire_format import OURS, Rendering
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.instant import Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, ResendRequested, ResetReceived
@@ -32,7 +32,7 @@ class ResendItem(NamedTuple):
     sending_time: int
 
 
-class RememberingSession(Session):
+class MemorySession(Session):
     """See Session. Of its own messages it sends the newest `remembered` again, and covers all others.
 
     A member may do so: it knows best which of its old orders still make sense (FIX 4.4 vol. 2, Resend Request).
@@ -45,10 +45,10 @@ class RememberingSession(Session):
         application_types: frozenset[bytes],
         numbers: Numbers = Numbers(),  # noqa: B008
         limits: Limits = DEFAULT_LIMITS,
-        rendering: Rendering = OURS,
+        wire_format: WireFormat = CANONICAL,
         remembered: int = 100_000,
     ) -> None:
-        super().__init__(our_comp_id, their_comp_id, application_types, numbers, limits, rendering)
+        super().__init__(our_comp_id, their_comp_id, application_types, numbers, limits, wire_format)
         self._references = OutboundReferences(remembered)
         self._fetched = 0
 

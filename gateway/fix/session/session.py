@@ -9,13 +9,13 @@ Acceptor, per connection:
     session = sessions.get(logon.sender_comp_id)       # unknown, wrong target or port, connected: close silently
     session.connect(connection, logon, now)            # stop reading the socket
     ... check logon.username and logon.password in a thread ...
-    events = session.accept_logon(now)                 # or session.refuse_logon(text, now)
+    events = session.accept_logon(now)                 # or session.reject_logon(text, now)
     events += session.receive(b"", now)                # what came behind the Logon; then read on
 Initiator, per connection:
     session.start(now, heart_bt_int=30, username=..., password=..., reset=True)
 Both: `disconnected()` when the socket is gone, whoever closed it.
 
-A refused logon changes nothing but our own next number, which its Logout takes.
+A rejected logon changes nothing but our own next number, which its Logout takes.
 
 What outbound numbers were used for is handed out by `take_used`: whoever drives the session remembers it, and serves
 the peer's ResendRequests with it.
@@ -35,7 +35,7 @@ from gateway.fix.codec.message_rules import (
     duplicate_fault,
     logon_fault,
 )
-from gateway.fix.codec.messages import UnusualOrder
+from gateway.fix.codec.messages import SlowPathRequest
 from gateway.fix.codec.order_tags import application_message
 from gateway.fix.codec.outbound_frames import FrameParts
 from gateway.fix.codec.routing import routed_back
@@ -53,11 +53,11 @@ from gateway.fix.dictionary.tags import (
     SEQUENCE_RESET,
     TEST_REQUEST,
 )
-from gateway.fix.dictionary.wire_format import OURS, Rendering
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRefusal, code_of
-from gateway.fix.session.ack_tracker import Receipt
+from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRejectReason, code_of
+from gateway.fix.session.ack_tracker import AckTracker
 from gateway.fix.session.events import (
     Event,
     ExpectedNumberMoved,
@@ -70,10 +70,10 @@ from gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from gateway.fix.session.inbound_gap import InboundGap, ParkedMessage
+from gateway.fix.session.inbound_gap import InboundGap, QueuedMessage
 from gateway.fix.session.resends import GapFill, Resends
 from gateway.fix.session.sent_messages import AdministrativeSent, MessageMade, NumberingBegan, ReportsSent, UsedNumbers
-from gateway.fix.session.transitions import TAKES_MESSAGES, Occurrence, State, after
+from gateway.fix.session.transitions import TAKES_MESSAGES, SessionTrigger, State, after
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 
 __all__ = ["Session", "UnidentifiedConnection"]
@@ -86,7 +86,7 @@ _SESSION_MSG_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, REJECT,
 _SAY_WHAT_CAME = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
 """In the extended dialect with LastMsgSeqNumProcessed(369). What is sent again must not say another one then."""
 _SENT_AGAIN = frozenset({REJECT, BUSINESS_MESSAGE_REJECT})
-"""Refusals are answers: whoever lost one would wait for it (FIX 4.4 vol. 2, Resend Request)."""
+"""Rejections are answers: whoever lost one would wait for it (FIX 4.4 vol. 2, Resend Request)."""
 
 # What an event's constructor does, without the call around it.
 _event = tuple.__new__
@@ -105,7 +105,7 @@ class Numbers(NamedTuple):
     last_application: int = 0
 
 
-class Terms(NamedTuple):
+class SessionSettings(NamedTuple):
     """What is agreed with the peer of one session, beside the limits that hold for all.
 
     `ignored_tags` may stand in its messages though FIX has them not there. `may_set_numbers`: by SequenceReset in reset
@@ -130,27 +130,27 @@ class Session:
         application_types: frozenset[bytes],
         numbers: Numbers = Numbers(),  # noqa: B008
         limits: Limits = DEFAULT_LIMITS,
-        rendering: Rendering = OURS,
-        terms: Terms = Terms(),  # noqa: B008
+        wire_format: WireFormat = CANONICAL,
+        terms: SessionSettings = SessionSettings(),  # noqa: B008
     ) -> None:
         self.epoch, self.next_in, self.next_out, proven, self._last_application = numbers
         self.asked_until = 0
         """The last number that the peer was asked to send again, on any connection of this object."""
         self.close_expected = False
         self.close_reason = ""
-        self.refusals: Counter[str] = Counter()
-        """How often the peer was told what, by code; refused logons are left to the driver to count."""
+        self.rejections: Counter[str] = Counter()
+        """How often the peer was told what, by code; rejected logons are left to the driver to count."""
 
         self._our_comp_id = our_comp_id
         self._their_comp_id = their_comp_id
-        self.rendering = rendering
+        self.wire_format = wire_format
         """How the peer is sent its messages, which says in which version it speaks."""
-        self._begin_string = begin_string = rendering.begin_string.encode()
+        self._begin_string = begin_string = wire_format.begin_string.encode()
         self._rules = RULES[begin_string]
         self._ignored_tags = terms.ignored_tags
         self._may_set_numbers = terms.may_set_numbers
-        self._is_extended = rendering.dialect == Dialect.EXTENDED
-        self._translation = translation_to(rendering)
+        self._is_extended = wire_format.dialect == Dialect.EXTENDED
+        self._translation = translation_to(wire_format)
         application_types &= self._rules.taken_types
         self._application_types = application_types
         self._known_types = application_types | _SESSION_MSG_TYPES
@@ -176,11 +176,11 @@ class Session:
         """When a peer that was asked for a sign of life must have given one; 0: it was not asked."""
 
         self._layouts = Layouts(begin_string, {b"49": their_comp_id, b"56": our_comp_id})
-        self._frames = FrameParts(begin_string, our_comp_id, their_comp_id, rendering.decimals)
+        self._frames = FrameParts(begin_string, our_comp_id, their_comp_id, wire_format.decimals)
         self._out: list[bytes] = []
         self._used: list[UsedNumbers] = []
         self._resends = Resends()
-        self._receipt = Receipt(proven)
+        self._receipt = AckTracker(proven)
         self._gap = InboundGap(limits.parked_messages, limits.parked_bytes)
 
     # What a driver may ask.
@@ -243,29 +243,29 @@ class Session:
     def connect(self, connection: UnidentifiedConnection, logon: LogonReceived, now: Instant) -> None:
         """Take over an accepted connection whose Logon names this session. Nothing is judged or answered yet.
 
-        Raises IllegalOccurrenceError when the session has a connection already.
+        Raises IllegalTriggerError when the session has a connection already.
         """
         self._attach(connection.framing, now)
         self._logon = logon
         self._cancel_on_disconnect = logon.fields.get(CANCEL_ON_DISCONNECT)
         self._state_deadline = connection.next_deadline
-        self._go(Occurrence.LOGON_RECEIVED)
+        self._go(SessionTrigger.LOGON_RECEIVED)
 
     def fault_of(self, logon: LogonReceived, now: Instant) -> str:
-        """Why this Logon is to be refused; empty: it is not."""
+        """Why this Logon is to be rejected; empty: it is not."""
         return logon_fault(self._limits, logon.begin_string, logon.fields, now) or self._logon_number_fault(logon)
 
     def accept_logon(self, now: Instant) -> list[Event]:
         """The peer is who it says. Judge the Logon and answer it; `receive` then reads what came behind it.
 
-        An empty list: refused as `refuse_logon` does, or the connection was lost meanwhile.
+        An empty list: rejected as `reject_logon` does, or the connection was lost meanwhile.
         """
         logon = self._logon
         if self._state is not State.LOGON_RECEIVED or logon is None:
             return []
-        refusal = self.fault_of(logon, now)
-        if refusal:
-            self.refuse_logon(refusal, now)
+        reject_reason = self.fault_of(logon, now)
+        if reject_reason:
+            self.reject_logon(reject_reason, now)
             return []
         self._logon = None
         events: list[Event] = []
@@ -277,8 +277,8 @@ class Session:
         """Whether the Logon that awaits an answer has ResetSeqNumFlag(141)=Y."""
         return self._logon is not None and self._logon.reset_seq_num
 
-    def refuse_logon(self, text: str, now: Instant) -> None:
-        """Refuse the Logon with a Logout that carries `text`. Only our own number moves: the Logout takes one.
+    def reject_logon(self, text: str, now: Instant) -> None:
+        """Reject the Logon with a Logout that carries `text`. Only our own number moves: the Logout takes one.
 
         A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
         of a missed message. The exceptions are LOGOUT_REQUIRED and a peer that is resetting its sequence numbers.
@@ -289,7 +289,7 @@ class Session:
             self._fail(text)
             return
         self._send(LOGOUT, _text_field(text), now)
-        self._go(Occurrence.LOGOUT_SENT)
+        self._go(SessionTrigger.LOGOUT_SENT)
         self._expect_close(text)
 
     def start(
@@ -315,11 +315,11 @@ class Session:
         if password is not None:
             body += b"554=%b\x01" % password
         self._send(LOGON, body, now)
-        self._go(Occurrence.LOGON_SENT)
+        self._go(SessionTrigger.LOGON_SENT)
 
     def disconnected(self) -> None:
         """The connection is gone, whoever closed it. Numbers stay."""
-        self._go(Occurrence.CONNECTION_LOST)
+        self._go(SessionTrigger.CONNECTION_LOST)
         self._generation += 1
         self._framing = None
         self._logon = None
@@ -342,7 +342,7 @@ class Session:
             says_so_anyway = self._is_extended
             self._tell(LOGOUT, b"369=%d\x01" % (self.next_in - 1) if receipt and not says_so_anyway else b"", text, now)
             self._state_deadline = now.monotonic + self._limits.logout_timeout_s * NANOSECONDS_PER_SECOND
-            self._go(Occurrence.LOGOUT_SENT)
+            self._go(SessionTrigger.LOGOUT_SENT)
         elif self._state in (State.CONNECTED, State.LOGON_SENT, State.LOGON_RECEIVED):
             self._fail("logout before the logon was complete")
 
@@ -370,13 +370,13 @@ class Session:
         self._used.append(ReportsSent(first, now.wall, stream, positions, repeated, replayed))
         self._write_messages(first, messages, now)
 
-    def send_made(self, msg_type: bytes, body: bytes, now: Instant) -> None:
+    def send_stored(self, msg_type: bytes, body: bytes, now: Instant) -> None:
         """Number and write an application message that stands in no record: it is remembered as it is."""
         self._used.append(MessageMade(self.next_out, now.wall, msg_type, body))
         self.next_out += 1
         self._write_messages(self.next_out - 1, ((msg_type, body),), now)
 
-    def send_passing(self, msg_type: bytes, body: bytes, now: Instant) -> None:
+    def send_transient(self, msg_type: bytes, body: bytes, now: Instant) -> None:
         """Number and write an application message that is out of date as soon as the next is sent: never sent again."""
         self._used.append(AdministrativeSent(self.next_out, now.wall))
         self.next_out += 1
@@ -405,17 +405,17 @@ class Session:
         msg_type: bytes,
         body: bytes,
         now: Instant,
-        rendering: Rendering | None = None,
+        wire_format: WireFormat | None = None,
     ) -> bool:
         """Write one message of the range that `next_resend` gave once more, with the gap fill before it.
 
-        `sending_time` and `rendering` are those of its first sending, None for that of now. False: the connection that
+        `sending_time` and `wire_format` are those of its first sending, None for that of now. False: the connection that
         asked is gone, and so is the resend. Raises ValueError for a message out of order.
         """
         if generation != self._generation or not self._resends.active:
             return False
         self._write_gap_fill(self._resends.before(msg_seq_num), now)
-        translation = self._translation if rendering is None else translation_to(rendering)
+        translation = self._translation if wire_format is None else translation_to(wire_format)
         if translation is not None:
             msg_type, body = translation.translated(msg_type, body)
         self._out.append(self._frames.frame_again(msg_type, msg_seq_num, now.wall, body, sending_time))
@@ -428,7 +428,13 @@ class Session:
             self._write_gap_fill(self._resends.finish(), now)
 
     def reject(
-        self, msg_seq_num: int, fields: Fields, refusal: SessionRefusal, tag: bytes, detail: str, now: Instant
+        self,
+        msg_seq_num: int,
+        fields: Fields,
+        reject_reason: SessionRejectReason,
+        tag: bytes,
+        detail: str,
+        now: Instant,
     ) -> MessageRejected:
         """Reject(3) of the peer's message of these fields. `tag` is RefTagID(371), or empty; so may `detail` be."""
         msg_type = fields.get(b"35", b"")
@@ -440,12 +446,12 @@ class Session:
         if (
             not detail
             and tag in fields
-            and refusal in (SessionRefusal.VALUE_INCORRECT, SessionRefusal.INCORRECT_DATA_FORMAT)
+            and reject_reason in (SessionRejectReason.VALUE_INCORRECT, SessionRejectReason.INCORRECT_DATA_FORMAT)
         ):
             detail = describe_invalid_value(tag, fields)
-        text = refusal.text(detail=detail)
-        self._tell(REJECT, body + b"373=%d\x01" % refusal.reason, text, now)
-        return MessageRejected(msg_seq_num, msg_type, refusal.reason, tag or None, text, fields)
+        text = reject_reason.text(detail=detail)
+        self._tell(REJECT, body + b"373=%d\x01" % reject_reason.reason, text, now)
+        return MessageRejected(msg_seq_num, msg_type, reject_reason.reason, tag or None, text, fields)
 
     def probe(self, now: Instant) -> None:
         """Somebody else wants the session: if the peer has been silent for a while, find out whether it is gone."""
@@ -505,12 +511,12 @@ class Session:
             self._ask_for_receipt(now)  # not before the resend is over: it is what the peer lacks
         # HeartBtInt and a fifth for the way, and the same again for the answer (FIX 4.4 vol. 2, Test Request).
         if silence >= self._heartbeat_interval * 12 // 5:
-            self._leave(SessionRefusal.PEER_SILENT.text(self._heart_bt_int))
+            self._leave(SessionRejectReason.PEER_SILENT.text(self._heart_bt_int))
         elif 0 < self._probed_until <= now.monotonic:
-            self._leave(SessionRefusal.PROBE_UNANSWERED.text(self._limits.probe_answer_s))
+            self._leave(SessionRejectReason.PROBE_UNANSWERED.text(self._limits.probe_answer_s))
         elif self._gap.asked_until and now.monotonic >= self._gap_deadline():
             if self._gap.asked_in:
-                self._end(SessionRefusal.RESEND_UNANSWERED.text(self.next_in), now)
+                self._end(SessionRejectReason.RESEND_UNANSWERED.text(self.next_in), now)
             else:
                 self._ask_for_gap(now)
         elif (
@@ -564,14 +570,14 @@ class Session:
             self._last_received = now.monotonic
             if type(body) is not bytes:
                 # FIX 4.4 vol. 2, standard header: another BeginString on an established session ends it.
-                self._end(SessionRefusal.INCORRECT_BEGIN_STRING.text(), now)
+                self._end(SessionRejectReason.INCORRECT_BEGIN_STRING.text(), now)
                 return
             parsed = split_fields(body)
             if type(parsed) is dict and self._is_plain(parsed, now):
                 msg_type = parsed[b"35"]
                 events.append(application_message(self.next_in, msg_type, parsed, self.epoch, self._ignored_tags))
                 self.next_in += 1
-                if type(events[-1]) is not UnusualOrder:
+                if type(events[-1]) is not SlowPathRequest:
                     self._layouts.seen(parsed, self._rules.timestamp_tag(msg_type))
                 if self._gap.highest:
                     self._follow_gap(now, events)
@@ -646,7 +652,7 @@ class Session:
     def _take_message(self, parsed: Fields | FieldFault, now: Instant, events: list[Event]) -> None:
         """Any message: who sent it, when, and whether its turn has come (FIX 4.4 vol. 2, session protocol)."""
         fields = parsed.fields if isinstance(parsed, FieldFault) else parsed
-        if isinstance(parsed, FieldFault) and parsed.refusal is None:
+        if isinstance(parsed, FieldFault) and parsed.reject_reason is None:
             # A second BeginString, BodyLength or MsgType: garbled, ignored, no number used.
             if self._framing is not None:
                 self._framing.count_garbled()
@@ -658,7 +664,7 @@ class Session:
             return
         msg_seq_num = whole_number(fields.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
         if msg_seq_num < 0:
-            self._end(SessionRefusal.MSG_SEQ_NUM_MISSING.text(), now)
+            self._end(SessionRejectReason.MSG_SEQ_NUM_MISSING.text(), now)
             return
         if self._end_for_identity(msg_seq_num, fields, now, events):
             return
@@ -688,9 +694,9 @@ class Session:
             fields.get(b"49", self._their_comp_id) != self._their_comp_id
             or fields.get(b"56", self._our_comp_id) != self._our_comp_id
         ):
-            fault = FieldFault(SessionRefusal.COMP_ID_PROBLEM, b"", "", fields)
+            fault = FieldFault(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
         elif sending_time >= 0 and abs(sending_time - now.wall) > self._sending_time_skew:
-            fault = FieldFault(SessionRefusal.SENDING_TIME_ACCURACY, b"", "", fields)
+            fault = FieldFault(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
         else:
             return False
         if msg_seq_num == self.next_in:
@@ -706,12 +712,12 @@ class Session:
         fields = parsed.fields if isinstance(parsed, FieldFault) else parsed
         new_seq_no = whole_number(fields.get(b"36", b""), _MSG_SEQ_NUM_DIGITS)
         if fault is None and not self._may_set_numbers:
-            fault = FieldFault(SessionRefusal.RESET_NOT_ALLOWED, b"", "", fields)
+            fault = FieldFault(SessionRejectReason.RESET_NOT_ALLOWED, b"", "", fields)
         elif fault is None and new_seq_no < 0:
-            fault = FieldFault(SessionRefusal.INCORRECT_DATA_FORMAT, b"36", "", fields)
+            fault = FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, b"36", "", fields)
         elif fault is None and new_seq_no < self.next_in:
             detail = f"{new_seq_no} is below the expected {self.next_in}"
-            fault = FieldFault(SessionRefusal.VALUE_INCORRECT, b"", detail, fields)
+            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"", detail, fields)
         if fault is not None:
             self._reject_fault(msg_seq_num, fault, now, events)
         elif new_seq_no > self.next_in:
@@ -734,12 +740,12 @@ class Session:
                 return
             if self._is_unconfirmed and msg_seq_num > 2 and not self._gap.highest:
                 # It goes on with its old numbers: asked for what it lacks, it would enter old orders again.
-                self._end(SessionRefusal.SESSION_RESET.text(), now)
+                self._end(SessionRejectReason.SESSION_RESET.text(), now)
                 return
             if msg_type == RESEND_REQUEST:
                 self._take_resend_request(msg_seq_num, parsed, now, events)
                 served = True
-        self._gap.park(msg_seq_num, ParkedMessage(parsed, served))
+        self._gap.park(msg_seq_num, QueuedMessage(parsed, served))
 
     def _take_late(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant, events: list[Event]) -> None:
         """Below the expected number: a duplicate that says so is ignored, anything else ends the session."""
@@ -755,7 +761,7 @@ class Session:
                 return  # asyncfix, for one, does not say with 43=Y that a gap fill is a duplicate
             if self._gap.came_the_same(msg_seq_num, fields):
                 return  # sent again behind one that was garbled, as if it had been lost, too
-            self._end(SessionRefusal.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num), now)
+            self._end(SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num), now)
             return
         fault = duplicate_fault(msg_type, fields)
         if fault is not None:
@@ -793,7 +799,7 @@ class Session:
         fields = parsed.fields if isinstance(parsed, FieldFault) else parsed
         msg_type = fields.get(b"35", b"")
         if msg_type and msg_type not in self._known_types:
-            self._refuse_msg_type(msg_seq_num, msg_type, fields, now, events)
+            self._reject_msg_type(msg_seq_num, msg_type, fields, now, events)
             return
         fault = self._fault_of(msg_type, parsed)
         if fault is not None:
@@ -816,7 +822,9 @@ class Session:
         elif msg_type == REJECT:
             events.append(RejectReceived(msg_seq_num, fields))
         elif msg_type == LOGON:
-            self._reject_fault(msg_seq_num, FieldFault(SessionRefusal.LOGON_IN_SESSION, b"", "", fields), now, events)
+            self._reject_fault(
+                msg_seq_num, FieldFault(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now, events
+            )
 
     def _fault_of(self, msg_type: bytes, parsed: Fields | FieldFault) -> FieldFault | None:
         """What is wrong with a message, whatever its number; None: nothing."""
@@ -829,19 +837,24 @@ class Session:
         if processed < self.next_out:
             self._receipt.processed(processed)
 
-    def _refuse_msg_type(
+    def _reject_msg_type(
         self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant, events: list[Event]
     ) -> None:
         if msg_type == BUSINESS_MESSAGE_REJECT:
             # An answer is not answered.
             events.append(RejectReceived(msg_seq_num, fields))
         elif msg_type in self._rules.application_types:
-            refusal = SessionRefusal.UNSUPPORTED_MESSAGE_TYPE
-            body = b"%b45=%d\x01372=%b\x01380=%d\x01" % (routed_back(fields), msg_seq_num, msg_type, refusal.reason)
-            self._tell(BUSINESS_MESSAGE_REJECT, body, refusal.text(), now)
+            reject_reason = SessionRejectReason.UNSUPPORTED_MESSAGE_TYPE
+            body = b"%b45=%d\x01372=%b\x01380=%d\x01" % (
+                routed_back(fields),
+                msg_seq_num,
+                msg_type,
+                reject_reason.reason,
+            )
+            self._tell(BUSINESS_MESSAGE_REJECT, body, reject_reason.text(), now)
         else:
             # FIX 4.4 vol. 2, Reject: a MsgType that the version does not have.
-            fault = FieldFault(SessionRefusal.INVALID_MSG_TYPE, b"", "", fields)
+            fault = FieldFault(SessionRejectReason.INVALID_MSG_TYPE, b"", "", fields)
             self._reject_fault(msg_seq_num, fault, now, events)
 
     def _take_resend_request(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> None:
@@ -852,17 +865,17 @@ class Session:
         fault: FieldFault | None = None
         if begin < 0 or end < 0:
             tag = b"7" if begin < 0 else b"16"
-            fault = FieldFault(SessionRefusal.INCORRECT_DATA_FORMAT, tag, "", fields)
+            fault = FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
         elif not 1 <= begin <= last:
             detail = f"{begin} is not between 1 and the last number sent, {last}"
-            fault = FieldFault(SessionRefusal.VALUE_INCORRECT, b"7", detail, fields)
+            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"7", detail, fields)
         elif 0 < end < begin:
-            fault = FieldFault(SessionRefusal.VALUE_INCORRECT, b"16", "below BeginSeqNo(7)", fields)
+            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"16", "below BeginSeqNo(7)", fields)
         if fault is not None:
             self._reject_fault(msg_seq_num, fault, now, events)
             return
         if self._resends.waiting >= self._limits.resend_requests:
-            self._end(SessionRefusal.TOO_MANY_RESEND_REQUESTS.text(self._limits.resend_requests), now)
+            self._end(SessionRejectReason.TOO_MANY_RESEND_REQUESTS.text(self._limits.resend_requests), now)
             return
         self._receipt.lacks(begin)
         self._ask_for_receipt(now)
@@ -875,12 +888,12 @@ class Session:
         new_seq_no = whole_number(fields[b"36"], _MSG_SEQ_NUM_DIGITS)
         fault: FieldFault | None = None
         if fields.get(b"123") != b"Y":
-            fault = FieldFault(SessionRefusal.VALUE_INCORRECT, b"123", "neither Y nor N", fields)
+            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"123", "neither Y nor N", fields)
         elif new_seq_no < 0:
-            fault = FieldFault(SessionRefusal.INCORRECT_DATA_FORMAT, b"36", "", fields)
+            fault = FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, b"36", "", fields)
         elif new_seq_no <= msg_seq_num:
             detail = f"{new_seq_no} is not above MsgSeqNum {msg_seq_num}"
-            fault = FieldFault(SessionRefusal.VALUE_INCORRECT, b"36", detail, fields)
+            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"36", detail, fields)
         if fault is not None:
             self._reject_fault(msg_seq_num, fault, now, events)
             return
@@ -891,18 +904,18 @@ class Session:
         """The peer says Logout, or answers ours. Whoever said it first closes (FIX 4.4 vol. 2, Logout)."""
         events.append(LoggedOut(fields.get(b"58", b"")))
         if self._state is State.LOGOUT_SENT:
-            self._go(Occurrence.LOGOUT_RECEIVED)
+            self._go(SessionTrigger.LOGOUT_RECEIVED)
             self._expect_close("Logouts exchanged")
             return
         self._send(LOGOUT, b"", now)
         self._state_deadline = now.monotonic + self._limits.logout_timeout_s * NANOSECONDS_PER_SECOND
-        self._go(Occurrence.LOGOUT_ANSWERED)
+        self._go(SessionTrigger.LOGOUT_ANSWERED)
         self._resends.clear()
 
     # Logons.
 
     def _take_logon_answer(self, parsed: Fields | FieldFault, now: Instant, events: list[Event]) -> None:
-        """An initiator's first message must be a Logon, or a Logout that refuses ours (FIX 4.4 vol. 2, Logon)."""
+        """An initiator's first message must be a Logon, or a Logout that rejects ours (FIX 4.4 vol. 2, Logon)."""
         if isinstance(parsed, FieldFault):
             self._fail(f"first message is faulty: {_text_of(parsed)}")
             return
@@ -912,21 +925,21 @@ class Session:
             return
         if parsed[b"35"] == LOGOUT:
             events.append(LoggedOut(parsed.get(b"58", b"")))
-            self._go(Occurrence.LOGOUT_RECEIVED)
-            self._expect_close("logon refused")
+            self._go(SessionTrigger.LOGOUT_RECEIVED)
+            self._expect_close("logon rejected")
             return
         if parsed[b"35"] != LOGON:
             self._fail("first message is not a Logon")
             return
         is_news = parsed.get(b"141") == b"Y" and not self._reset_asked
-        refusal = logon_fault(self._limits, self._begin_string, parsed, now)
-        if not refusal and not is_news and msg_seq_num < self.next_in:
-            refusal = SessionRefusal.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num)
-        if refusal:
-            self._send(LOGOUT, _text_field(refusal), now)
-            self._fail(refusal)
+        reject_reason = logon_fault(self._limits, self._begin_string, parsed, now)
+        if not reject_reason and not is_news and msg_seq_num < self.next_in:
+            reject_reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num)
+        if reject_reason:
+            self._send(LOGOUT, _text_field(reject_reason), now)
+            self._fail(reject_reason)
             return
-        self._go(Occurrence.LOGON_RECEIVED)
+        self._go(SessionTrigger.LOGON_RECEIVED)
         self._set_heart_bt_int(int(parsed[b"108"]))
         if is_news:  # the peer has begun again, and waits to hear that we do, too
             self._reset_numbers()
@@ -952,18 +965,22 @@ class Session:
             self._end(_text_of(fault), now)
             return
         assert isinstance(parsed, dict)
-        refusal = logon_fault(self._limits, self._begin_string, parsed, now)
+        reject_reason = logon_fault(self._limits, self._begin_string, parsed, now)
         if self._state is not State.ESTABLISHED:
-            refusal = SessionRefusal.LOGON_AFTER_LOGOUT.text()
+            reject_reason = SessionRejectReason.LOGON_AFTER_LOGOUT.text()
         elif NEW_PASSWORD in parsed:  # nobody looks at the old one here
-            refusal = refusal or SessionRefusal.PASSWORD_CHANGE_NOT_ALLOWED.text(detail="connect again to change it")
+            reject_reason = reject_reason or SessionRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.text(
+                detail="connect again to change it"
+            )
         elif parsed.get(CANCEL_ON_DISCONNECT) not in (None, self._cancel_on_disconnect):
             allowed = "the value in the first Logon of the connection"
-            refusal = refusal or describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, parsed, allowed)
-        if refusal:
-            self._end(refusal, now)
+            reject_reason = reject_reason or describe_invalid_option(
+                "CancelOnDisconnect", CANCEL_ON_DISCONNECT, parsed, allowed
+            )
+        if reject_reason:
+            self._end(reject_reason, now)
             return
-        self._go(Occurrence.LOGON_RECEIVED)
+        self._go(SessionTrigger.LOGON_RECEIVED)
         self._generation += 1
         self._resends.clear()
         self._logon = LogonReceived(
@@ -975,12 +992,12 @@ class Session:
     def _logon_number_fault(self, logon: LogonReceived) -> str:
         """What is wrong with the number of a Logon; empty: nothing. Judged after who sent it, and changing nothing."""
         if logon.reset_seq_num and logon.msg_seq_num != 1:
-            return SessionRefusal.RESET_NEEDS_34_1.text()
+            return SessionRejectReason.RESET_NEEDS_34_1.text()
         if not logon.reset_seq_num and logon.msg_seq_num < self.next_in:
-            return SessionRefusal.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, logon.msg_seq_num)
+            return SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, logon.msg_seq_num)
         expected = whole_number(logon.fields.get(b"789", b""), _MSG_SEQ_NUM_DIGITS)
         if not logon.reset_seq_num and expected > self.next_out:
-            return SessionRefusal.NEXT_EXPECTED_TOO_HIGH.text(self.next_out, expected)
+            return SessionRejectReason.NEXT_EXPECTED_TOO_HIGH.text(self.next_out, expected)
         return ""
 
     def _establish(self, msg_seq_num: int, fields: Fields, reset: bool, now: Instant, events: list[Event]) -> None:
@@ -1004,7 +1021,7 @@ class Session:
             body += b"789=%d\x01" % (self.next_in + (msg_seq_num == self.next_in))
         logon_number = self.next_out
         self._send(LOGON, body, now)
-        self._go(Occurrence.LOGON_SENT)
+        self._go(SessionTrigger.LOGON_SENT)
         if self.lacks_receipt:
             self._ask_for_receipt(now)
         events.append(LoggedOn(self.epoch, reset, self._heart_bt_int, proven))
@@ -1033,7 +1050,7 @@ class Session:
         if msg_seq_num == self.next_in:
             self.next_in += 1
         else:
-            self._gap.park(msg_seq_num, ParkedMessage(fields, served=True))
+            self._gap.park(msg_seq_num, QueuedMessage(fields, served=True))
 
     def _reset_numbers(self) -> int:
         """Begin again at 1. What the peer has not proven to have is owed: the last number that it has."""
@@ -1052,14 +1069,14 @@ class Session:
     # Leaves.
 
     def _attach(self, framing: Framing, now: Instant) -> None:
-        self._go(Occurrence.CONNECTION_MADE)
+        self._go(SessionTrigger.CONNECTION_MADE)
         self._framing = framing
         self._garbled_before = framing.garbled
         self._last_received = now.monotonic
         self._probed_until = 0
         self._receipt.connected()
 
-    def _go(self, occurrence: Occurrence) -> None:
+    def _go(self, occurrence: SessionTrigger) -> None:
         self._state = after(self._state, occurrence)
         self._takes_messages = self._state in TAKES_MESSAGES
 
@@ -1068,7 +1085,7 @@ class Session:
         self._heartbeat_interval = seconds * NANOSECONDS_PER_SECOND
 
     def _send(self, msg_type: bytes, body: bytes, now: Instant) -> None:
-        """Number and write a message of the session's own. Of those only refusals are ever sent again."""
+        """Number and write a message of the session's own. Of those only rejections are ever sent again."""
         if msg_type in _SENT_AGAIN:
             self._used.append(MessageMade(self.next_out, now.wall, msg_type, body))
         else:
@@ -1089,17 +1106,17 @@ class Session:
             self._last_sent = now.monotonic
 
     def _tell(self, msg_type: bytes, body: bytes, text: str, now: Instant) -> None:
-        """Send a message that refuses something or ends the session, with the refusal's text behind `body`."""
+        """Send a message that rejects something or ends the session, with the rejection's text behind `body`."""
         if text:
-            self.refusals[code_of(text)] += 1
+            self.rejections[code_of(text)] += 1
         self._send(msg_type, body + _text_field(text), now)
 
     def _reject_fault(self, msg_seq_num: int, fault: FieldFault, now: Instant, events: list[Event]) -> None:
         """Reject(3) of a faulty message, and Logout where the fault is one of the peer and not of the message."""
-        assert fault.refusal is not None, "garbled messages are not answered"
-        rejected = self.reject(msg_seq_num, fault.fields, fault.refusal, fault.tag, fault.detail, now)
+        assert fault.reject_reason is not None, "garbled messages are not answered"
+        rejected = self.reject(msg_seq_num, fault.fields, fault.reject_reason, fault.tag, fault.detail, now)
         events.append(rejected)
-        if fault.refusal in (SessionRefusal.COMP_ID_PROBLEM, SessionRefusal.SENDING_TIME_ACCURACY):
+        if fault.reject_reason in (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY):
             if self._state is State.ESTABLISHED and not self._lacks_messages:
                 self._send(LOGOUT, b"", now)  # the Reject has said why
             self._fail(rejected.text)
@@ -1117,7 +1134,7 @@ class Session:
 
     def _leave(self, text: str) -> None:
         """Close without a word."""
-        self.refusals[code_of(text)] += 1
+        self.rejections[code_of(text)] += 1
         self._fail(text)
 
     @property
@@ -1126,7 +1143,7 @@ class Session:
         return self._resends.active or self._gap.highest > 0
 
     def _fail(self, reason: str) -> None:
-        self._go(Occurrence.FAILED)
+        self._go(SessionTrigger.FAILED)
         self._expect_close(reason)
 
     def _expect_close(self, reason: str) -> None:
@@ -1136,8 +1153,8 @@ class Session:
 
 
 def _text_of(fault: FieldFault) -> str:
-    assert fault.refusal is not None
-    return fault.refusal.text(detail=fault.detail)
+    assert fault.reject_reason is not None
+    return fault.reject_reason.text(detail=fault.detail)
 
 
 def _text_field(text: str) -> bytes:

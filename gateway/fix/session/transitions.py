@@ -6,7 +6,7 @@ through one state and whoever receives first through the other, and both are hel
 
 A connection is opened; both sides say Logon, in either order; the session is established; both sides say Logout, in
 either order; the connection is closed. A Logon on an established session is a reset of its numbers (FIX 4.4 vol. 2,
-ResetSeqNumFlag) and is answered like the first one. At any point either side may refuse, or the connection may break.
+ResetSeqNumFlag) and is answered like the first one. At any point either side may reject, or the connection may break.
 """
 
 from enum import Enum, auto
@@ -25,7 +25,7 @@ class State(Enum):
     CLOSING = auto()
 
 
-class Occurrence(Enum):
+class SessionTrigger(Enum):
     """What happened to it."""
 
     CONNECTION_MADE = auto()
@@ -38,62 +38,62 @@ class Occurrence(Enum):
     CONNECTION_LOST = auto()
 
 
-class IllegalOccurrenceError(Exception):
+class IllegalTriggerError(Exception):
     """Our side did what the table does not allow: a fault of the driver, never of the peer."""
 
 
-TRANSITIONS: dict[State, dict[Occurrence, State]] = {
+TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
     State.DISCONNECTED: {
-        Occurrence.CONNECTION_MADE: State.CONNECTED,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.CONNECTION_MADE: State.CONNECTED,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.CONNECTED: {
-        Occurrence.LOGON_SENT: State.LOGON_SENT,
-        Occurrence.LOGON_RECEIVED: State.LOGON_RECEIVED,
-        Occurrence.FAILED: State.CLOSING,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGON_SENT: State.LOGON_SENT,
+        SessionTrigger.LOGON_RECEIVED: State.LOGON_RECEIVED,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.LOGON_SENT: {
-        Occurrence.LOGON_RECEIVED: State.ESTABLISHED,
-        # A refused logon is answered with Logout or with nothing; there is no session yet that could be ended.
-        Occurrence.LOGOUT_RECEIVED: State.CLOSING,
-        Occurrence.FAILED: State.CLOSING,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGON_RECEIVED: State.ESTABLISHED,
+        # A rejected logon is answered with Logout or with nothing; there is no session yet that could be ended.
+        SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.LOGON_RECEIVED: {
-        Occurrence.LOGON_SENT: State.ESTABLISHED,
-        Occurrence.LOGOUT_SENT: State.CLOSING,
-        Occurrence.FAILED: State.CLOSING,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGON_SENT: State.ESTABLISHED,
+        SessionTrigger.LOGOUT_SENT: State.CLOSING,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.ESTABLISHED: {
-        Occurrence.LOGON_RECEIVED: State.LOGON_RECEIVED,
-        Occurrence.LOGOUT_SENT: State.LOGOUT_SENT,
-        Occurrence.LOGOUT_ANSWERED: State.LOGOUT_EXCHANGED,
-        Occurrence.FAILED: State.CLOSING,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGON_RECEIVED: State.LOGON_RECEIVED,
+        SessionTrigger.LOGOUT_SENT: State.LOGOUT_SENT,
+        SessionTrigger.LOGOUT_ANSWERED: State.LOGOUT_EXCHANGED,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.LOGOUT_SENT: {
         # Whoever said Logout first closes the connection (FIX 4.4 vol. 2, Logout).
-        Occurrence.LOGOUT_RECEIVED: State.CLOSING,
-        Occurrence.FAILED: State.CLOSING,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.LOGOUT_EXCHANGED: {
-        Occurrence.FAILED: State.CLOSING,
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.CLOSING: {
-        Occurrence.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
 }
 
 
-def after(state: State, occurrence: Occurrence) -> State:
-    """The state that follows. Raises IllegalOccurrenceError for what the table does not hold."""
+def after(state: State, occurrence: SessionTrigger) -> State:
+    """The state that follows. Raises IllegalTriggerError for what the table does not hold."""
     following = TRANSITIONS[state].get(occurrence)
     if following is None:
-        raise IllegalOccurrenceError(f"{occurrence.name} in {state.name}")
+        raise IllegalTriggerError(f"{occurrence.name} in {state.name}")
     return following
 
 

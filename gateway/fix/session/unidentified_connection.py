@@ -4,10 +4,10 @@ from gateway.fix.codec.fields import FieldFault, parse_timestamp, split_fields, 
 from gateway.fix.codec.framing import Framing, OtherBeginString
 from gateway.fix.codec.message_rules import DEFAULT_APPL_VER_ID, FIXT, RULES
 from gateway.fix.dictionary.tags import LOGON
-from gateway.fix.dictionary.wire_format import OURS
+from gateway.fix.dictionary.wire_format import CANONICAL
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import LogonReceived
 
 _A_DAY = 24 * 3600 * NANOSECONDS_PER_SECOND
@@ -24,7 +24,7 @@ class UnidentifiedConnection:
     def __init__(self, limits: Limits, now: Instant) -> None:
         self.close_expected = False
         self.close_reason = ""
-        self.framing = Framing(OURS.begin_string.encode(), limits.message_bytes, limits.garbled_messages)
+        self.framing = Framing(CANONICAL.begin_string.encode(), limits.message_bytes, limits.garbled_messages)
         self.next_deadline = now.monotonic + limits.logon_timeout_s * NANOSECONDS_PER_SECOND
         """When the logon is overdue, in monotonic nanoseconds."""
         self._logon_timeout_s = limits.logon_timeout_s
@@ -41,7 +41,7 @@ class UnidentifiedConnection:
             logon = self._read_logon(self._body_of(body), now)
             if isinstance(logon, LogonReceived):
                 return logon
-            self._close(SessionRefusal.NO_LOGON.text(detail=logon))
+            self._close(SessionRejectReason.NO_LOGON.text(detail=logon))
         return None
 
     def _body_of(self, frame: bytes | OtherBeginString) -> bytes:
@@ -59,7 +59,7 @@ class UnidentifiedConnection:
             return "another BeginString(8)"
         fields = split_fields(body)
         if isinstance(fields, FieldFault):
-            return "garbled" if fields.refusal is None else fields.refusal.name
+            return "garbled" if fields.reject_reason is None else fields.reject_reason.name
         if fields[b"35"] != LOGON:
             return "another MsgType(35)"
         msg_seq_num = whole_number(fields.get(b"34", b""), 18)
@@ -83,7 +83,7 @@ class UnidentifiedConnection:
     def on_time(self, now: Instant) -> None:
         """To be called when `next_deadline` has passed."""
         if now.monotonic >= self.next_deadline and not self.close_expected:
-            self._close(SessionRefusal.LOGON_OVERDUE.text(self._logon_timeout_s))
+            self._close(SessionRejectReason.LOGON_OVERDUE.text(self._logon_timeout_s))
 
     def _close(self, reason: str) -> None:
         self.close_expected = True

@@ -31,7 +31,7 @@ class Echo:
             return ()
         return ((("user-1", "odd" if position % 2 else "even"), b"%d %s" % (self.seen, payload)),)
 
-    def refuse_unread(
+    def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Sequence[tuple[Destination, bytes]]:
         return ((("user-1", "even"), b"unread %d" % position),)

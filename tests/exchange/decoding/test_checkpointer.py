@@ -1,4 +1,4 @@
-"""Checkpoints of a decoder's copy on a real sequencer: taken, found again, refused when they are not what they were."""
+"""Checkpoints of a decoder's copy on a real sequencer: taken, found again, rejected when they are not what they were."""
 
 import asyncio
 from pathlib import Path
@@ -20,7 +20,7 @@ async def run_past(venue: EchoVenue, count: int, checkpoints: int) -> None:
         await venue.publish(count)
         await until(lambda: len(outputs(venue)) == before + count)
         await until(lambda: len(venue.checkpoints()) == checkpoints)
-        assert driver.facts()["checkpoint"] == venue.checkpoints()[-1].cut[0][3]
+        assert driver.status()["checkpoint"] == venue.checkpoints()[-1].cut[0][3]
 
 
 def outputs(venue: EchoVenue) -> list[bytes]:
@@ -43,19 +43,19 @@ async def test_a_copy_that_starts_again_goes_on_from_its_checkpoint_as_if_it_had
     async with echo_venue(tmp_path) as venue:
         await run_past(venue, 25, checkpoints=2)
         async with echo_copy(venue) as driver:
-            assert driver.facts()["checkpoint"] == 20
+            assert driver.status()["checkpoint"] == 20
             await venue.publish(1)
             await until(lambda: len(outputs(venue)) == 26)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 27)]
 
 
-async def test_a_checkpoint_that_does_not_verify_is_refused_and_the_one_before_it_is_used(tmp_path: Path) -> None:
+async def test_a_checkpoint_that_does_not_verify_is_rejected_and_the_one_before_it_is_used(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         await run_past(venue, 25, checkpoints=2)
         latest = venue.checkpoints()[-1]
         await venue.spoil(latest._replace(digest=bytes(32)), latest._replace(contents_at=0))
         async with echo_copy(venue) as driver:
-            assert driver.facts()["checkpoint"] == 20
+            assert driver.status()["checkpoint"] == 20
 
 
 async def test_a_snapshot_that_the_disk_has_spoiled_is_passed_over(tmp_path: Path) -> None:
@@ -77,7 +77,7 @@ async def test_a_snapshot_that_the_disk_has_spoiled_is_passed_over(tmp_path: Pat
         place = written.index(block) + len(block) - 1
         segment.path.write_bytes(written[:place] + b"?" + written[place + 1 :])
         async with echo_copy(venue) as driver:
-            assert driver.facts()["checkpoint"] == 10
+            assert driver.status()["checkpoint"] == 10
 
 
 async def test_without_a_checkpoint_that_verifies_the_partition_is_read_from_its_beginning(tmp_path: Path) -> None:
@@ -86,7 +86,7 @@ async def test_without_a_checkpoint_that_verifies_the_partition_is_read_from_its
         named = venue.checkpoints()[-1]
         await venue.spoil(*(named._replace(contents_at=place) for place in (7, 8, 9)))
         async with echo_copy(venue) as driver:
-            assert driver.facts()["checkpoint"] == 0
+            assert driver.status()["checkpoint"] == 0
             await venue.publish(1)
             await until(lambda: len(outputs(venue)) == 13)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 14)]
@@ -96,7 +96,7 @@ async def test_a_version_that_cannot_read_the_state_of_another_reads_the_partiti
     async with echo_venue(tmp_path) as venue:
         await run_past(venue, 12, checkpoints=1)
         async with echo_copy(venue, LaterEcho) as driver:
-            assert (driver.facts()["checkpoint"], driver.facts()["version"]) == (0, "later")
+            assert (driver.status()["checkpoint"], driver.status()["version"]) == (0, "later")
             await venue.publish(19)
             await until(lambda: venue.checkpoints()[-1].version == "later")
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 32)]
@@ -109,7 +109,7 @@ async def test_a_checkpoint_is_not_named_before_all_that_it_names_is_settled(tmp
         disk.free.clear()
         for position in (10, 11, 12):  # the cut is due before the second of them
             await venue.sequence(b"x")
-            await until(lambda end=position: driver.facts()["position"] == end)
+            await until(lambda end=position: driver.status()["position"] == end)
         state = venue.sequencer.appenders["state"]
         await until(lambda: state.sequenced == 3)  # the snapshot and its contents, behind the name of the stream
         names = venue.sequencer.appenders["command"].stream(NAMES)
@@ -134,16 +134,16 @@ async def test_naming_a_checkpoint_pins_history_from_its_cut_on_for_the_latest_t
 async def test_a_copy_resumes_from_its_own_checkpoint_unless_another_version_ended_behind_it(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         await run_past(venue, 12, checkpoints=1)
-        async with echo_copy(venue, tag="b") as twin:
-            await until(lambda: twin.facts()["checkpoint"] == 10)
+        async with echo_copy(venue, tag="b") as replica:
+            await until(lambda: replica.status()["checkpoint"] == 10)
             await venue.publish(10)
-            await until(lambda: twin.facts()["checkpoint"] == 20)
+            await until(lambda: replica.status()["checkpoint"] == 20)
         ended = Decisions(stretches=(Stretch(End(0), "old", ""), Stretch(End(20), "test", "")))
         async with echo_copy(venue, decisions=ended) as driver:
-            assert driver.facts()["checkpoint"] == 20
+            assert driver.status()["checkpoint"] == 20
         async with echo_copy(venue) as driver:
-            assert driver.facts()["checkpoint"] == 10
-            await until(lambda: driver.facts()["position"] == 23)
+            assert driver.status()["checkpoint"] == 10
+            await until(lambda: driver.status()["position"] == 23)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 23)]
 
 
@@ -151,10 +151,10 @@ async def test_a_copy_that_is_told_to_end_leaves_a_checkpoint_where_it_stands(tm
     async with echo_venue(tmp_path) as venue:
         async with echo_copy(venue) as driver:
             await venue.publish(4)
-            await until(lambda: driver.facts()["position"] == 5)
+            await until(lambda: driver.status()["position"] == 5)
             await driver.finish()
             await venue.publish(1)
-            assert driver.facts()["position"] == 5
+            assert driver.status()["position"] == 5
         assert [named.cut[0][3] for named in venue.checkpoints()] == [5]
         async with echo_copy(venue) as driver:
             await until(lambda: len(outputs(venue)) == 5)
@@ -168,10 +168,10 @@ async def test_a_copy_that_is_told_to_end_names_nothing_that_an_epoch_has_cut_me
         disk.free.clear()
         for position in (10, 11, 12):  # a checkpoint is under way from the second of them on
             await venue.sequence(b"x")
-            await until(lambda end=position: driver.facts()["position"] == end)
+            await until(lambda end=position: driver.status()["position"] == end)
         ending = asyncio.ensure_future(driver.finish())
         await asyncio.sleep(0)
         driver.cut(Position(9))
         disk.free.set()
         await ending
-        assert driver.facts()["checkpoint"] == 0
+        assert driver.status()["checkpoint"] == 0

@@ -22,7 +22,7 @@ def test_time_alone_makes_a_cut_due_by_the_sequencing_time_of_records() -> None:
     assert cuts(runs, records=1000, seconds=60) == [2, 4]
 
 
-def test_twins_cut_at_the_same_positions_wherever_each_began_to_read() -> None:
+def test_replicas_cut_at_the_same_positions_wherever_each_began_to_read() -> None:
     runs = [(position * 3, position // 7) for position in range(400)]
     whole = cuts(runs, records=100, seconds=5)
     for start in range(1, 399, 13):

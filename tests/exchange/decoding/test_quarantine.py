@@ -1,4 +1,4 @@
-"""Quarantined positions: refused unread by whoever derives anything, in whatever pieces and from wherever it reads."""
+"""Quarantined positions: rejected unread by whoever derives anything, in whatever pieces and from wherever it reads."""
 
 from pathlib import Path
 
@@ -21,12 +21,12 @@ RECORDS = [
 DERIVED = [b"1 a", b"2 b", b"unread 2", b"3 d", b"unread 4", b"4 f", b"5 g"]
 
 
-def test_a_quarantined_record_is_refused_and_never_applied() -> None:
+def test_a_quarantined_record_is_rejected_and_never_applied() -> None:
     assert [output.payload for output in rederive(lambda: under_quarantine(Echo(), {2, 4}), RECORDS)] == DERIVED
 
 
 @pytest.mark.parametrize("end", range(7))
-def test_a_decoder_that_is_restored_anywhere_refuses_the_same_records(end: int) -> None:
+def test_a_decoder_that_is_restored_anywhere_rejects_the_same_records(end: int) -> None:
     decoder = under_quarantine(Echo(), {2, 4})
     first = [draft.payload for record in RECORDS[:end] for draft in decoder.apply(record)]
     restored = under_quarantine(Echo(), {2, 4})
@@ -70,9 +70,9 @@ async def test_a_copy_stands_still_before_the_record_that_crashes_it_and_has_pub
             await venue.publish(2)
             await venue.operator.settled(await venue.sequence(b"crash"))
             await venue.publish(2)
-            await until(lambda: driver.facts()["input_end"] == 6)
-            assert driver.facts()["position"] == 3
-            assert driver.facts()["stopped"] == (
+            await until(lambda: driver.status()["input_end"] == 6)
+            assert driver.status()["position"] == 3
+            assert driver.status()["stopped"] == (
                 "crashed by sym-1 position 3 of in (ValueError: cannot): "
                 "ordinal admin CONFIG quarantine sym-1 3 --decoder echo --why TEXT"
             )
@@ -82,8 +82,8 @@ async def test_a_copy_stands_still_before_the_record_that_crashes_it_and_has_pub
             assert not driver.must_obey(position_quarantined("matcher", "sym-1", 3, "ana", ""))
         assert venue.payloads("user-1", "even") + venue.payloads("user-1", "odd") == [b"2 x", b"1 x"]
         async with echo_copy(venue, decisions=Decisions(frozenset((3,)))) as driver:
-            await until(lambda: driver.facts()["position"] == 6)
-            assert driver.facts()["stopped"] == ""
+            await until(lambda: driver.status()["position"] == 6)
+            assert driver.status()["stopped"] == ""
             await until(lambda: len(venue.payloads("user-1", "even")) == 3)
         assert venue.payloads("user-1", "even") == [b"2 x", b"unread 3", b"3 x"]
         assert venue.payloads("user-1", "odd") == [b"1 x", b"4 x"]

@@ -23,7 +23,7 @@ async def running_sequencer(data: Path, stop: Stop) -> tuple[ProcessConfig, "asy
     write_process_config(config)
     running = asyncio.ensure_future(run_sequencer(config, stop))
     async with asyncio.timeout(30):
-        while not config.facts_path.exists():  # noqa: ASYNC110 - a socket announces itself by being there
+        while not config.status_path.exists():  # noqa: ASYNC110 - a socket announces itself by being there
             await asyncio.sleep(0.01)
     return config, running
 

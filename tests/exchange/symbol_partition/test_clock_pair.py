@@ -8,7 +8,7 @@ def test_a_clock_that_has_learned_no_end_does_not_tick() -> None:
     assert Clock().tick(StreamEnd(0)) is None
 
 
-def test_twins_tick_at_one_position_although_one_sees_the_other_s_tick_first() -> None:
+def test_replicas_tick_at_one_position_although_one_sees_the_other_s_tick_first() -> None:
     first, second = Clock(), Clock()
     for clock in (first, second):
         clock.between_ticks(StreamEnd(7))
@@ -17,7 +17,7 @@ def test_twins_tick_at_one_position_although_one_sees_the_other_s_tick_first() -
     assert second.tick(StreamEnd(8)) == 7
 
 
-def test_a_clock_that_fell_behind_goes_on_where_its_twin_is() -> None:
+def test_a_clock_that_fell_behind_goes_on_where_its_replica_is() -> None:
     clock = Clock()
     clock.between_ticks(StreamEnd(7))
     assert clock.tick(StreamEnd(7)) == 7

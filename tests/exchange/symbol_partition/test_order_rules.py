@@ -1,4 +1,4 @@
-"""One row per refusal, and one per way in which a payload is not a gateway's."""
+"""One row per rejection, and one per way in which a payload is not a gateway's."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -10,44 +10,44 @@ from hypothesis import strategies as st
 from exchange.records.codec import encode
 from exchange.records.trading.order_entry import (
     cancel_order,
+    invalid_cancel,
+    invalid_order,
+    invalid_replace,
     new_order,
     replace_order,
     status_request,
-    unacceptable_cancel,
-    unacceptable_order,
-    unacceptable_replace,
 )
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.order_rules import (
     LARGEST_INT,
     LONGEST_PAYLOAD,
     decode_input,
     is_cancel_order,
+    is_invalid_order,
+    is_invalid_request,
     is_new_order,
     is_replace_order,
     is_status_request,
-    is_unacceptable_order,
-    is_unacceptable_request,
-    refusal_of_replacement_terms,
-    refusal_of_terms,
-    refusal_of_the_moment,
+    validate_replacement_terms,
+    validate_terms,
+    validate_the_moment,
 )
 
 ORDER = decode_input(encode(new_order(1, 2, "A1", "HOUSE", "ALFA", 1, 2, 0, 10, 990)))
 CANCEL = decode_input(encode(cancel_order(1, 2, "C1", "A1", 5, "ALFA", 1)))
-BAD_ORDER = decode_input(encode(unacceptable_order(1, 2, "A1", "HOUSE", "ALFA", 1, Refusal.UNKNOWN_SYMBOL, "why")))
-BAD_CANCEL = decode_input(encode(unacceptable_cancel(1, 2, "C1", "A1", 5, "ALFA", 1, Refusal.UNKNOWN_SYMBOL, "why")))
+BAD_ORDER = decode_input(encode(invalid_order(1, 2, "A1", "HOUSE", "ALFA", 1, RejectReason.UNKNOWN_SYMBOL, "why")))
+BAD_CANCEL = decode_input(encode(invalid_cancel(1, 2, "C1", "A1", 5, "ALFA", 1, RejectReason.UNKNOWN_SYMBOL, "why")))
 REPLACE = decode_input(encode(replace_order(1, 2, "G1", "A1", 5, "HOUSE", "ALFA", 1, 2, 0, 10, 990)))
 STATUS = decode_input(encode(status_request(1, 2, "Q1", "A1", 5, "ALFA", 1)))
-BAD_REPLACE = decode_input(encode(unacceptable_replace(1, 2, "G1", "A1", 5, "ALFA", 1, Refusal.UNKNOWN_SYMBOL, "why")))
+BAD_REPLACE = decode_input(encode(invalid_replace(1, 2, "G1", "A1", 5, "ALFA", 1, RejectReason.UNKNOWN_SYMBOL, "why")))
 CHECKS = [
     (ORDER, is_new_order, {4, 10}),
     (CANCEL, is_cancel_order, {5}),
-    (BAD_ORDER, is_unacceptable_order, {4}),
-    (BAD_CANCEL, is_unacceptable_request, {5}),
+    (BAD_ORDER, is_invalid_order, {4}),
+    (BAD_CANCEL, is_invalid_request, {5}),
     (REPLACE, is_replace_order, {5, 6, 10, 11, 12}),
     (STATUS, is_status_request, {3, 5}),
-    (BAD_REPLACE, is_unacceptable_request, {5}),
+    (BAD_REPLACE, is_invalid_request, {5}),
 ]
 
 
@@ -60,20 +60,20 @@ class Limits:
 
 
 @pytest.mark.parametrize(
-    ("order_type", "time_in_force", "price", "quantity", "refusal"),
+    ("order_type", "time_in_force", "price", "quantity", "reject_reason"),
     [
-        (3, 2, None, 0, Refusal.UNSUPPORTED_ORDER_TYPE),
-        (0, 0, 990, 10, Refusal.UNSUPPORTED_ORDER_TYPE),
-        (2, 2, None, 0, Refusal.UNSUPPORTED_TIME_IN_FORCE),
-        (1, 5, None, 0, Refusal.UNSUPPORTED_TIME_IN_FORCE),
-        (2, 0, None, 0, Refusal.PRICE_MISSING),
-        (2, 0, 0, 0, Refusal.PRICE_MALFORMED),
-        (2, 0, -5, 0, Refusal.PRICE_MALFORMED),
-        (2, 0, 2**63, 101, Refusal.PRICE_MALFORMED),
-        (2, 0, 5000, 0, Refusal.QUANTITY_MALFORMED),
-        (1, 0, None, -1, Refusal.QUANTITY_MALFORMED),
-        (1, 0, None, 101, Refusal.QUANTITY_TOO_LARGE),
-        (2, 3, 1, 101, Refusal.QUANTITY_TOO_LARGE),
+        (3, 2, None, 0, RejectReason.UNSUPPORTED_ORDER_TYPE),
+        (0, 0, 990, 10, RejectReason.UNSUPPORTED_ORDER_TYPE),
+        (2, 2, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
+        (1, 5, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
+        (2, 0, None, 0, RejectReason.PRICE_MISSING),
+        (2, 0, 0, 0, RejectReason.PRICE_MALFORMED),
+        (2, 0, -5, 0, RejectReason.PRICE_MALFORMED),
+        (2, 0, 2**63, 101, RejectReason.PRICE_MALFORMED),
+        (2, 0, 5000, 0, RejectReason.QUANTITY_MALFORMED),
+        (1, 0, None, -1, RejectReason.QUANTITY_MALFORMED),
+        (1, 0, None, 101, RejectReason.QUANTITY_TOO_LARGE),
+        (2, 3, 1, 101, RejectReason.QUANTITY_TOO_LARGE),
         (2, 3, 5000, 100, None),
         (2, 1, 1, 1, None),
         (2, 0, 990, 10, None),
@@ -83,50 +83,50 @@ class Limits:
         (1, 4, None, 10, None),
     ],
 )
-def test_terms_are_refused_for_the_first_reason_that_holds(
-    order_type: int, time_in_force: int, price: int | None, quantity: int, refusal: Refusal | None
+def test_terms_are_rejected_for_the_first_reason_that_holds(
+    order_type: int, time_in_force: int, price: int | None, quantity: int, reject_reason: RejectReason | None
 ) -> None:
-    assert refusal_of_terms(order_type, time_in_force, price, quantity, Limits()) is refusal
+    assert validate_terms(order_type, time_in_force, price, quantity, Limits()) is reject_reason
 
 
 @pytest.mark.parametrize(
-    ("order_type", "time_in_force", "price", "quantity", "refusal"),
+    ("order_type", "time_in_force", "price", "quantity", "reject_reason"),
     [
-        (1, 9, None, 0, Refusal.UNSUPPORTED_ORDER_TYPE),
-        (2, 3, None, 0, Refusal.UNSUPPORTED_TIME_IN_FORCE),
-        (2, 4, None, 0, Refusal.UNSUPPORTED_TIME_IN_FORCE),
-        (2, None, None, 0, Refusal.QUANTITY_MALFORMED),
-        (2, 0, 0, 0, Refusal.PRICE_MALFORMED),
-        (2, 1, 5000, 0, Refusal.QUANTITY_MALFORMED),
-        (2, None, 5000, 101, Refusal.QUANTITY_TOO_LARGE),
+        (1, 9, None, 0, RejectReason.UNSUPPORTED_ORDER_TYPE),
+        (2, 3, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
+        (2, 4, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
+        (2, None, None, 0, RejectReason.QUANTITY_MALFORMED),
+        (2, 0, 0, 0, RejectReason.PRICE_MALFORMED),
+        (2, 1, 5000, 0, RejectReason.QUANTITY_MALFORMED),
+        (2, None, 5000, 101, RejectReason.QUANTITY_TOO_LARGE),
         (2, None, 5000, 100, None),
         (2, 0, 1, 1, None),
         (2, 1, 1, 1, None),
     ],
 )
 def test_new_terms_must_be_able_to_rest(
-    order_type: int, time_in_force: int | None, price: int | None, quantity: int, refusal: Refusal | None
+    order_type: int, time_in_force: int | None, price: int | None, quantity: int, reject_reason: RejectReason | None
 ) -> None:
-    assert refusal_of_replacement_terms(order_type, time_in_force, price, quantity, Limits()) is refusal
+    assert validate_replacement_terms(order_type, time_in_force, price, quantity, Limits()) is reject_reason
 
 
 @pytest.mark.parametrize(
-    ("price", "halted", "refusal"),
+    ("price", "halted", "reject_reason"),
     [
-        (899, False, Refusal.PRICE_OUTSIDE_BAND),
+        (899, False, RejectReason.PRICE_OUTSIDE_BAND),
         (900, False, None),
         (1100, False, None),
-        (1101, False, Refusal.PRICE_OUTSIDE_BAND),
+        (1101, False, RejectReason.PRICE_OUTSIDE_BAND),
         (None, False, None),
-        (899, True, Refusal.INSTRUMENT_HALTED),
-        (1000, True, Refusal.INSTRUMENT_HALTED),
-        (None, True, Refusal.INSTRUMENT_HALTED),
+        (899, True, RejectReason.INSTRUMENT_HALTED),
+        (1000, True, RejectReason.INSTRUMENT_HALTED),
+        (None, True, RejectReason.INSTRUMENT_HALTED),
     ],
 )
 def test_a_halt_comes_before_the_band_and_a_market_order_has_no_price_to_judge(
-    price: int | None, halted: bool, refusal: Refusal | None
+    price: int | None, halted: bool, reject_reason: RejectReason | None
 ) -> None:
-    assert refusal_of_the_moment(price, Limits(halted=halted)) is refusal
+    assert validate_the_moment(price, Limits(halted=halted)) is reject_reason
 
 
 @pytest.mark.parametrize(("fields", "check", "optional"), CHECKS)
@@ -188,12 +188,10 @@ def test_a_side_is_buy_or_sell(fields: tuple[Any, ...], check: Any, at: int) -> 
     assert passed == [1, 2, 5, 6]
 
 
-@pytest.mark.parametrize(
-    ("fields", "check"), [(BAD_ORDER, is_unacceptable_order), (BAD_CANCEL, is_unacceptable_request)]
-)
-def test_a_refusal_is_one_of_the_list(fields: tuple[Any, ...], check: Any) -> None:
-    passed = [refusal for refusal in range(-1, 100) if check((*fields[:-2], refusal, fields[-1]))]
-    assert passed == sorted(int(refusal) for refusal in Refusal)
+@pytest.mark.parametrize(("fields", "check"), [(BAD_ORDER, is_invalid_order), (BAD_CANCEL, is_invalid_request)])
+def test_a_rejection_is_one_of_the_list(fields: tuple[Any, ...], check: Any) -> None:
+    passed = [reject_reason for reject_reason in range(-1, 100) if check((*fields[:-2], reject_reason, fields[-1]))]
+    assert passed == sorted(int(reject_reason) for reject_reason in RejectReason)
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xc1", b"\x90", b"\x0a", b"\x81\x01\x02", b"\x92\x0a", b"\x92\x0a\x01\x01"])

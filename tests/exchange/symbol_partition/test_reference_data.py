@@ -8,8 +8,8 @@ from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     SessionOptions,
     account_added,
-    copy_scope_set,
     day_end_set,
+    drop_copy_scope_set,
     instrument_added,
     limit_set,
     participant_added,
@@ -34,7 +34,7 @@ WELL_FORMED = [
     ),
     session_removed("ACME-3", "jane", "ticket 8"),
     account_added("A-17", "ACME", "jane", "ticket 9"),
-    copy_scope_set("ACME-DC", ("ACME",), (("B-1", "BETA"),), (("BETA-1", "BETA"),), "jane", "ticket 10"),
+    drop_copy_scope_set("ACME-DC", ("ACME",), (("B-1", "BETA"),), (("BETA-1", "BETA"),), "jane", "ticket 10"),
     reset_schedule_set("daily 17:00 America/New_York", "jane", "ticket 11"),
 ]  # fmt: skip
 OPTIONAL = {"InstrumentAdded": {4}}
@@ -95,11 +95,11 @@ def test_a_record_with_a_field_of_another_type_is_not_taken(record: Any) -> None
         session_removed("", "jane", ""),
         account_added("", "ACME"),
         account_added("A-17", ""),
-        copy_scope_set("", ("ACME",), (), (), "", ""),
-        copy_scope_set("ACME-DC", (1,), (), (), "", ""),  # type: ignore[arg-type]
-        copy_scope_set("ACME-DC", (), ("A-17",), (), "", ""),  # type: ignore[arg-type]
-        copy_scope_set("ACME-DC", (), (), (("ACME-1", 1),), "", ""),  # type: ignore[arg-type]
-        copy_scope_set("ACME-DC", (), (), (), "", "", (("desk", 1),)),  # type: ignore[arg-type]
+        drop_copy_scope_set("", ("ACME",), (), (), "", ""),
+        drop_copy_scope_set("ACME-DC", (1,), (), (), "", ""),  # type: ignore[arg-type]
+        drop_copy_scope_set("ACME-DC", (), ("A-17",), (), "", ""),  # type: ignore[arg-type]
+        drop_copy_scope_set("ACME-DC", (), (), (("ACME-1", 1),), "", ""),  # type: ignore[arg-type]
+        drop_copy_scope_set("ACME-DC", (), (), (), "", "", (("desk", 1),)),  # type: ignore[arg-type]
         limit_set("remembered_orders", 0),
         limit_set("remembered_orders", LARGEST_INT + 1),
         (99, 1),

@@ -10,20 +10,20 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from gateway.drop_copy.application_replay import COPIES_PER_READING, ApplicationReplay, ReplayedCopies, ask_for_messages
 from gateway.drop_copy.encoder import CopiedStream
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
 from gateway.fix.codec.fields import FieldFault, split_fields
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.dialect import Dialect
-from gateway.messages.application_sequencing import ApplicationRequestRefusal
+from gateway.messages.application_sequencing import ApplicationRequestRejection
 from tests.gateway.drop_copy.test_encoder import COPIED, NOT_COPIED, SESSION_2, WHOLE, Later, taken_later
 from tests.gateway.drop_copy.test_trade_replay import STREAMS
 from tests.gateway.fix.wire import soh, text
-from tests.gateway.messages.test_execution_report import CANCEL_REFUSED, FILL, REFUSED, TIME
+from tests.gateway.messages.test_execution_report import CANCEL_REJECTED, FILL, REJECTED, TIME
 
-THROTTLED = REFUSED._replace(refusal=Refusal.THROTTLED)
+THROTTLED = REJECTED._replace(reject_reason=RejectReason.THROTTLED)
 """Never was an order."""
 Streams = Mapping[str, Sequence[bytes]]
 
@@ -151,47 +151,49 @@ def test_the_last_numbers_can_be_asked_for_alone(request_type: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "refusal"),
+    ("asked", "reject_reason"),
     [
-        ("1347=1|", ApplicationRequestRefusal.UNSUPPORTED_APPL_REQ_TYPE),
-        ("1347=00|", ApplicationRequestRefusal.UNSUPPORTED_APPL_REQ_TYPE),
-        ("1347=0|55=ABC|", ApplicationRequestRefusal.UNSUPPORTED_CRITERION),
-        ("1347=0|1351=1|1355=sym-1/ACME|1433=R0|", ApplicationRequestRefusal.UNSUPPORTED_CRITERION),
-        ("1347=0|1351=1|1355=sym-1/ACME|539=1|524=ME|", ApplicationRequestRefusal.UNSUPPORTED_CRITERION),
-        ("1347=0|1351=1001|" + "1355=sym-1/ACME|" * 1_001, ApplicationRequestRefusal.TOO_MANY_RANGES),
-        (f"1347=0|1351=1|1355=sym-1/{'A' * 59}|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=0|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=3|1183=2|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=-1|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=1|1183=-1|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1183=1e3|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=1000000000000000000000|", ApplicationRequestRefusal.MALFORMED_RANGE),
-        ("1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|1182=2|1183=1|", ApplicationRequestRefusal.MALFORMED_RANGE),
+        ("1347=1|", ApplicationRequestRejection.UNSUPPORTED_APPL_REQ_TYPE),
+        ("1347=00|", ApplicationRequestRejection.UNSUPPORTED_APPL_REQ_TYPE),
+        ("1347=0|55=ABC|", ApplicationRequestRejection.UNSUPPORTED_CRITERION),
+        ("1347=0|1351=1|1355=sym-1/ACME|1433=R0|", ApplicationRequestRejection.UNSUPPORTED_CRITERION),
+        ("1347=0|1351=1|1355=sym-1/ACME|539=1|524=ME|", ApplicationRequestRejection.UNSUPPORTED_CRITERION),
+        ("1347=0|1351=1001|" + "1355=sym-1/ACME|" * 1_001, ApplicationRequestRejection.TOO_MANY_RANGES),
+        (f"1347=0|1351=1|1355=sym-1/{'A' * 59}|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=0|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=3|1183=2|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=-1|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=1|1183=-1|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1183=1e3|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=1000000000000000000000|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|1182=2|1183=1|", ApplicationRequestRejection.MALFORMED_RANGE),
     ],
 )
-def test_what_cannot_be_asked_is_refused_as_a_whole(asked: str, refusal: ApplicationRequestRefusal) -> None:
+def test_what_cannot_be_asked_is_rejected_as_a_whole(asked: str, reject_reason: ApplicationRequestRejection) -> None:
     request_type = asked.partition("|")[0]
-    assert said(asked) == [f"BX 1353=3-9|1346=R1|{request_type}|1348=2|58={refusal.name}: {refusal.sentence}|"]
+    assert said(asked) == [
+        f"BX 1353=3-9|1346=R1|{request_type}|1348=2|58={reject_reason.name}: {reject_reason.sentence}|"
+    ]
 
 
 @pytest.mark.parametrize("group", ["1351=2|1355=sym-1/ACME|", "1351=1|1182=1|1355=sym-1/ACME|", "1351=x|"])
-def test_a_group_that_is_none_is_the_session_s_to_refuse(group: str) -> None:
+def test_a_group_that_is_none_is_the_session_s_to_reject(group: str) -> None:
     assert isinstance(
         split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|1347=0|{group}")), FieldFault
     )
 
 
-def test_the_page_on_drop_copies_has_every_reason_to_refuse() -> None:
+def test_the_page_on_drop_copies_has_every_reason_to_reject() -> None:
     page = (Path(__file__).parents[3] / "docs" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| [^\d]", page, re.M) == [
-        refusal.name for refusal in ApplicationRequestRefusal
+        reject_reason.name for reject_reason in ApplicationRequestRejection
     ]
 
 
 def test_a_session_has_one_replay_at_a_time_but_may_ask_for_last_numbers_meanwhile() -> None:
-    refusal = ask_for_messages(request("1347=0|"), WHOLE, {}, under_way=True)
-    assert not isinstance(refusal, ApplicationReplay)
-    assert text(refusal[1]) == (
+    reject_reason = ask_for_messages(request("1347=0|"), WHOLE, {}, under_way=True)
+    assert not isinstance(reject_reason, ApplicationReplay)
+    assert text(reject_reason[1]) == (
         "1353=3-9|1346=R1|1347=0|1348=2|58=REPLAY_UNDER_WAY: an earlier request is still being answered|"
     )
     assert isinstance(ask_for_messages(request("1347=2|"), WHOLE, {}, under_way=True), ApplicationReplay)
@@ -234,15 +236,17 @@ def test_history_that_is_removed_meanwhile_ends_the_replay() -> None:
     assert isinstance(replay, ApplicationReplay)
     assert replay.start() == []
     assert replay.received([encode(FILL)]) == []
-    (refusal,) = replay.received(None)
-    assert not isinstance(refusal, ReplayedCopies)
-    assert text(refusal[1]) == (
+    (reject_reason,) = replay.received(None)
+    assert not isinstance(reject_reason, ReplayedCopies)
+    assert text(reject_reason[1]) == (
         "1353=3-9|1346=R1|1347=0|1348=2|58=HISTORY_REMOVED: the venue's history was removed while it was read|"
     )
     assert replay.reading is None
 
 
-_RECORDS = st.sampled_from([*COPIED, *NOT_COPIED, THROTTLED, CANCEL_REFUSED._replace(refusal=Refusal.GATE_CLOSED)])
+_RECORDS = st.sampled_from(
+    [*COPIED, *NOT_COPIED, THROTTLED, CANCEL_REJECTED._replace(reject_reason=RejectReason.GATE_CLOSED)]
+)
 
 
 @given(st.lists(_RECORDS, min_size=1, max_size=250), st.sampled_from([WHOLE, SESSION_2]))

@@ -3,7 +3,7 @@
 from itertools import groupby
 
 from exchange.records.trading.reference_data import SessionOptions
-from gateway.drop_copy.acceptor import CopyConnection
+from gateway.drop_copy.acceptor import DropCopyConnection
 from gateway.sessions.journal_reader import used_from
 from tests.gateway.drop_copy.test_sessions import HEADER, again, trade
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
@@ -50,8 +50,8 @@ async def test_a_resend_has_each_message_in_the_dialect_in_which_it_was_first_se
         owned = running.session("ACME-DC").owned
         assert owned is not None
         journal = running.gateway.copies.journal_client, "ACME-DC", owned.journal.place, owned.fix.epoch
-        renderings = [run.rendering async for run in used_from(*journal, 1)]
-        assert [rendering for rendering, _ in groupby(renderings)] == [
+        renderings = [run.wire_format async for run in used_from(*journal, 1)]
+        assert [wire_format for wire_format, _ in groupby(renderings)] == [
             ("FIX.4.4", "strict", 6), ("FIX.4.4", "extended", 6), ("FIX.4.4", "strict", 6),
         ]  # fmt: skip
 
@@ -182,7 +182,7 @@ async def test_beacons_come_in_the_midst_of_a_replay() -> None:
         await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
         await copy.until("|1349=1000|")
         session, connection = running.session("ACME-DC"), running.connection("ACME-DC")
-        assert isinstance(connection, CopyConnection)
+        assert isinstance(connection, DropCopyConnection)
         assert not session.live
         connection._send_beacon(session)
         before = await copy.until("|1426=2|")
@@ -201,7 +201,7 @@ async def test_a_beacon_that_is_due_while_copies_are_owed_comes_behind_them() ->
         await acme.frames(orders)
         copy = await restart(running, EXTENDED)
         connection = running.connection("ACME-DC")
-        assert isinstance(connection, CopyConnection)
+        assert isinstance(connection, DropCopyConnection)
         connection._send_beacon(running.session("ACME-DC"))
         told = await copy.frames(orders + 1)
         assert [frame[:5] for frame in told] == ["35=8|"] * orders + ["35=BY"]

@@ -9,18 +9,18 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
-from exchange.records.trading.reject_reasons import REFUSED_AT_THE_GATE, Refusal
+from exchange.records.trading.reject_reasons import REJECTED_AT_THE_GATE, RejectReason
 from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import MassCanceled
 from exchange.records.trading.user_feed import beacon, not_delivered
 from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, Scope
 from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.drop_copy.encoder import APPLICATION_TYPES, CopiedStream, MassCancelCopies, asked_participant, refused
+from gateway.drop_copy.encoder import APPLICATION_TYPES, CopiedStream, MassCancelCopies, asked_participant, rejected
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.codec.outbound_frames import FrameParts
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.messages.execution_report import RENDERERS, render
 from gateway.reports.recipients import recipients
 from gateway.sessions.mass_requests import KEPT_BYTES
@@ -28,14 +28,14 @@ from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import (
     ACCEPTED,
     BY_ANOTHER,
-    CANCEL_REFUSED,
+    CANCEL_REJECTED,
     CANCELED,
     EXPIRED,
     FILL,
     LAST_FILL,
     MARKET,
-    REFUSED,
-    REPLACE_REFUSED,
+    REJECTED,
+    REPLACE_REJECTED,
     REPLACED,
     RESTATED,
     STATUS,
@@ -50,8 +50,8 @@ SESSION_1 = Scope(frozenset(), sessions=frozenset({("CL1", "ACME")}))
 SESSION_2 = Scope(frozenset(), sessions=frozenset({("CL2", "ACME")}))
 OTHERS = Scope(frozenset({"BETA"}), frozenset({("acc", "BETA")}), frozenset({("CL1", "BETA")}))
 COPIED = [
-    ACCEPTED, MARKET, REFUSED, FILL, LAST_FILL, CANCELED, BY_ANOTHER, REPLACED, EXPIRED, RESTATED,
-    CANCEL_REFUSED, REPLACE_REFUSED,
+    ACCEPTED, MARKET, REJECTED, FILL, LAST_FILL, CANCELED, BY_ANOTHER, REPLACED, EXPIRED, RESTATED,
+    CANCEL_REJECTED, REPLACE_REJECTED,
 ]  # fmt: skip
 """All of ACME and its session CL1."""
 NOT_COPIED = [STATUS, STATUS_UNKNOWN, beacon(1, 2, 3), not_delivered(4)]
@@ -72,7 +72,7 @@ def copy(record: tuple[Any, ...], scope: Scope = WHOLE, reports: dict[str, Messa
         (FILL,
          "35=8|115=CL1|627=1|628=sym-1/ACME|630=7|37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|"
          f"{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|{AT}797=Y|"),
-        (CANCEL_REFUSED,
+        (CANCEL_REJECTED,
          "35=9|115=CL1|627=1|628=sym-1/ACME|630=7|37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|"
          f"{AT}58=ORDER_ENDED: the order has ended|"),
         (BY_ANOTHER,
@@ -105,10 +105,10 @@ def test_answers_about_state_and_ticks_are_not_copied(record: Any) -> None:
     assert copy(record) is None
 
 
-@pytest.mark.parametrize("refusal", sorted(REFUSED_AT_THE_GATE))
-def test_what_never_was_an_order_is_not_copied(refusal: Refusal) -> None:
-    assert copy(REFUSED._replace(refusal=refusal)) is None
-    assert copy(CANCEL_REFUSED._replace(refusal=refusal)) is None
+@pytest.mark.parametrize("reject_reason", sorted(REJECTED_AT_THE_GATE))
+def test_what_never_was_an_order_is_not_copied(reject_reason: RejectReason) -> None:
+    assert copy(REJECTED._replace(reject_reason=reject_reason)) is None
+    assert copy(CANCEL_REJECTED._replace(reject_reason=reject_reason)) is None
 
 
 def mass_canceled(orders: int) -> MassCanceled:
@@ -192,7 +192,14 @@ def test_order_entry_and_all_copies_of_a_record_share_one_rendering() -> None:
 
 @pytest.mark.parametrize(
     "record",
-    [*COPIED, *(REFUSED._replace(refusal=refusal) for refusal in Refusal if refusal not in REFUSED_AT_THE_GATE)],
+    [
+        *COPIED,
+        *(
+            REJECTED._replace(reject_reason=reject_reason)
+            for reject_reason in RejectReason
+            if reject_reason not in REJECTED_AT_THE_GATE
+        ),
+    ],
 )
 def test_a_stock_quickfix_dictionary_takes_each_copy(dictionary: quickfix.DataDictionary, record: Any) -> None:
     message = STREAM.copy(6, record, WHOLE, {})
@@ -241,7 +248,7 @@ def taken_later(dictionaries: Later, msg_type: bytes, body: bytes) -> None:
         (FILL,
          "35=8|115=CL1|1180=sym-1/ACME|1181=7|37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|"
          f"{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|{AT}797=Y|"),
-        (CANCEL_REFUSED,
+        (CANCEL_REJECTED,
          "35=9|115=CL1|1180=sym-1/ACME|1181=7|37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|"
          f"{AT}58=ORDER_ENDED: the order has ended|"),
     ],
@@ -267,32 +274,34 @@ def test_a_drop_copy_takes_requests_for_what_was_and_for_status() -> None:
     [
         (WHOLE, {}, "ACME"),
         (WHOLE, {b"128": b"ACME"}, "ACME"),
-        (WHOLE, {b"128": b"BETA"}, SessionRefusal.NOT_IN_SCOPE),
+        (WHOLE, {b"128": b"BETA"}, SessionRejectReason.NOT_IN_SCOPE),
         (Scope(frozenset({"ACME", "BETA"})), {b"128": b"BETA"}, "BETA"),
-        (Scope(frozenset({"ACME", "BETA"})), {}, SessionRefusal.NOT_IN_SCOPE),
+        (Scope(frozenset({"ACME", "BETA"})), {}, SessionRejectReason.NOT_IN_SCOPE),
         (ACCOUNT, {b"128": b"ACME"}, "ACME"),
         (ACCOUNT, {}, "ACME"),
-        (ACCOUNT, {b"128": b"BETA"}, SessionRefusal.NOT_IN_SCOPE),
-        (NO_SCOPE, {}, SessionRefusal.NOT_IN_SCOPE),
+        (ACCOUNT, {b"128": b"BETA"}, SessionRejectReason.NOT_IN_SCOPE),
+        (NO_SCOPE, {}, SessionRejectReason.NOT_IN_SCOPE),
     ],
 )
 def test_a_question_is_about_a_participant_of_whom_something_is_copied(
-    scope: Scope, header: dict[bytes, bytes], participant: str | SessionRefusal
+    scope: Scope, header: dict[bytes, bytes], participant: str | SessionRejectReason
 ) -> None:
     assert asked_participant(header, scope) == participant
 
 
 @pytest.mark.parametrize(
-    ("msg_type", "refusal", "said"),
+    ("msg_type", "reject_reason", "said"),
     [
-        ("D", SessionRefusal.NOT_ON_A_DROP_COPY,
+        ("D", SessionRejectReason.NOT_ON_A_DROP_COPY,
          "NOT_ON_A_DROP_COPY: a drop copy takes only requests for trades and for the status of orders"),
-        ("H", SessionRefusal.NOT_IN_SCOPE,
+        ("H", SessionRejectReason.NOT_IN_SCOPE,
          "NOT_IN_SCOPE: the drop copy has nothing of this participant, or has several and none is named"),
     ],
 )  # fmt: skip
-def test_what_a_drop_copy_does_not_take_is_not_authorized(msg_type: str, refusal: SessionRefusal, said: str) -> None:
-    answer, body = refused(ApplicationMessage(7, msg_type.encode(), {}, 1), refusal)
+def test_what_a_drop_copy_does_not_take_is_not_authorized(
+    msg_type: str, reject_reason: SessionRejectReason, said: str
+) -> None:
+    answer, body = rejected(ApplicationMessage(7, msg_type.encode(), {}, 1), reject_reason)
     assert (answer, text(body)) == (b"j", f"45=7|372={msg_type}|380=6|58={said}|")
 
 
@@ -334,7 +343,7 @@ def test_copies_are_the_reports_of_a_venues_sessions_whatever_happens_there(seed
 
 
 def test_a_rejected_mass_cancel_is_copied_only_if_fix_4_4_defines_its_scope() -> None:
-    rejected = mass_canceled(0)._replace(targets=("sym-1",), refusal=Refusal.UNSUPPORTED_SCOPE)
+    rejected = mass_canceled(0)._replace(targets=("sym-1",), reject_reason=RejectReason.UNSUPPORTED_SCOPE)
     assert MassCancelCopies().take(STREAM, 6, rejected._replace(scope=6), WHOLE) is not None
     assert MassCancelCopies().take(STREAM, 6, rejected._replace(scope=8), WHOLE) is None
 

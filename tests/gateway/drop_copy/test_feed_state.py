@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 
 from exchange.records.codec import decode
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.drop_copy_scope import COPIED_KINDS, Scope
 from gateway.drop_copy.encoder import CopiedStream
-from gateway.drop_copy.feed_state import Copies, CopiesSent
+from gateway.drop_copy.feed_state import Copies, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.messages.news import RunningTotals
-from gateway.reports.recipients import REFUSED_AT
+from gateway.reports.recipients import REJECTED_AT
 from tests.laws.programs import user_program
 
 TIME = 3
@@ -28,16 +28,16 @@ SECOND = [
 
 
 def streams(seed: int) -> dict[str, list[tuple[Any, ...]]]:
-    """What happened to participants' orders, some of which are refused at the gate; with even seeds other records, too.
+    """What happened to participants' orders, some of which are rejected at the gate; with even seeds other records, too.
 
     Blocks of nothing but events are usual in a venue, and rare in the programs of these tests.
     """
     found = defaultdict(list)
     for record in user_program(seed, 3_000):
         fields = decode(record.payload)
-        if fields[0] in REFUSED_AT and len(found[record.stream]) % 50 == 0:
-            at = REFUSED_AT[fields[0]]
-            fields = (*fields[:at], int(Refusal.THROTTLED), *fields[at + 1 :])
+        if fields[0] in REJECTED_AT and len(found[record.stream]) % 50 == 0:
+            at = REJECTED_AT[fields[0]]
+            fields = (*fields[:at], int(RejectReason.THROTTLED), *fields[at + 1 :])
         if not record.stream.endswith("*") and (seed % 2 == 0 or fields[0] in COPIED_KINDS):
             found[record.stream].append(fields)
     return found
@@ -52,7 +52,7 @@ def test_a_record_is_copied_by_the_scope_of_its_time_and_counted_once_whatever_c
     for name, records in streams(seed).items():
         since = records[min(SINCE, len(records) // 2)][TIME]
         scopes = ScopeHistory([(0, Scope(frozenset({"ACME", "BOLT"}))), (since, second)])
-        copies = CopiesSent("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT)
+        copies = DropCopyFeedState("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT)
         stream, totals, expected = CopiedStream(name), RunningTotals(name), dict[int, Message]()
         for position, fields in enumerate(records):
             told = scopes.on(name).told_as(fields)

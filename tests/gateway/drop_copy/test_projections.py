@@ -11,11 +11,11 @@ from exchange.records.platform.projection import not_projected
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.reference_data import CONFIG, SessionOptions, copy_scope_set
+from exchange.records.trading.reference_data import CONFIG, SessionOptions, drop_copy_scope_set
 from exchange.records.trading.user_feed import not_delivered
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, ScopeProjection
-from gateway.drop_copy.feed_state import Copies, CopiesSent
+from gateway.drop_copy.feed_state import Copies, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
@@ -44,7 +44,7 @@ def projected(scope: Scope) -> Scope:
 
 def sent_of(records: list[Record], scopes: ScopeHistory) -> Sent:
     """What a drop copy is sent of a user partition, one record after the other."""
-    copies, sent = CopiesSent("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT), []
+    copies, sent = DropCopyFeedState("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT), []
     for record in records:
         if scopes.reads(record.stream):
             place = record.stream_position
@@ -136,7 +136,7 @@ def test_a_copy_is_told_of_what_nobody_could_read(stream: str, fields: Any) -> N
     ((_, _, (msg_type, body)),) = sent_of([record(stream, 6, fields)], scopes)
     said = "what stands here could not be read: an event may be missing"
     assert (msg_type, text(body)) == (b"B", f"627=1|628={stream}|630=7|148=NOT_DELIVERED|33=1|58={said}|")
-    assert CopiesSent("DC", scopes, False, (), Dialect.STRICT).again(
+    assert DropCopyFeedState("DC", scopes, False, (), Dialect.STRICT).again(
         stream, 6, decode(encode(fields)), Dialect.STRICT, False
     ) == (msg_type, body)
 
@@ -181,7 +181,7 @@ async def begin(running: Venue) -> None:
     scopes = {"user-1": DESK_1, "user-2": DESK_2}
     running.start_projections(*(ProjectionEntry(name, name, SCOPE, it.encoded()) for name, it in scopes.items()))
     read = (("desk-1", "ACME"), ("desk-2", "BOLT"))
-    scope = copy_scope_set("ALL-DC", ("BOLT",), (), (("ACME-1", "ACME"),), CONFIG, "", read)
+    scope = drop_copy_scope_set("ALL-DC", ("BOLT",), (), (("ACME-1", "ACME"),), CONFIG, "", read)
     await running.command("sym-1", "refdata", [encode(scope)])
 
 

@@ -7,17 +7,17 @@ from zlib import crc32
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import Occasion, SessionState
+from exchange.records.platform.session_journal import SessionState, StateChangeReason
 from exchange.records.trading.order_entry import mass_status_request
 from exchange.records.trading.reference_data import (
     CONFIG,
     SessionOptions,
-    copy_scope_set,
+    drop_copy_scope_set,
     participant_added,
     session_added,
 )
 from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.feed_state import CopiesSent
+from gateway.drop_copy.feed_state import DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.dictionary.dialect import Dialect
 from tests.exchange.symbol_partition.matching.test_mass_requests import Many
@@ -138,8 +138,8 @@ async def test_a_session_may_use_the_port_of_its_purpose_only() -> None:
             await stranger.log_on()
             assert await stranger.until_closed() == []
         unknown = "UNKNOWN_SENDER_COMP_ID: SenderCompID(49) is no session here"
-        refused = [logon["reason"] for logon in running.gateway.facts()["refused_logons"]]
-        assert refused == [f"{unknown} (ACME-DC)", f"{unknown} (ACME-1)"]
+        rejected = [logon["reason"] for logon in running.gateway.status()["rejected_logons"]]
+        assert rejected == [f"{unknown} (ACME-DC)", f"{unknown} (ACME-1)"]
 
 
 @on_uvloop
@@ -168,7 +168,7 @@ async def test_trades_are_told_again_by_request_and_what_happens_meanwhile_goes_
 
 
 @on_uvloop
-async def test_questions_about_orders_in_scope_are_answered_and_anything_else_is_refused() -> None:
+async def test_questions_about_orders_in_scope_are_answered_and_anything_else_is_rejected() -> None:
     async with venue() as running:
         await running.set_scopes()
         acme = await running.logged_on()
@@ -180,21 +180,21 @@ async def test_questions_about_orders_in_scope_are_answered_and_anything_else_is
         (status,) = await copy.frames(1)
         assert (values([status], 150), values([status], 11), numbers([status])) == (["I"], ["A1"], [4])
         await copy.order("A3", "buy 10 ALFA 9.90")
-        (refusal,) = await copy.frames(1)
-        assert refusal.startswith("35=j|49=ORDINAL|56=ACME-DC|34=5|52=T|45=3|372=D|380=6|58=NOT_ON_A_DROP_COPY: ")
+        (reject_reason,) = await copy.frames(1)
+        assert reject_reason.startswith("35=j|49=ORDINAL|56=ACME-DC|34=5|52=T|45=3|372=D|380=6|58=NOT_ON_A_DROP_COPY: ")
         await copy.send(copy.frame("AF", "584=M1|585=7|"))
         listed = await copy.frames(3)
         assert sorted(values(listed, 11)) == ["A1", "A2"]
         assert values(listed, 912) == ["Y"]
         await copy.send(copy.frame("2", "7=4|16=0|"))
-        assert await copy.frames(5) == again([status, refusal, *listed])
+        assert await copy.frames(5) == again([status, reject_reason, *listed])
         assert running.session("ACME-DC").in_flight == 0
 
 
 @on_uvloop
 async def test_a_copy_of_one_session_learns_of_the_orders_of_that_session_alone() -> None:
     async with venue() as running:
-        scope = copy_scope_set("ACME-DC", (), (), (("ACME-2", "ACME"),), CONFIG, "")
+        scope = drop_copy_scope_set("ACME-DC", (), (), (("ACME-2", "ACME"),), CONFIG, "")
         await running.command("sym-1", "refdata", [encode(scope)])
         acme, other = await running.logged_on(), await running.logged_on("ACME-2")
         copy = await running.logged_on("ACME-DC")
@@ -247,7 +247,7 @@ def test_a_list_of_orders_answers_one_question_however_many_they_are() -> None:
         partition.order("ACME-1", name, BUY, 10, 980)
     records = partition.ask(mass_status_request, "ACME-DC", "M1", whole_participant=True)
     scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    sent = CopiesSent("ACME-DC", scopes, counts=False, state=(), dialect=Dialect.STRICT)
+    sent = DropCopyFeedState("ACME-DC", scopes, counts=False, state=(), dialect=Dialect.STRICT)
     sent.take("sym-1/ACME", 0, records, [None] * len(records), 0)
     assert sent.answered == 0, "another partition has yet to answer"
     sent.take("sym-2/ACME", 0, records[-1:], [None], 0)
@@ -388,7 +388,7 @@ async def test_a_drop_copy_has_no_orders_that_a_disconnect_could_cost() -> None:
         await copy.send(copy.frame("H", "11=A1|55=ALFA|54=1|"))
         assert values(await copy.frames(3), 150) == ["0", "I"]
         copy.vanish()
-        await until(lambda: last_occasion(running) == Occasion.YIELDED)  # others may have it
+        await until(lambda: last_occasion(running) == StateChangeReason.YIELDED)  # others may have it
 
 
 @on_uvloop

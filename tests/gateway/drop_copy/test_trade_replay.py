@@ -19,7 +19,7 @@ from gateway.fix.codec.message_rules import RULES
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
-from gateway.messages.trade_capture import TradeRequestRefusal
+from gateway.messages.trade_capture import TradeRequestRejection
 from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, taken
 from tests.gateway.fix.codec.test_translation import check, translated
 from tests.gateway.fix.wire import soh, text
@@ -141,21 +141,21 @@ def test_trades_are_found_by_time_by_exec_id_and_by_symbol(asked: str, trades: l
          "MALFORMED_ID: ExecID(17) or TrdMatchID(880) is none of this venue, or both are given"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_asked_is_refused_and_says_why(asked: str, result: int, text_: str) -> None:
+def test_what_cannot_be_asked_is_rejected_and_says_why(asked: str, result: int, text_: str) -> None:
     assert said(asked) == [f"568=R1|{asked[:6]}749={result}|750=2|58={text_}|"]
 
 
-def test_the_page_on_drop_copies_has_every_reason_to_refuse() -> None:
+def test_the_page_on_drop_copies_has_every_reason_to_reject() -> None:
     page = (Path(__file__).parents[3] / "docs" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M) == [
-        (refusal.name, str(refusal.result)) for refusal in TradeRequestRefusal
+        (reject_reason.name, str(reject_reason.result)) for reject_reason in TradeRequestRejection
     ]
 
 
 def test_a_session_has_one_replay_at_a_time() -> None:
-    refusal = ask_for_trades(request("569=0|"), WHOLE, {}, under_way=True)
-    assert not isinstance(refusal, TradeReplay)
-    assert text(refusal[1]) == (
+    reject_reason = ask_for_trades(request("569=0|"), WHOLE, {}, under_way=True)
+    assert not isinstance(reject_reason, TradeReplay)
+    assert text(reject_reason[1]) == (
         "568=R1|569=0|749=99|750=2|58=REPLAY_UNDER_WAY: trades are being sent for an earlier request|"
     )
 
@@ -179,8 +179,8 @@ def test_history_that_is_removed_meanwhile_ends_the_replay() -> None:
     assert isinstance(replay, TradeReplay)
     assert replay.start() == []
     assert replay.received([encode(FILL)]) == []
-    (refusal,) = replay.received(None)
-    assert text(refusal[1]) == (
+    (reject_reason,) = replay.received(None)
+    assert text(reject_reason[1]) == (
         "568=R1|569=0|749=99|750=2|58=HISTORY_REMOVED: the venue's history was removed while it was read|"
     )
     assert replay.reading is None

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from gateway.fix.instant import Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, LoggedOn
-from gateway.fix.session.memory_session import RememberingSession
+from gateway.fix.session.memory_session import MemorySession
 from gateway.fix.session.session import Numbers, UnidentifiedConnection
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
@@ -70,7 +70,7 @@ class Venue:
     def __init__(
         self, limits: Limits = DEFAULT_LIMITS, piece: int = 0, epoch: int = 0, remembered: int = 100_000
     ) -> None:
-        self.session = RememberingSession(b"XCHG", b"CL1", ORDER_ENTRY, Numbers(epoch), limits, remembered=remembered)
+        self.session = MemorySession(b"XCHG", b"CL1", ORDER_ENTRY, Numbers(epoch), limits, remembered=remembered)
         self.limits = limits
         self.piece = piece
         self.wrote = b""
@@ -89,7 +89,7 @@ class Venue:
         return events
 
     def connect(self, data: bytes, seconds: float = 0, accept: bool = True) -> list[Event]:
-        """A new connection whose first bytes these are; the Logon is accepted or its password refused."""
+        """A new connection whose first bytes these are; the Logon is accepted or its password rejected."""
         connection = UnidentifiedConnection(self.limits, at(seconds))
         logon = None
         pieces = list(self.pieces(data))
@@ -103,7 +103,7 @@ class Venue:
         if accept:
             events += self.session.accept_logon(at(seconds)) + self.session.receive(b"", at(seconds))
         else:
-            self.session.refuse_logon("LOGON_REFUSED", at(seconds))
+            self.session.reject_logon("LOGON_REJECTED", at(seconds))
         self.wrote += self.session.data_to_send()
         return events
 

@@ -12,19 +12,19 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
+    CancelRejected,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
     OrderListed,
-    OrderRefused,
+    OrderRejected,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
-    ReplaceRefused,
+    ReplaceRejected,
     StatusUnknown,
 )
 from exchange.records.trading.user_feed import Fill, beacon
@@ -41,13 +41,13 @@ ACCEPTED = OrderAccepted(
     Kind.ORDER_ACCEPTED, 41, 0, TIME, "ACME", "CL1", 7, 2, 41, "A1", "acc", "ABC", CENT, 1, 2, 1, 10, 990
 )
 MARKET = ACCEPTED._replace(account=None, order_type=1, time_in_force=3, price=None)
-REFUSED = OrderRefused(
-    Kind.ORDER_REFUSED, 41, 0, TIME, "ACME", "CL1", 7, 2, "A1", None, "ABC", None, 1, None, None, None, None,
-    Refusal.PRICE_OFF_TICK, "9.901",
+REJECTED = OrderRejected(
+    Kind.ORDER_REJECTED, 41, 0, TIME, "ACME", "CL1", 7, 2, "A1", None, "ABC", None, 1, None, None, None, None,
+    RejectReason.PRICE_OFF_TICK, "9.901",
 )  # fmt: skip
-TOO_LARGE = REFUSED._replace(
+TOO_LARGE = REJECTED._replace(
     account="acc", units=CENT, order_type=2, time_in_force=1, quantity=10, price=990,
-    refusal=Refusal.QUANTITY_TOO_LARGE, detail="",
+    reject_reason=RejectReason.QUANTITY_TOO_LARGE, detail="",
 )  # fmt: skip
 FILL = Fill(
     Kind.FILL, 57, 1, TIME, "ACME", "CL1", 41, "A1", "acc", "ABC", CENT, 1, 2, 1, 10, 990, 4, 6, 3_957, 989, 3, 1, 2
@@ -55,25 +55,41 @@ FILL = Fill(
 LAST_FILL = FILL._replace(cumulative=10, leaves=0, notional=9_900, last_price=990, last_quantity=6, liquidity=2)
 CANCELED = OrderCanceled(
     Kind.ORDER_CANCELED, 60, 0, TIME, "ACME", "CL1", "CL1", 7, 9, "C1", 41, "A1", "acc", "ABC", CENT, 1, 2, 1, 10, 990,
-    4, 3_957, EndReason.REQUESTED,
+    4, 3_957, CancelReason.REQUESTED,
 )  # fmt: skip
 BY_ANOTHER = CANCELED._replace(requester="CL2")
 NOBODY = {"requester": None, "session_epoch": None, "msg_seq_num": None, "cl_ord_id": None}
 UNASKED = CANCELED._replace(**NOBODY, cumulative=0, notional=0)
-CANCEL_REFUSED = CancelRefused(
-    Kind.CANCEL_REFUSED, 60, 0, TIME, "ACME", "CL1", 7, 9, "C1", "A1", 41, 2, "acc", Refusal.ORDER_ENDED, ""
+CANCEL_REJECTED = CancelRejected(
+    Kind.CANCEL_REJECTED, 60, 0, TIME, "ACME", "CL1", 7, 9, "C1", "A1", 41, 2, "acc", RejectReason.ORDER_ENDED, ""
 )
-UNKNOWN = CANCEL_REFUSED._replace(order_position=None, order_state=None, account=None, refusal=Refusal.UNKNOWN_ORDER)
-REPLACE_REFUSED = ReplaceRefused(
-    Kind.REPLACE_REFUSED, 60, 0, TIME, "ACME", "CL1", 7, 9, "C1", "A1", 41, 1, None, Refusal.PRICE_OFF_TICK, "9.901"
+UNKNOWN = CANCEL_REJECTED._replace(
+    order_position=None, ord_status=None, account=None, reject_reason=RejectReason.UNKNOWN_ORDER
+)
+REPLACE_REJECTED = ReplaceRejected(
+    Kind.REPLACE_REJECTED,
+    60,
+    0,
+    TIME,
+    "ACME",
+    "CL1",
+    7,
+    9,
+    "C1",
+    "A1",
+    41,
+    1,
+    None,
+    RejectReason.PRICE_OFF_TICK,
+    "9.901",
 )
 REPLACED = OrderReplaced(
     Kind.ORDER_REPLACED, 60, 0, TIME, "ACME", "CL1", "CL1", 7, 9, "C1", "A1", 41, "acc", "ABC", CENT, 1, 2, 1, 10, 990,
     4, 6, 3_957, True,
 )  # fmt: skip
-MASS_CANCELED = CANCELED._replace(cl_ord_id="MC1", reason=EndReason.MASS_CANCEL)
-THROTTLED = REFUSED._replace(refusal=Refusal.THROTTLED, detail="")
-UNASKED_ENDS = [reason for reason in EndReason if reason not in (EndReason.REQUESTED, EndReason.MASS_CANCEL)]
+MASS_CANCELED = CANCELED._replace(cl_ord_id="MC1", reason=CancelReason.MASS_CANCEL)
+THROTTLED = REJECTED._replace(reject_reason=RejectReason.THROTTLED, detail="")
+UNASKED_ENDS = [reason for reason in CancelReason if reason not in (CancelReason.REQUESTED, CancelReason.MASS_CANCEL)]
 EXPIRED = OrderExpired(
     Kind.ORDER_EXPIRED, 60, 3, TIME, "ACME", "CL1", 41, "A1", "acc", "ABC", CENT, 1, 2, 1, 10, 990, 4, 3_957
 )
@@ -86,7 +102,7 @@ STATUS = OrderStatus(
 )  # fmt: skip
 LISTED = OrderListed(*STATUS)._replace(kind=Kind.ORDER_LISTED)
 STATUS_UNKNOWN = StatusUnknown(
-    Kind.STATUS_UNKNOWN, 60, 0, TIME, "ACME", "CL1", 7, 9, "Q1", "A9", "ABC", 2, Refusal.UNKNOWN_ORDER
+    Kind.STATUS_UNKNOWN, 60, 0, TIME, "ACME", "CL1", 7, 9, "Q1", "A9", "ABC", 2, RejectReason.UNKNOWN_ORDER
 )
 
 ORDER = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
@@ -103,7 +119,7 @@ BODIES = [
     (ACCEPTED, "CL1", "8", f"37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|{ORDER}151=10|14=0|6=0|{AT}"),
     (MARKET, "CL1", "8",
      f"37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|55=ABC|54=1|40=1|59=3|38=10|151=10|14=0|6=0|{AT}"),
-    (REFUSED, "CL1", "8",
+    (REJECTED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-41-0|150=8|39=8|103=99|11=A1|55=ABC|54=1|151=0|14=0|6=0|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|"),
     (TOO_LARGE, "CL1", "8",
@@ -120,19 +136,19 @@ BODIES = [
      "378=99|58=REQUESTED: canceled by session CL2|"),
     (BY_ANOTHER, "CL2", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=C1|41=A1|{ORDER}151=0|14=4|6=9.8925|{AT}"),
-    (UNASKED._replace(reason=EndReason.IMMEDIATE_REMAINDER), "CL1", "8",
+    (UNASKED._replace(reason=CancelReason.IMMEDIATE_REMAINDER), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=IMMEDIATE_REMAINDER: what an immediate or cancel order could not trade at once|"),
-    (UNASKED._replace(reason=EndReason.MARKET_REMAINDER), "CL1", "8",
+    (UNASKED._replace(reason=CancelReason.MARKET_REMAINDER), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=MARKET_REMAINDER: what a market order could not trade at once|"),
-    (UNASKED._replace(reason=EndReason.FILL_OR_KILL), "CL1", "8",
+    (UNASKED._replace(reason=CancelReason.FILL_OR_KILL), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=FILL_OR_KILL: the whole quantity could not trade at once|"),
-    (UNASKED._replace(reason=EndReason.OPERATOR), "CL1", "8",
+    (UNASKED._replace(reason=CancelReason.OPERATOR), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=OPERATOR: canceled by the operator of the venue|"),
-    (UNASKED._replace(reason=EndReason.CANCEL_ON_DISCONNECT), "CL1", "8",
+    (UNASKED._replace(reason=CancelReason.CANCEL_ON_DISCONNECT), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=CANCEL_ON_DISCONNECT: the session that entered the order was disconnected|"),
     *((MASS_CANCELED, session, "8",
@@ -151,25 +167,25 @@ BODIES = [
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=0|11=A1|{ORDER}151=10|14=0|6=0|{AT}378=1|"),
     (STATUS, "CL1", "8",
      f"37=sym-1-41|17=0|150=I|39=1|11=A1|790=Q1|{ORDER}151=6|14=4|6=9.8925|{AT}"),
-    (STATUS._replace(request_id=None, order_state=12, leaves=0), "CL1", "8",
+    (STATUS._replace(request_id=None, ord_status=12, leaves=0), "CL1", "8",
      f"37=sym-1-41|17=0|150=I|39=C|11=A1|{ORDER}151=0|14=4|6=9.8925|{AT}"),
     (LISTED, "CL1", "8",
      f"37=sym-1-41|17=0|150=I|39=1|11=A1|584=Q1|{ORDER}151=6|14=4|6=9.8925|{AT}"),
     (STATUS_UNKNOWN, "CL1", "8",
      f"37=NONE|17=0|150=I|39=8|103=5|11=A9|790=Q1|55=ABC|54=2|151=0|14=0|6=0|{AT}"
      "58=UNKNOWN_ORDER: no such order is remembered|"),
-    (CANCEL_REFUSED, "CL1", "9",
+    (CANCEL_REJECTED, "CL1", "9",
      f"37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order has ended|"),
-    (CANCEL_REFUSED._replace(order_position=0, order_state=0), "CL1", "9",
+    (CANCEL_REJECTED._replace(order_position=0, ord_status=0), "CL1", "9",
      f"37=sym-1-0|11=C1|41=A1|39=0|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order has ended|"),
     (UNKNOWN, "CL1", "9",
      f"37=NONE|11=C1|41=A1|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: no such order is remembered|"),
-    (REPLACE_REFUSED, "CL1", "9",
+    (REPLACE_REJECTED, "CL1", "9",
      f"37=sym-1-41|11=C1|41=A1|39=1|434=2|102=99|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|"),
     (THROTTLED, "CL1", "j",
      "45=2|372=D|379=A1|380=0|58=THROTTLED: more orders than the session may send in so short a time|"),
-    (REPLACE_REFUSED._replace(refusal=Refusal.GATE_CLOSED, detail="maintenance"), "CL1", "j",
+    (REPLACE_REJECTED._replace(reject_reason=RejectReason.GATE_CLOSED, detail="maintenance"), "CL1", "j",
      "45=9|372=G|379=C1|380=0|58=GATE_CLOSED: the instrument's partition was stalled; "
      "send the order again after the GATE_OPEN News (maintenance)|"),
 ]  # fmt: skip
@@ -195,17 +211,17 @@ def test_the_tables_of_reports_are_what_is_sent() -> None:
             codes.add((re.split("[: ]", fields["58"])[0], fields["378"]))
     assert sent == {kind: set(tags) for kind, tags in documented.items()}
     assert set(re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M)) == codes
-    assert {code for code, _ in codes} == {reason.name for reason in EndReason}
+    assert {code for code, _ in codes} == {reason.name for reason in CancelReason}
 
 
 def test_text_of_the_message_comes_back_byte_for_byte() -> None:
     _, body = render(ACCEPTED._replace(cl_ord_id="l\x92ordre", account="\xe2\x82\xac"), b"sym-1", "CL1")
     assert b"\x0111=l\x92ordre\x011=\xe2\x82\xac\x01" in body
-    _, body = render(REFUSED._replace(detail="a\x01b\u20ac"), b"sym-1", "CL1")
+    _, body = render(REJECTED._replace(detail="a\x01b\u20ac"), b"sym-1", "CL1")
     assert body.endswith(b" (a b?)\x01")
 
 
-def test_records_that_are_no_reports_are_refused() -> None:
+def test_records_that_are_no_reports_are_rejected() -> None:
     with pytest.raises(ValueError, match="records of kind 61 are not reported"):
         render(beacon(1, 2, 3), b"sym-1", "CL1")
 
@@ -267,16 +283,16 @@ def test_reports_are_right_whatever_was_rendered_before_them() -> None:
 
 
 REPORTS = [
-    ACCEPTED, MARKET, REFUSED, TOO_LARGE, FILL, LAST_FILL, CANCELED, BY_ANOTHER, CANCEL_REFUSED, UNKNOWN,
-    REPLACED, REPLACED._replace(requester="CL2"), EXPIRED, RESTATED, STATUS, STATUS_UNKNOWN, REPLACE_REFUSED,
+    ACCEPTED, MARKET, REJECTED, TOO_LARGE, FILL, LAST_FILL, CANCELED, BY_ANOTHER, CANCEL_REJECTED, UNKNOWN,
+    REPLACED, REPLACED._replace(requester="CL2"), EXPIRED, RESTATED, STATUS, STATUS_UNKNOWN, REPLACE_REJECTED,
     MASS_CANCELED, LISTED, UNKNOWN._replace(orig_cl_ord_id=""),
     *(UNASKED._replace(reason=reason) for reason in UNASKED_ENDS),
-    *(STATUS._replace(order_state=state) for state in (0, 1, 2, 4, 12)),
-    *(REPLACE_REFUSED._replace(refusal=refusal) for refusal in Refusal),
-    *(STATUS_UNKNOWN._replace(refusal=refusal) for refusal in Refusal),
-    *(REFUSED._replace(refusal=refusal) for refusal in Refusal),
-    *(CANCEL_REFUSED._replace(refusal=refusal) for refusal in Refusal),
-    *(CANCEL_REFUSED._replace(order_state=state) for state in (0, 1, 2, 4, 12)),
+    *(STATUS._replace(ord_status=state) for state in (0, 1, 2, 4, 12)),
+    *(REPLACE_REJECTED._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
+    *(STATUS_UNKNOWN._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
+    *(REJECTED._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
+    *(CANCEL_REJECTED._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
+    *(CANCEL_REJECTED._replace(ord_status=state) for state in (0, 1, 2, 4, 12)),
 ]  # fmt: skip
 """Every kind of record that members are told of, with all that it may say."""
 
@@ -302,8 +318,8 @@ def check_with(dictionary: quickfix.DataDictionary, msg_type: bytes, body: bytes
     assert message.toString().count("\x01") == frame.count(b"\x01")
 
 
-def test_the_dictionary_would_refuse_what_is_wrong(dictionary: quickfix.DataDictionary) -> None:
-    _, body = render(REFUSED, b"sym-1", "CL1")
+def test_the_dictionary_would_reject_what_is_wrong(dictionary: quickfix.DataDictionary) -> None:
+    _, body = render(REJECTED, b"sym-1", "CL1")
     for wrong in (body.replace(b"103=99", b"103=18"), body.replace(b"39=8", b"39=H"), body + b"880=T1\x01"):
         frame = FrameParts(b"FIX.4.4", b"XCHG", b"CL1").frame(b"8", 2, TIME, wrong)
         with pytest.raises((quickfix.IncorrectTagValue, quickfix.TagNotDefinedForMessage)):

@@ -14,7 +14,7 @@ from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.messages.news import Lost, RunningTotals, TotalsState, beacon_news, beacon_report, history_removed_news
 from tests.gateway.drop_copy.test_encoder import COPIED, SESSION_2, STREAM, WHOLE, Later, taken, taken_later
 from tests.gateway.fix.wire import text
-from tests.gateway.messages.test_execution_report import ACCEPTED, CANCEL_REFUSED, FILL, STATUS, TIME
+from tests.gateway.messages.test_execution_report import ACCEPTED, CANCEL_REJECTED, FILL, STATUS, TIME
 
 HOUR = 3_600_000_000_000
 EMPTY = RunningTotals("sym-2/ACME")
@@ -74,7 +74,7 @@ def test_a_beacon_says_what_a_consumer_has_counted_also_after_a_takeover(
 
 def test_a_beacon_has_a_part_for_each_stream_in_one_text() -> None:
     totals = RunningTotals("sym-1/ACME")
-    for record in (ACCEPTED, FILL, CANCEL_REFUSED, not_delivered(70)):
+    for record in (ACCEPTED, FILL, CANCEL_REJECTED, not_delivered(70)):
         totals.take(record, record in (ACCEPTED, FILL))
     last_ticks = {"sym-1/ACME": TIME}
     msg_type, body = beacon_news({"sym-1/ACME": totals, "sym-2/ACME": EMPTY}, last_ticks, TIME + 412_999_999)

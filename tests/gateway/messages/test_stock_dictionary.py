@@ -38,8 +38,8 @@ def a_whole_life() -> list[str]:
     return venue.take()
 
 
-def refusals() -> list[str]:
-    """What a session says when it refuses something."""
+def rejections() -> list[str]:
+    """What a session says when it rejects something."""
     said: list[str] = []
     for msg_type, body, _, _ in REJECTS:
         venue = Venue()
@@ -61,7 +61,7 @@ def refusals() -> list[str]:
 
 
 def test_a_stock_quickfix_dictionary_takes_whatever_a_session_says(dictionary: quickfix.DataDictionary) -> None:
-    said = a_whole_life() + refusals()
+    said = a_whole_life() + rejections()
     for frame in said:
         message = quickfix.Message(soh(frame).decode("latin-1"), dictionary, True)
         dictionary.validate(message)

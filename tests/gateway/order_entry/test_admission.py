@@ -3,27 +3,27 @@
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.records.trading.reject_reasons import Refusal
-from gateway.fix.codec.messages import UnusualOrder
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.codec.messages import SlowPathRequest
 from gateway.fix.limits import Limits
-from gateway.order_entry.admission import let_through
+from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import OrderEntry, SessionReject
-from gateway.sessions.context import ServedSession
+from gateway.sessions.context import SessionContext
 from gateway.sessions.throttle import Throttle
 from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
 
 
 def test_a_throttled_order_that_may_be_known_still_says_so() -> None:
     throttle = Throttle(Limits(throttle_orders=1, throttle_burst=1))
-    session = ServedSession(SessionEntry("CL1", "ACME", "", "sym-9", ""), "user-1", throttle=throttle)
+    session = SessionContext(SessionEntry("CL1", "ACME", "", "sym-9", ""), "user-1", throttle=throttle)
     entry = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0))})
     fields = FIELDS["D"] | {"97": "Y", "52": "20260105-09:00:00"}
-    order = UnusualOrder(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
+    order = SlowPathRequest(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
     said = []
     for _ in range(2):
-        record, is_too_much = let_through(entry, session, order, 0, 0, True)
+        record, is_too_much = admit(entry, session, order, 0, 0, True)
         assert not isinstance(record, SessionReject)
         said.append((record[0], decode_fields(record[1]), is_too_much))
-    head = (Kind.SENT_AGAIN, 7, 5, "A1", None, "ALFA", None, NINE_O_CLOCK, 30 * SECOND, True)
-    refused = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "ALFA", 1, Refusal.THROTTLED, "")
-    assert said == [(("sym-1",), (*head, ENTERED), False), (("sym-1",), (*head, refused), False)]
+    head = (Kind.POSS_DUP_REQUEST, 7, 5, "A1", None, "ALFA", None, NINE_O_CLOCK, 30 * SECOND, True)
+    rejected = (Kind.INVALID_ORDER, 7, 5, "A1", None, "ALFA", 1, RejectReason.THROTTLED, "")
+    assert said == [(("sym-1",), (*head, ENTERED), False), (("sym-1",), (*head, rejected), False)]

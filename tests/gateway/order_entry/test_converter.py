@@ -1,4 +1,4 @@
-"""Orders and cancels into records: one row per refusal, in order of precedence; text byte for byte."""
+"""Orders and cancels into records: one row per rejection, in order of precedence; text byte for byte."""
 
 from typing import Any
 
@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.records.trading.reject_reasons import Refusal
-from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
-from gateway.fix.reject_reasons import SessionRefusal
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.order_entry.converter import OrderEntry, SessionReject, order_position
 
 Units = tuple[int, int, int, int]
@@ -70,36 +70,36 @@ def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
 
 
 @pytest.mark.parametrize(
-    ("fields", "refusal", "detail"),
+    ("fields", "reject_reason", "detail"),
     [
-        (ORDER | {"55": "OMEGA", "40": "3"}, Refusal.UNKNOWN_SYMBOL, "OMEGA"),
-        (ORDER | {"55": "alfa"}, Refusal.UNKNOWN_SYMBOL, "alfa; ALFA is one"),
-        (ORDER | {"40": "3", "59": "6"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
-        (ORDER | {"40": "K"}, Refusal.UNSUPPORTED_ORDER_TYPE, "K; allowed: 1, 2"),
-        (without("44") | {"59": "2"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "2; allowed: 0, 1, 3, 4"),
-        (ORDER | {"40": "1", "59": "6", "38": "x"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
-        (without("44") | {"38": "x"}, Refusal.PRICE_MISSING, ""),
-        (ORDER | {"44": "1_000", "38": "x"}, Refusal.PRICE_MALFORMED, "1_000" + NUMBERS),
-        (ORDER | {"44": "-9.90"}, Refusal.PRICE_MALFORMED, "-9.90" + NUMBERS),
-        (ORDER | {"44": "0.00"}, Refusal.PRICE_MALFORMED, "0.00" + NUMBERS),
-        (ORDER | {"44": "1" * 100}, Refusal.PRICE_MALFORMED, "1" * 64 + NUMBERS),
-        (ORDER | {"44": "9.901", "38": "x"}, Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01"),
-        (ORDER | {"55": "BETA", "44": "9.91"}, Refusal.PRICE_OFF_TICK, "9.91; tick size 0.05"),
-        (without("38"), Refusal.QUANTITY_MISSING, ""),
-        (ORDER | {"38": "1E3"}, Refusal.QUANTITY_MALFORMED, "1E3" + NUMBERS),
-        (ORDER | {"38": "0"}, Refusal.QUANTITY_MALFORMED, "0" + NUMBERS),
-        (ORDER | {"38": "-10"}, Refusal.QUANTITY_MALFORMED, "-10" + NUMBERS),
-        (ORDER | {"38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5; lot size 1"),
-        (ORDER | {"55": "GAMA", "44": "7", "38": "15"}, Refusal.QUANTITY_OFF_LOT, "15; lot size 10"),
-        (without("44") | {"40": "1", "38": "10.5"}, Refusal.QUANTITY_OFF_LOT, "10.5; lot size 1"),
+        (ORDER | {"55": "OMEGA", "40": "3"}, RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
+        (ORDER | {"55": "alfa"}, RejectReason.UNKNOWN_SYMBOL, "alfa; ALFA is one"),
+        (ORDER | {"40": "3", "59": "6"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
+        (ORDER | {"40": "K"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "K; allowed: 1, 2"),
+        (without("44") | {"59": "2"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "2; allowed: 0, 1, 3, 4"),
+        (ORDER | {"40": "1", "59": "6", "38": "x"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
+        (without("44") | {"38": "x"}, RejectReason.PRICE_MISSING, ""),
+        (ORDER | {"44": "1_000", "38": "x"}, RejectReason.PRICE_MALFORMED, "1_000" + NUMBERS),
+        (ORDER | {"44": "-9.90"}, RejectReason.PRICE_MALFORMED, "-9.90" + NUMBERS),
+        (ORDER | {"44": "0.00"}, RejectReason.PRICE_MALFORMED, "0.00" + NUMBERS),
+        (ORDER | {"44": "1" * 100}, RejectReason.PRICE_MALFORMED, "1" * 64 + NUMBERS),
+        (ORDER | {"44": "9.901", "38": "x"}, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01"),
+        (ORDER | {"55": "BETA", "44": "9.91"}, RejectReason.PRICE_OFF_TICK, "9.91; tick size 0.05"),
+        (without("38"), RejectReason.QUANTITY_MISSING, ""),
+        (ORDER | {"38": "1E3"}, RejectReason.QUANTITY_MALFORMED, "1E3" + NUMBERS),
+        (ORDER | {"38": "0"}, RejectReason.QUANTITY_MALFORMED, "0" + NUMBERS),
+        (ORDER | {"38": "-10"}, RejectReason.QUANTITY_MALFORMED, "-10" + NUMBERS),
+        (ORDER | {"38": "10.5"}, RejectReason.QUANTITY_OFF_LOT, "10.5; lot size 1"),
+        (ORDER | {"55": "GAMA", "44": "7", "38": "15"}, RejectReason.QUANTITY_OFF_LOT, "15; lot size 10"),
+        (without("44") | {"40": "1", "38": "10.5"}, RejectReason.QUANTITY_OFF_LOT, "10.5; lot size 1"),
     ],
 )
 def test_what_cannot_be_routed_or_converted_is_a_record_of_the_home_partition(
-    fields: dict[str, str], refusal: Refusal, detail: str
+    fields: dict[str, str], reject_reason: RejectReason, detail: str
 ) -> None:
     assert convert("D", fields | {"1": "acc"}) == (
         "sym-9",
-        (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", "acc", fields["55"], 1, refusal, detail),
+        (Kind.INVALID_ORDER, 7, 5, "A1", "acc", fields["55"], 1, reject_reason, detail),
     )
 
 
@@ -127,7 +127,7 @@ def test_a_cancel_goes_to_the_partition_that_its_order_id_names_else_to_its_symb
     )
 
 
-def test_a_cancel_of_an_unknown_symbol_is_refused_where_its_order_lives_else_in_the_home_partition() -> None:
+def test_a_cancel_of_an_unknown_symbol_is_rejected_where_its_order_lives_else_in_the_home_partition() -> None:
     for order_id, partition, position in (
         ("sym-9-41", "sym-9", 41),
         ("sym-7-41", "sym-9", -1),
@@ -135,7 +135,7 @@ def test_a_cancel_of_an_unknown_symbol_is_refused_where_its_order_lives_else_in_
     ):
         assert convert("F", CANCEL | {"55": "\xd6MEGA", "37": order_id}) == (
             partition,
-            (Kind.UNACCEPTABLE_CANCEL, 7, 5, "C1", "A1", position, "\xd6MEGA", 2, Refusal.UNKNOWN_SYMBOL, "\xd6MEGA"),
+            (Kind.INVALID_CANCEL, 7, 5, "C1", "A1", position, "\xd6MEGA", 2, RejectReason.UNKNOWN_SYMBOL, "\xd6MEGA"),
         )
 
 
@@ -156,22 +156,22 @@ def test_a_replacement_goes_where_a_cancel_does_and_keeps_what_it_does_not_name(
 
 
 @pytest.mark.parametrize(
-    ("changes", "partition", "refusal", "detail"),
+    ("changes", "partition", "reject_reason", "detail"),
     [
-        ({"55": "OMEGA", "40": "1"}, "sym-9", Refusal.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"40": "1", "38": "x"}, "sym-1", Refusal.UNSUPPORTED_ORDER_TYPE, "1; allowed: 2"),
-        ({"59": "3", "44": "x"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1"),
-        ({"59": "4"}, "sym-1", Refusal.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1"),
-        ({"44": "9.901", "38": "x"}, "sym-1", Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01"),
-        ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", Refusal.QUANTITY_OFF_LOT, "15; lot size 10"),
+        ({"55": "OMEGA", "40": "1"}, "sym-9", RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
+        ({"40": "1", "38": "x"}, "sym-1", RejectReason.UNSUPPORTED_ORDER_TYPE, "1; allowed: 2"),
+        ({"59": "3", "44": "x"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1"),
+        ({"59": "4"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1"),
+        ({"44": "9.901", "38": "x"}, "sym-1", RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01"),
+        ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", RejectReason.QUANTITY_OFF_LOT, "15; lot size 10"),
     ],
 )
-def test_a_replacement_that_cannot_be_converted_is_refused_where_its_order_lives(
-    changes: dict[str, str], partition: str, refusal: Refusal, detail: str
+def test_a_replacement_that_cannot_be_converted_is_rejected_where_its_order_lives(
+    changes: dict[str, str], partition: str, reject_reason: RejectReason, detail: str
 ) -> None:
     fields = REPLACE | changes
     for order_id, where, position in (({}, partition, None), ({"37": "sym-1-41"}, "sym-1", 41)):
-        record = (Kind.UNACCEPTABLE_REPLACE, 7, 5, "C1", "A1", position, fields["55"], 1, refusal, detail)
+        record = (Kind.INVALID_REPLACE, 7, 5, "C1", "A1", position, fields["55"], 1, reject_reason, detail)
         assert convert("G", fields | order_id) == (where, record)
 
 
@@ -195,7 +195,7 @@ def test_a_status_request_goes_where_a_cancel_does_and_for_a_strange_symbol_to_t
 @pytest.mark.parametrize("msg_type", ["F", "G"])
 def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None:
     fields = {tag: value for tag, value in FIELDS[msg_type].items() if tag != "41"}
-    assert convert(msg_type, fields) == SessionReject(SessionRefusal.REQUIRED_TAG_MISSING, b"41", "")
+    assert convert(msg_type, fields) == SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
     outcome = convert(msg_type, fields | {"37": "sym-1-41"})
     assert not isinstance(outcome, SessionReject)
     assert outcome[1][3:6] == ("C1", "", 41)
@@ -205,7 +205,7 @@ def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None
 @pytest.mark.parametrize("msg_type", FIELDS)
 def test_a_side_that_is_none_is_answered_by_the_session(msg_type: str, side: str) -> None:
     fields = FIELDS[msg_type] | {"54": side, "55": "OMEGA"}
-    reject = SessionReject(SessionRefusal.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
+    reject = SessionReject(SessionRejectReason.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
     assert convert(msg_type, fields) == reject
 
 
@@ -222,7 +222,7 @@ def test_an_identifier_has_a_longest_length(msg_type: str, tag: str) -> None:
     fields = FIELDS[msg_type]
     assert not isinstance(convert(msg_type, fields | {tag: "x" * 64}), SessionReject)
     assert convert(msg_type, fields | {tag: "x" * 65}) == SessionReject(
-        SessionRefusal.VALUE_INCORRECT, tag.encode(), "longer than 64 bytes"
+        SessionRejectReason.VALUE_INCORRECT, tag.encode(), "longer than 64 bytes"
     )
 
 
@@ -255,7 +255,7 @@ ENTERED = (Kind.NEW_ORDER, 7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
 
 def convert_unusual(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[Any, ...]] | SessionReject:
     parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
-    outcome = ENTRY.convert_unusual("sym-9", UnusualOrder(5, msg_type.encode(), parsed, 7), 30)
+    outcome = ENTRY.convert_unusual("sym-9", SlowPathRequest(5, msg_type.encode(), parsed, 7), 30)
     return outcome if isinstance(outcome, SessionReject) else (outcome[0], decode_fields(outcome[1]))
 
 
@@ -266,7 +266,7 @@ def convert_unusual(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[A
         ("D", {"97": "Y", "52": "20260105-09:00:00"}, "sym-1", (None, NINE_O_CLOCK, 30 * SECOND, True), ENTERED),
         ("D", AGAIN | {"97": "Y", "44": "9.901"}, "sym-9",
          (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
-         (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "ALFA", 1, Refusal.PRICE_OFF_TICK, "9.901; tick size 0.01")),
+         (Kind.INVALID_ORDER, 7, 5, "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01")),
         ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
          (Kind.REPLACE_ORDER, 7, 5, "C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
     ],
@@ -275,27 +275,27 @@ def test_what_is_sent_again_goes_where_it_would_go_and_says_when_it_was_sent(
     msg_type: str, changes: dict[str, str], partition: str, times: tuple[Any, ...], request_: tuple[Any, ...]
 ) -> None:
     fields = FIELDS[msg_type] | changes
-    record = (Kind.SENT_AGAIN, 7, 5, request_[3], None, "ALFA", *times, request_)
+    record = (Kind.POSS_DUP_REQUEST, 7, 5, request_[3], None, "ALFA", *times, request_)
     assert convert_unusual(msg_type, fields) == (partition, record)
 
 
 @pytest.mark.parametrize(
-    ("changes", "refusal", "detail"),
+    ("changes", "reject_reason", "detail"),
     [
-        ({}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
-        ({"44": "x", "38": "x"}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
-        ({"40": "3"}, Refusal.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
-        ({"59": "6", "432": "20260106"}, Refusal.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
-        ({"55": "OMEGA"}, Refusal.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"99": "9" * 100}, Refusal.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 64 + "; omit it or send 0"),
+        ({}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
+        ({"44": "x", "38": "x"}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
+        ({"40": "3"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
+        ({"59": "6", "432": "20260106"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
+        ({"55": "OMEGA"}, RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
+        ({"99": "9" * 100}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 64 + "; omit it or send 0"),
     ],
 )
-def test_a_term_that_is_not_offered_has_the_order_refused_behind_its_type_and_time(
-    changes: dict[str, str], refusal: Refusal, detail: str
+def test_a_term_that_is_not_offered_has_the_order_rejected_behind_its_type_and_time(
+    changes: dict[str, str], reject_reason: RejectReason, detail: str
 ) -> None:
     assert convert("D", ORDER) == convert_unusual("D", ORDER), "what is read before is known by then"
     fields = ORDER | {"99": "9.50"} | changes
-    record = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, fields["55"], 1, refusal, detail)
+    record = (Kind.INVALID_ORDER, 7, 5, "A1", None, fields["55"], 1, reject_reason, detail)
     assert convert_unusual("D", fields) == ("sym-9", record)
 
 
@@ -303,8 +303,8 @@ def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
     entry = OrderEntry({"sym-1": Reference(**{"EUR/USD": (1, 2, 1, 0)})})
     order = ORDER | {"55": "EUR/USD"}
     assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
-    reject = Refusal.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
-    record = (Kind.UNACCEPTABLE_ORDER, 7, 5, "A1", None, "EUR/USD", 1, *reject)
+    reject = RejectReason.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
+    record = (Kind.INVALID_ORDER, 7, 5, "A1", None, "EUR/USD", 1, *reject)
     assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
 
@@ -324,12 +324,12 @@ def test_any_values_give_a_record_or_a_reject(changes: dict[str, str], msg_type:
         partition, record = outcome
         assert record[:3] in ((kind, 7, 5) for kind in KINDS[msg_type])
         known = (changes.get("55") or "ALFA") in ("ALFA", "BETA", "GAMA")
-        assert (partition == "sym-9") == (not known or record[0] in (Kind.UNACCEPTABLE_ORDER, Kind.UNACCEPTABLE_CANCEL))
+        assert (partition == "sym-9") == (not known or record[0] in (Kind.INVALID_ORDER, Kind.INVALID_CANCEL))
 
 
 KINDS = {
-    "D": (Kind.NEW_ORDER, Kind.UNACCEPTABLE_ORDER),
-    "F": (Kind.CANCEL_ORDER, Kind.UNACCEPTABLE_CANCEL),
-    "G": (Kind.REPLACE_ORDER, Kind.UNACCEPTABLE_REPLACE),
+    "D": (Kind.NEW_ORDER, Kind.INVALID_ORDER),
+    "F": (Kind.CANCEL_ORDER, Kind.INVALID_CANCEL),
+    "G": (Kind.REPLACE_ORDER, Kind.INVALID_REPLACE),
     "H": (Kind.STATUS_REQUEST,),
 }

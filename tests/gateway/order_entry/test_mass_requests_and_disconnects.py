@@ -139,7 +139,7 @@ async def answers_of(running: Venue, number: int, logon: str) -> tuple[FixClient
 
 @on_uvloop
 async def test_an_answer_that_is_never_proven_comes_once_more_each_time_and_not_its_copies_too() -> None:
-    """After a number that was refused, and after a reset that a gateway did not outlive."""
+    """After a number that was rejected, and after a reset that a gateway did not outlive."""
     async with venue() as running:
         client = await running.logged_on()
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
@@ -187,7 +187,7 @@ async def test_orders_go_with_their_connection_unless_the_member_is_back_in_time
 
 
 @on_uvloop
-async def test_an_order_that_was_lost_with_its_connection_is_refused_when_the_others_were_canceled() -> None:
+async def test_an_order_that_was_lost_with_its_connection_is_rejected_when_the_others_were_canceled() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         client = await running.logged_on()
@@ -204,8 +204,8 @@ async def test_an_order_that_was_lost_with_its_connection_is_refused_when_the_ot
         await client.send(client.frame("F", f"{again}11=C2|41=A1|55=ALFA|54=1|60={utc_now()}|"))
         await client.send(client.frame("4", f"43=Y|122={utc_now()}|123=Y|36={following}|"))
         client.number = following
-        refused, late = await client.frames(2)
-        assert (values([refused], 103), values([refused], 11)) == (["8"], ["A2"])
+        rejected, late = await client.frames(2)
+        assert (values([rejected], 103), values([rejected], 11)) == (["8"], ["A2"])
         assert values([late], 102) == ["0"], "a cancel is always looked at"
 
 
@@ -241,7 +241,7 @@ async def test_orders_in_a_partition_that_was_gained_since_the_logon_go_too() ->
 
 
 @on_uvloop
-async def test_a_refused_logon_costs_no_orders() -> None:
+async def test_a_rejected_logon_costs_no_orders() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         client = await running.logged_on()

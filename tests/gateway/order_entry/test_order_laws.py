@@ -56,7 +56,7 @@ def test_a_status_by_order_id_is_the_orders_own_whatever_symbol_and_side_are_ask
         ]
 
 
-def test_a_refused_replacement_never_moves_the_id() -> None:
+def test_a_rejected_replacement_never_moves_the_id() -> None:
     venue = VenueOfCores()
     venue.send("CL1", "D", order("A1", "buy 10 9.90"))
     assert picked(venue.send("CL1", "G", replace("A2", "A1", "buy 10 9.901")), "35 39 11 41 434 102") == [
@@ -90,7 +90,7 @@ def test_an_id_is_used_once_by_a_participant_whatever_has_become_of_it() -> None
     ]
 
 
-def test_a_refused_id_is_refused_again_whatever_has_changed_since() -> None:
+def test_a_rejected_id_is_rejected_again_whatever_has_changed_since() -> None:
     venue = VenueOfCores()
     assert picked(venue.send("CL1", "D", order("X1", "buy 1001 9.90")), "150 103") == ["150=8 103=3"]
     assert picked(venue.send("CL1", "D", order("X1", "buy 1000 9.90")), "150 103") == ["150=8 103=6"]

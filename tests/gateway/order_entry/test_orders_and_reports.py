@@ -91,7 +91,7 @@ async def test_a_cancel_by_the_other_session_answers_it_and_tells_the_one_that_e
 
 
 @on_uvloop
-async def test_each_kind_of_request_is_in_flight_until_its_answer_and_refusals_are_counted_by_code() -> None:
+async def test_each_kind_of_request_is_in_flight_until_its_answer_and_rejections_are_counted_by_code() -> None:
     async with venue() as running:
         first, second = await running.logged_on(), await running.logged_on("ACME-2")
         await first.order("A1", "buy 10 ALFA 9.90")
@@ -103,7 +103,7 @@ async def test_each_kind_of_request_is_in_flight_until_its_answer_and_refusals_a
             second.frame("H", "11=A2|55=ALFA|54=1|"),
             second.frame("H", "11=A9|55=ALFA|54=1|"),
             second.frame("H", "11=A9|55=NOPE|54=1|"),
-            second.frame("F", f"11=A3|41=A2|{terms}"),  # the refused replacement has used A3
+            second.frame("F", f"11=A3|41=A2|{terms}"),  # the rejected replacement has used A3
             second.frame("F", f"11=A4|41=A2|{terms}"),
             second.frame("F", f"11=A5|{terms}"),
         ]
@@ -122,8 +122,8 @@ async def test_each_kind_of_request_is_in_flight_until_its_answer_and_refusals_a
             "REQUESTED: replaced by session ACME-2",
             "REQUESTED: canceled by session ACME-2",
         ]
-        refusals = running.gateway.facts()["refusals"]
-        assert refusals == dict.fromkeys(
+        rejections = running.gateway.status()["rejections"]
+        assert rejections == dict.fromkeys(
             ["PRICE_MALFORMED", "UNKNOWN_ORDER", "UNKNOWN_SYMBOL", "DUPLICATE_CL_ORD_ID", "REQUIRED_TAG_MISSING"], 1
         )
 
@@ -209,7 +209,7 @@ async def test_a_catch_up_that_is_cut_off_goes_on_at_the_next_logon_and_the_lost
             assert not running.session().live
             acme.vanish()
         await selling
-        reports = running.gateway.acceptor.deliveries["user-1"]._feeds["sym-1/ACME"]
+        reports = running.gateway.acceptor.dispatchers["user-1"]._feeds["sym-1/ACME"]
         await until(lambda: reports.end == 6_001)  # an acceptance and 6,000 fills
         await running.released()
         acme = await running.connect(number=acme.number)

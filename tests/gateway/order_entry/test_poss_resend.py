@@ -6,26 +6,28 @@ from exchange.records.positions import StreamPosition
 from exchange.records.trading.order_entry import mass_cancel
 from exchange.records.trading.trade_tape import MassCanceled
 from exchange.streams.local.stream_writer import OwnedWriter
-from gateway.drop_copy.dispatcher import CopyDelivery
+from gateway.drop_copy.dispatcher import DropCopyDispatcher
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
 from gateway.fix.instant import Instant
 from gateway.fix.session.sent_messages import MessageMade, ReportsSent
 from gateway.fix.session.session import Session
 from gateway.reports.dispatcher import Batch, Feed, send_reports
-from gateway.sessions.context import Ownership, ServedSession
-from gateway.sessions.journal import SessionJournal, Standing
+from gateway.sessions.context import OwnedSession, SessionContext
+from gateway.sessions.journal import JournalState, SessionJournal
 from gateway.sessions.mass_requests import MassRequests
 
 FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})
 
 
-def served(standing: Standing) -> ServedSession:
+def served(standing: JournalState) -> SessionContext:
     journal, writer = SessionJournal(standing, 0, 1), OwnedWriter("session", "ACME-1", True)
-    owned = Ownership(Session(b"ORDINAL", b"ACME-1", frozenset()), journal, writer, {}, set(), MassRequests("ACME-1"))
-    return ServedSession(SessionEntry("ACME-1", "ACME", "order_entry", "sym-1", ""), "user-1", owned)
+    owned = OwnedSession(
+        Session(b"ORDINAL", b"ACME-1", frozenset()), journal, writer, {}, set(), MassRequests("ACME-1")
+    )
+    return SessionContext(SessionEntry("ACME-1", "ACME", "order_entry", "sym-1", ""), "user-1", owned)
 
 
-def sent(session: ServedSession, *reports: tuple[int, int]) -> list[ReportsSent]:
+def sent(session: SessionContext, *reports: tuple[int, int]) -> list[ReportsSent]:
     """What becomes of reports at (stream position, position of the cause)."""
     positions, causes = zip(*reports, strict=True)
     send_reports(FEED, Batch(session, list(positions), [(b"8", b"")] * len(reports), list(causes)), Instant(0, 5))
@@ -34,7 +36,7 @@ def sent(session: ServedSession, *reports: tuple[int, int]) -> list[ReportsSent]
 
 
 def test_what_a_lost_owner_may_have_sent_is_marked_by_its_cause() -> None:
-    session = served(Standing(doubtful={"sym-1": 40, "sym-2": 90}))
+    session = served(JournalState(doubtful={"sym-1": 40, "sym-2": 90}))
     assert sent(session, (7, 38), (8, 39), (9, 40)) == [
         ReportsSent(1, 5, 3, [7, 8], True),
         ReportsSent(3, 5, 3, [9], False),
@@ -43,13 +45,13 @@ def test_what_a_lost_owner_may_have_sent_is_marked_by_its_cause() -> None:
 
 
 def test_what_had_a_number_before_a_reset_is_marked_by_its_position() -> None:
-    session = served(Standing(repeated={"sym-1/ACME": 8}))
+    session = served(JournalState(repeated={"sym-1/ACME": 8}))
     assert sent(session, (7, 38)) == [ReportsSent(1, 5, 3, [7], True)]
     assert sent(session, (8, 39)) == [ReportsSent(2, 5, 3, [8], False)]
 
 
 def test_the_answer_to_a_mass_cancel_is_marked_by_its_cause_too() -> None:
-    session = served(Standing(doubtful={"sym-1": 40}))
+    session = served(JournalState(doubtful={"sym-1": 40}))
     assert session.owned is not None
     for cause in (39, 40):
         session.owned.take_in("sym-1/ACME", cause, "sym-1", mass_canceled(cause), Instant(0, 5))
@@ -57,9 +59,9 @@ def test_the_answer_to_a_mass_cancel_is_marked_by_its_cause_too() -> None:
 
 
 def test_so_is_its_copy() -> None:
-    session = served(Standing(doubtful={"sym-1": 40}))
+    session = served(JournalState(doubtful={"sym-1": 40}))
     scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    copies = CopyDelivery(session, scopes, lambda _: None)
+    copies = DropCopyDispatcher(session, scopes, lambda _: None)
     for cause in (39, 40):
         copies.arrived(FEED, cause, [mass_canceled(cause)], [None], Instant(0, 5))
     assert made_of(session) == [[b"97=Y", b"115=ACME-1"], [b"115=ACME-1", b"627=1"]]
@@ -71,7 +73,7 @@ def mass_canceled(cause: int) -> MassCanceled:
     return MassCanceled(int(Kind.MASS_CANCELED), cause, 0, 5, "ACME", "ACME-1", *asked[1:9], 0, None, "")
 
 
-def made_of(session: ServedSession) -> list[list[bytes]]:
+def made_of(session: SessionContext) -> list[list[bytes]]:
     """The first two fields of each message that was made by the gateway itself."""
     assert session.owned is not None
     used = session.owned.fix.take_used()

@@ -3,7 +3,7 @@
 import pytest
 
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import Occasion
+from exchange.records.platform.session_journal import StateChangeReason
 from tests.gateway.fix_client import numbers, values
 from tests.gateway.in_process_venue import on_uvloop, until, venue
 
@@ -152,7 +152,7 @@ async def test_numbers_are_passed_over_while_nobody_can_say_whether_the_journal_
         await running.logged_on()
         owned, taker = running.session().owned, running.gateway.acceptor.taker
         assert owned is not None
-        state = owned.journal.standing.state(Occasion.KEPT, 1)
+        state = owned.journal.standing.state(StateChangeReason.KEPT, 1)
         assert taker._knows_all(state, is_last=True)
         await running.stop_sequencer()
         assert not taker._knows_all(state, is_last=True)

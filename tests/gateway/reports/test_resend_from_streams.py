@@ -204,7 +204,7 @@ async def test_reports_that_the_disk_has_spoiled_end_the_session_in_words() -> N
         # A Logout would be one more message that the client cannot place (architecture, sessions).
         assert [frame for frame in await client.until_closed() if frame.startswith("35=5|")] == []
         # REPORTS_UNREADABLE: reports cannot be read from the venue's history any more
-        assert running.gateway.acceptor.refusals()["REPORTS_UNREADABLE"] == 1
+        assert running.gateway.acceptor.rejections()["REPORTS_UNREADABLE"] == 1
 
 
 @on_uvloop
@@ -239,7 +239,7 @@ def cancel_all(client: FixClient, number: int) -> bytes:
 
 
 @on_uvloop
-async def test_a_refusal_is_not_owed_after_a_reset() -> None:
+async def test_a_rejection_is_not_owed_after_a_reset() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.send(client.frame("D", "11=A1|") + client.frame("6", "23=I1|"))

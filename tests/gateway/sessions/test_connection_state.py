@@ -10,29 +10,31 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.connection_state import (
     disconnect_completed,
     gateway_alive,
-    session_gone,
-    session_present,
+    session_connected,
+    session_disconnected,
 )
 from exchange.records.trading.order_entry import new_order
 from exchange.records.trading.reference_data import instrument_added, participant_added
-from exchange.records.trading.trade_tape import PresenceTold
+from exchange.records.trading.trade_tape import ConnectionStateReported
 from exchange.symbol_partition.matching import connection_tracker
 from exchange.symbol_partition.matching.matcher import Matcher
-from gateway.sessions.connection_state import ConnectionEnd, DisconnectTerms, SessionPresence
+from gateway.sessions.connection_state import ConnectionEnd, DisconnectTerms, SessionConnectionState
 
 COVERED = DisconnectTerms(cancels=True, grace_ticks=2)
 
 
-def told(incarnation: int, canceled_for: int, good_till_cancel: bool = False) -> tuple[object, ...]:
-    return PresenceTold(Kind.PRESENCE_TOLD, 9, 0, 1, "ACME", "CL1", incarnation, canceled_for, good_till_cancel)
+def told(fencing_token: int, canceled_for: int, good_till_cancel: bool = False) -> tuple[object, ...]:
+    return ConnectionStateReported(
+        Kind.CONNECTION_STATE_REPORTED, 9, 0, 1, "ACME", "CL1", fencing_token, canceled_for, good_till_cancel
+    )
 
 
 def test_the_terms_are_the_sessions_and_a_logon_may_turn_them_on_or_off() -> None:
     terms, logons = DisconnectTerms(grace_ticks=7), ({}, {b"8013": b"N"}, {b"8013": b"Y"})
     assert [terms.at_logon(fields).cancels for fields in logons] == [False, False, True]
     assert [COVERED.at_logon(fields).cancels for fields in logons] == [True, False, True]
-    presence = SessionPresence(("sym-1",), terms.at_logon({b"8013": b"Y"}), 5)
-    assert presence.begin("gateway-1", 4, 2, 17) == encode(session_present(2, 17, 5, "gateway-1", 4, True, 7, False))
+    presence = SessionConnectionState(("sym-1",), terms.at_logon({b"8013": b"Y"}), 5)
+    assert presence.begin("gateway-1", 4, 2, 17) == encode(session_connected(2, 17, 5, "gateway-1", 4, True, 7, False))
 
 
 @pytest.mark.parametrize("end", ConnectionEnd)
@@ -42,11 +44,11 @@ def test_only_a_lost_connection_cancels_unless_every_end_does(end: ConnectionEnd
         (DisconnectTerms(cancels=True, always=True), True),
         (DisconnectTerms(always=True), False),
     ):
-        assert SessionPresence((), terms, 5).end(end, 2, 17) == encode(session_gone(2, 17, 5, cancels))
+        assert SessionConnectionState((), terms, 5).end(end, 2, 17) == encode(session_disconnected(2, 17, 5, cancels))
 
 
 def test_where_orders_live_that_went_elsewhere_they_are_to_go_once() -> None:
-    presence = SessionPresence(("sym-1", "sym-2", "sym-3"), COVERED, 5)
+    presence = SessionConnectionState(("sym-1", "sym-2", "sym-3"), COVERED, 5)
     presence.told("sym-1", told(4, 4))  # said to the presence before
     assert (presence.silent, presence.agreed) == (["sym-1", "sym-2", "sym-3"], False)
     presence.told("sym-1", told(5, 0))
@@ -63,7 +65,7 @@ def test_where_orders_live_that_went_elsewhere_they_are_to_go_once() -> None:
 
 
 def test_a_gateway_that_was_taken_for_dead_learns_it() -> None:
-    presence = SessionPresence(("sym-1", "sym-2"), COVERED, 5)
+    presence = SessionConnectionState(("sym-1", "sym-2"), COVERED, 5)
     presence.told("sym-2", told(5, 5))
     assert presence.is_void
 
@@ -86,8 +88,8 @@ class Network:
         self.orders: dict[tuple[str, int], str] = {}
         """Partition and incarnation to what has become of that order."""
         self.life = 1
-        self.incarnation = 0
-        self.presence: SessionPresence | None = None
+        self.fencing_token = 0
+        self.presence: SessionConnectionState | None = None
         for name in PARTITIONS:
             self.sequence(name, "refdata", encode(instrument_added("ABC", (1, 2, 1, 0), 9)))
             self.sequence(name, "refdata", encode(participant_added("ACME", "user-1")))
@@ -102,7 +104,7 @@ class Network:
             elif fields[0] == Kind.ORDER_CANCELED:
                 assert self.orders[partition, int(fields[11])] == "lives"
                 self.orders[partition, int(fields[11])] = "canceled"
-            elif fields[0] == Kind.PRESENCE_TOLD and self.presence is not None:
+            elif fields[0] == Kind.CONNECTION_STATE_REPORTED and self.presence is not None:
                 self.presence.told(partition, fields)
 
     def write(self, partition: str, stream: str, payload: bytes) -> None:
@@ -126,8 +128,8 @@ class Network:
 
     def log_on(self, dies_at: int = 99) -> None:
         """As a gateway does it, unless it dies behind so many steps."""
-        self.incarnation += 1
-        self.presence = SessionPresence(PARTITIONS, COVERED, self.incarnation)
+        self.fencing_token += 1
+        self.presence = SessionConnectionState(PARTITIONS, COVERED, self.fencing_token)
         present = self.presence.begin("gateway-1", self.life, 1, 1)
         steps = [(name, present) for name in PARTITIONS]
         for name, payload in steps[:dies_at]:
@@ -135,7 +137,7 @@ class Network:
         if dies_at < len(steps):
             return self.die()
         self.complete(waited=True)
-        order = new_order(1, 2, str(self.incarnation), None, "ABC", 1, 2, 0, 1, 9)
+        order = new_order(1, 2, str(self.fencing_token), None, "ABC", 1, 2, 0, 1, 9)
         return self.write_session(encode(order))
 
     def complete(self, waited: bool = False) -> None:
@@ -200,11 +202,11 @@ def test_what_one_presence_entered_goes_in_every_partition_or_in_none() -> None:
         network.log_on()
         assert network.presence is not None
         assert network.presence.agreed
-        for incarnation in range(1, network.incarnation + 1):
-            became = {network.orders.get((name, incarnation)) for name in PARTITIONS} - {None}
-            assert len(became) <= 1, (seed, incarnation, network.orders)
+        for fencing_token in range(1, network.fencing_token + 1):
+            became = {network.orders.get((name, fencing_token)) for name in PARTITIONS} - {None}
+            assert len(became) <= 1, (seed, fencing_token, network.orders)
             outcomes |= became
-        assert {network.orders[name, network.incarnation] for name in PARTITIONS} == {"lives"}
+        assert {network.orders[name, network.fencing_token] for name in PARTITIONS} == {"lives"}
     assert outcomes == {"lives", "canceled"}
 
 

@@ -10,7 +10,7 @@ from tests.gateway.fix_client import framed, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.sessions.test_logon import no_password_checked, reasons
 
-REFUSED = "LOGON_REFUSED: credentials do not match"
+REJECTED = "LOGON_REJECTED: credentials do not match"
 INVALID = "INVALID_LOGON_OPTION: unsupported value ({})"
 on_both_ports = pytest.mark.parametrize("session", ["ACME-1", "ACME-DC"])
 
@@ -46,7 +46,7 @@ async def test_a_client_with_unacknowledged_reports_learns_why_its_logon_was_rej
         await client.until("|11=A|")
         await client.log_off()
         await running.released()
-        assert await fail_logon(running, "ACME-1", "141=Y|554=wrong|") == [REFUSED]
+        assert await fail_logon(running, "ACME-1", "141=Y|554=wrong|") == [REJECTED]
         detail = "CancelOnDisconnect(8013)=S; allowed: Y or N"
         assert await fail_logon(running, "ACME-1", "554=demo|8013=S|") == [INVALID.format(detail)]
         assert values(await (await running.logged_on()).until("|11=A|"), 97) == ["Y"]
@@ -70,7 +70,7 @@ async def test_a_mid_session_logon_may_repeat_cancel_on_disconnect_but_not_chang
 @on_uvloop
 async def test_only_the_first_failed_logon_uses_a_sequence_number_and_journal_records(session: str) -> None:
     async with venue() as running:
-        assert await fail_logon(running, session, "554=wrong|") == [REFUSED]
+        assert await fail_logon(running, session, "554=wrong|") == [REJECTED]
         for acceptor in (running.gateway.acceptor, running.gateway.copies):
             await acceptor.left()
         await running.gateway.acceptor.journal_client.state("session")  # a round trip behind the last record
@@ -84,7 +84,7 @@ async def test_only_the_first_failed_logon_uses_a_sequence_number_and_journal_re
         assert await member.frames(1) == [f"35=A|49=ORDINAL|56={session}|34=2|52=T|98=0|108=30|"]
         await member.log_off()
         await running.released(session)
-        assert await fail_logon(running, session, "554=wrong|") == [REFUSED]
+        assert await fail_logon(running, session, "554=wrong|") == [REJECTED]
 
 
 @on_uvloop
@@ -93,7 +93,7 @@ async def test_a_failed_logon_does_not_choose_the_fix_version_of_a_new_session()
         intruder = await running.connect()
         intruder.begin_string = "FIX.4.2"
         await intruder.log_on("98=0|108=30|554=wrong|")
-        assert values(await intruder.until_closed(), 58) == [REFUSED]
+        assert values(await intruder.until_closed(), 58) == [REJECTED]
         member = await running.connect()
         await member.log_on()
         assert await member.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=2|52=T|98=0|108=30|"]
@@ -108,8 +108,8 @@ async def test_the_operator_sees_which_credential_failed_and_the_peer_does_not()
             ("BOLT-1", "553=jane|554=demo|", "Username(553) is not the SenderCompID"),
             ("BOLT-2", "553=jane|554=wrong|", "Username(553) is not the SenderCompID"),
         ):
-            assert await fail_logon(running, session, credentials) == [REFUSED]
-            assert reasons(running)[-1] == (session, f"{REFUSED} ({cause})")
+            assert await fail_logon(running, session, credentials) == [REJECTED]
+            assert reasons(running)[-1] == (session, f"{REJECTED} ({cause})")
 
 
 @pytest.mark.parametrize(

@@ -4,12 +4,12 @@ from exchange.records.codec import decode
 from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import NumbersUsed
 from gateway.fix.session.sent_messages import ReportsSent
-from gateway.sessions.journal import SessionJournal, Standing, recover
+from gateway.sessions.journal import JournalState, SessionJournal, recover
 
 
 def test_reports_of_one_moment_are_as_many_records_as_they_need() -> None:
     """As when a mass cancel ends a hundred thousand orders."""
-    journal = SessionJournal(Standing(1), 0, 1)
+    journal = SessionJournal(JournalState(1), 0, 1)
     starts = range(0, 100_000, 4_000)
     sent = [ReportsSent(1 + start, 5, 0, range(2**40 + start, 2**40 + start + 4_000), False) for start in starts]
     payloads = journal.use(sent, ["sym-1/ACME"])

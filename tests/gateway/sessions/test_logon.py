@@ -10,17 +10,17 @@ import pytest
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.trading.reference_data import SessionOptions
-from gateway.sessions.context import Ownership
+from gateway.sessions.context import OwnedSession
 from gateway.sessions.credentials import may_come_from
 from tests.gateway.fix_client import framed, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
-CREDENTIALS_REFUSED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REFUSED: credentials do not match|"
+CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: credentials do not match|"
 
 
 def reasons(running: Venue) -> list[tuple[object, object]]:
-    """What `status` shows of refused logons."""
-    return [(entry["session"], entry["reason"]) for entry in running.gateway.facts()["refused_logons"]]
+    """What `status` shows of rejected logons."""
+    return [(entry["session"], entry["reason"]) for entry in running.gateway.status()["rejected_logons"]]
 
 
 @on_uvloop
@@ -37,7 +37,7 @@ async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing() ->
             assert numbers(await intruder.until_closed()) == ([4] if credentials == "554=WRONG|" else [])
         session = running.session()
         assert (session.numbers, session.connection) == ((4, 5), None)
-        assert running.gateway.facts()["refusals"] == {"LOGON_REFUSED": 4}
+        assert running.gateway.status()["rejections"] == {"LOGON_REJECTED": 4}
         client = await running.again(client, expected=5)
         await client.send(client.frame("2", "7=1|16=0|"))
         assert await client.frames(3) == [
@@ -53,8 +53,8 @@ async def test_a_wrong_password_is_told_so_while_the_session_has_no_numbers_yet(
     async with venue() as running:
         intruder = await running.connect(number=1)
         await intruder.log_on("98=0|108=30|141=Y|554=WRONG|")
-        assert await intruder.until_closed() == [CREDENTIALS_REFUSED.format(1)]
-        assert reasons(running) == [("ACME-1", "LOGON_REFUSED: credentials do not match (Password(554) is wrong)")]
+        assert await intruder.until_closed() == [CREDENTIALS_REJECTED.format(1)]
+        assert reasons(running) == [("ACME-1", "LOGON_REJECTED: credentials do not match (Password(554) is wrong)")]
         await running.logged_on()
 
 
@@ -126,7 +126,7 @@ async def test_of_logons_at_the_same_time_one_holds_and_wrong_passwords_keep_nob
         members = [await running.connect() for _ in bodies]
         for member, password in zip(members, bodies, strict=True):
             await member.log_on(f"98=0|108=30|141=Y|554={password}|")
-        await until(lambda: running.gateway.acceptor.logons_refused == 11)
+        await until(lambda: running.gateway.acceptor.logons_rejected == 11)
         answers = await asyncio.gather(*(member.first_frame() for member in members))
         (winner,) = [member for member, text in zip(members, answers, strict=True) if text.startswith("35=A|")]
         assert members.index(winner) >= 8
@@ -135,7 +135,7 @@ async def test_of_logons_at_the_same_time_one_holds_and_wrong_passwords_keep_nob
                 # Before the right one: a Logout with a number of its own; after it: not a byte.
                 assert await member.until_closed() in (
                     [],
-                    *([CREDENTIALS_REFUSED.format(number)] for number in range(1, 9)),
+                    *([CREDENTIALS_REJECTED.format(number)] for number in range(1, 9)),
                 )
         assert await winner.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
         assert await winner.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
@@ -232,9 +232,9 @@ async def test_one_session_more_than_may_wait_for_a_check_is_closed_at_once_and_
                 await guess.log_on("98=0|108=30|554=WRONG|")
             await waiting[2].log_on()
             await until(lambda: running.gateway.acceptor.credentials._waiting == 3)
-            refused = await running.connect("ACME-2")
-            await refused.log_on()
-            assert await refused.until_closed() == []
+            rejected = await running.connect("ACME-2")
+            await rejected.log_on()
+            assert await rejected.until_closed() == []
             too_many = "more sessions wait for the check of their passwords than the limit `credential_queue`"
             assert reasons(running) == [("ACME-2", f"TOO_MANY_LOGONS: {too_many}")]
             go_on.set()
@@ -325,7 +325,7 @@ async def test_a_session_that_another_gateway_takes_during_the_logon_is_not_serv
         taker = running.gateway.acceptor.taker
         own_orders = taker.own_orders
 
-        async def own_orders_and_lose(entry: SessionEntry, owned: Ownership) -> None:
+        async def own_orders_and_lose(entry: SessionEntry, owned: OwnedSession) -> None:
             await own_orders(entry, owned)
             owned.journal_writer.lose()
 

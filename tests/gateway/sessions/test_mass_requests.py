@@ -7,8 +7,8 @@ import pytest
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import MassRequest, MassScope, is_request, mass_cancel, mass_status_request
-from exchange.records.trading.reject_reasons import Refusal
-from exchange.records.trading.trade_tape import MassCanceled, MassStatusTold
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
 from gateway.sessions.mass_requests import KEPT_BYTES, MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, text
 from tests.gateway.sans_io_venue import VenueOfCores
@@ -29,8 +29,8 @@ def canceled(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
 
 def told(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
     """The record of a partition's answer to STATUS, as it is read."""
-    head = (int(Kind.MASS_STATUS_TOLD), cause, orders, NINE_O_CLOCK, "ACME", "CL1")
-    return decode(encode(MassStatusTold(*head, *STATUS[1:9], orders, None, "")._replace(**others)))
+    head = (int(Kind.MASS_STATUS_REPORTED), cause, orders, NINE_O_CLOCK, "ACME", "CL1")
+    return decode(encode(MassStatusReported(*head, *STATUS[1:9], orders, None, "")._replace(**others)))
 
 
 def said(message: tuple[bytes, bytes] | None) -> tuple[str, str]:
@@ -42,18 +42,18 @@ LAST_STATUS = "37=NONE|17=0|150=I|39=8|584=MS1|911={}|912=Y|55=ABC|54=2|151=0|14
 ALL = ("r", f"37=sym-1-40|11=MC1|530=7|531=7|533=3|{AT}")
 PART = ("r", f"37=sym-2-50|11=MC1|530=7|531=0|532=99|533=2|{AT}58=PARTIAL: sym-1 pending|")
 NOTHING_YET = ("r", "37=NONE|11=MC1|530=7|531=0|532=99|533=0|58=PARTIAL: sym-1, sym-2 pending|")
-REFUSED_IN_ONE = (
+REJECTED_IN_ONE = (
     "r",
     f"37=sym-1-40|11=MC1|530=7|531=0|532=99|533=2|{AT}58=DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before (sym-1)|",
 )
-REFUSED = (
+REJECTED = (
     "r",
     f"37=sym-1-40|11=MC1|530=1|531=0|532=1|533=0|55=NONE|54=1|{AT}"
     "58=UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)|",
 )
 ALL_TOLD = ("8", LAST_STATUS.format(3) + AT)
 SOME_TOLD = ("8", f"{LAST_STATUS.format(1)}{AT}58=PARTIAL: sym-2 pending|")
-ANSWERS = [ALL, PART, NOTHING_YET, REFUSED_IN_ONE, REFUSED, ALL_TOLD, SOME_TOLD]
+ANSWERS = [ALL, PART, NOTHING_YET, REJECTED_IN_ONE, REJECTED, ALL_TOLD, SOME_TOLD]
 """(MsgType, body) of what the tests below see."""
 
 
@@ -82,17 +82,17 @@ def test_nothing_is_called_done_while_nobody_has_answered() -> None:
     assert list(map(said, requests.overdue(5 * SECOND))) == [NOTHING_YET]
 
 
-def test_one_refusal_among_several_partitions_is_no_success_and_counts_what_the_others_did() -> None:
+def test_one_rejection_among_several_partitions_is_no_success_and_counts_what_the_others_did() -> None:
     requests = MassRequests("CL1")
     requests.ask(encode(CANCEL), 0)
     requests.take("sym-2", canceled(50, 2), 1)
-    refused = canceled(40, 0, refusal=Refusal.DUPLICATE_CL_ORD_ID)
-    assert said(requests.take("sym-1", refused, 1)) == REFUSED_IN_ONE
+    rejected = canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID)
+    assert said(requests.take("sym-1", rejected, 1)) == REJECTED_IN_ONE
 
 
-def test_what_the_gateway_found_wrong_is_refused_by_the_home_partition_alone() -> None:
-    wrong = {"scope": 1, "symbol": "NONE", "side": 1, "targets": ("sym-1",), "refusal": 3, "detail": "NONE"}
-    assert said(MassRequests("CL1").take("sym-1", canceled(40, 0, **wrong), 1)) == REFUSED
+def test_what_the_gateway_found_wrong_is_rejected_by_the_home_partition_alone() -> None:
+    wrong = {"scope": 1, "symbol": "NONE", "side": 1, "targets": ("sym-1",), "reject_reason": 3, "detail": "NONE"}
+    assert said(MassRequests("CL1").take("sym-1", canceled(40, 0, **wrong), 1)) == REJECTED
 
 
 def test_the_last_status_report_is_one_of_its_own() -> None:
@@ -126,8 +126,8 @@ def test_of_thousands_of_open_requests_the_state_has_the_oldest_as_far_as_a_reco
     [
         (canceled(50, 2), CANCEL),
         (told(40, 0), STATUS),
-        (canceled(40, 0, refusal=Refusal.DUPLICATE_CL_ORD_ID), CANCEL),
-        (canceled(40, 0, refusal=Refusal.THROTTLED), CANCEL._replace(refusal=Refusal.THROTTLED)),
+        (canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID), CANCEL),
+        (canceled(40, 0, reject_reason=RejectReason.THROTTLED), CANCEL._replace(reject_reason=RejectReason.THROTTLED)),
     ],
 )
 def test_the_first_answer_is_enough_to_know_the_request(answer: tuple[Any, ...], request_: MassRequest) -> None:
@@ -148,7 +148,7 @@ SINCE_LOGON = "37=NONE|17=0|150=I|39=8|584=LOGON-2|911=3|912=Y|55=[N/A]|54=7|151
 
 
 def test_what_an_earlier_logon_was_to_be_followed_by_is_not_taken_for_an_answer_to_the_last() -> None:
-    asked = dict(zip(MassStatusTold._fields[6:14], AT_LOGON[1:9], strict=True))
+    asked = dict(zip(MassStatusReported._fields[6:14], AT_LOGON[1:9], strict=True))
     requests = MassRequests("CL1")
     requests.ask_at_logon(AT_LOGON._replace(request_id="LOGON-1"), 0)
     requests.ask_at_logon(AT_LOGON, 0)

@@ -13,7 +13,7 @@ from tests.gateway.in_process_venue import Venue, on_uvloop, venue
 
 ALLOWED = SessionOptions(password_change=True)
 ACCEPTED = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
-WRONG = "|58=LOGON_REFUSED: credentials do not match|"
+WRONG = "|58=LOGON_REJECTED: credentials do not match|"
 NOT_ALLOWED = "PASSWORD_CHANGE_NOT_ALLOWED: the session may not change its password with NewPassword(925)"
 TOO_MANY = (
     "TOO_MANY_FAILED_LOGONS: more wrong passwords came from there than the limit `failed_logons`, and none is checked"
@@ -91,7 +91,7 @@ async def test_a_logon_in_mid_session_changes_no_password_and_says_so() -> None:
 
 
 @on_uvloop
-async def test_a_refused_logon_changes_no_password() -> None:
+async def test_a_rejected_logon_changes_no_password() -> None:
     async with venue() as running:
         said = await answer(running, "108=30|554=demo|925=fresh-one|")
         assert said == f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={NOT_ALLOWED}|"
@@ -106,12 +106,12 @@ async def test_a_refused_logon_changes_no_password() -> None:
 
 
 @on_uvloop
-async def test_whoever_guesses_a_password_is_refused_unchecked_and_keeps_no_member_out() -> None:
+async def test_whoever_guesses_a_password_is_rejected_unchecked_and_keeps_no_member_out() -> None:
     async with venue(failed_logons=3) as running:
         for _ in range(4):
             await answer(running, "108=30|554=WRONG|", address="127.0.0.2")
-        reasons = [entry["reason"] for entry in running.gateway.facts()["refused_logons"]]
-        assert reasons == ["LOGON_REFUSED: credentials do not match (Password(554) is wrong)"] * 3 + [TOO_MANY]
+        reasons = [entry["reason"] for entry in running.gateway.status()["rejected_logons"]]
+        assert reasons == ["LOGON_REJECTED: credentials do not match (Password(554) is wrong)"] * 3 + [TOO_MANY]
         assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
         assert (await answer(running, "108=30|554=demo|", "BOLT-1", "127.0.0.2")).startswith("35=A|")
         assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")

@@ -76,13 +76,13 @@ def test_a_schedule_counts_from_when_it_holds_and_what_was_due_before_stays_due(
 @pytest.mark.parametrize(
     "text", ["", "17:00", "daily 24:00 UTC", "daily 17:00", "Daily 17:00 UTC", "daily 17:00 America/New York"]
 )
-def test_what_is_no_schedule_is_refused_with_what_is_one(text: str) -> None:
+def test_what_is_no_schedule_is_rejected_with_what_is_one(text: str) -> None:
     with pytest.raises(ValueError, match=r'^"daily" or a weekday, a time of day and a time zone, such as '):
         ResetSchedule.parse(text)
 
 
 @pytest.mark.parametrize("zone", ["America/Newyork", "America", "/etc/passwd"])
-def test_a_zone_that_nobody_knows_is_refused(zone: str) -> None:
+def test_a_zone_that_nobody_knows_is_rejected(zone: str) -> None:
     with pytest.raises(ValueError, match=r"^a time zone as the IANA names it, such as America/New_York or UTC$"):
         ResetSchedule.parse(f"daily 17:00 {zone}")
 

@@ -39,7 +39,7 @@ def days(monkeypatch: pytest.MonkeyPatch) -> Days:
 async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
     """As `ordinal run` or `reload` does, for the sessions whose home is sym-1."""
     end = await running.command("sym-1", "refdata", [encode(reset_schedule_set(schedule))])
-    await until(lambda: running.gateway.facts()["refdata"]["sym-1"] == end)
+    await until(lambda: running.gateway.status()["refdata"]["sym-1"] == end)
 
 
 async def back(running: Venue, client: FixClient, number: int, expected: int, told: bool = False) -> FixClient:

@@ -24,7 +24,7 @@ async def client_of(running: Venue, version: Version, number: int = 1, comp_id: 
 
 
 def reasons(running: Venue) -> list[str]:
-    return [str(refused["reason"]) for refused in running.gateway.acceptor.refused_logons]
+    return [str(rejected["reason"]) for rejected in running.gateway.acceptor.rejected_logons]
 
 
 @pytest.mark.parametrize("version", Version)
@@ -86,7 +86,7 @@ async def test_another_version_needs_new_numbers_and_has_what_is_owed_in_its_own
 
 
 @on_uvloop
-async def test_a_version_that_is_not_agreed_is_refused() -> None:
+async def test_a_version_that_is_not_agreed_is_rejected() -> None:
     async with venue() as running:
         session = running.session()
         session.entry = replace(session.entry, options=SessionOptions(versions=("FIX.4.4",)))
@@ -130,5 +130,5 @@ async def test_a_silent_connection_makes_room_for_another_one_of_its_session() -
         assert await first.frames(1) == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
         await running.released()
         # PROBE_UNANSWERED: no answer to a TestRequest within 1 s, while another connection wants the session
-        assert running.gateway.acceptor.refusals()["PROBE_UNANSWERED"] == 1
+        assert running.gateway.acceptor.rejections()["PROBE_UNANSWERED"] == 1
         await running.again(first, expected=3)

@@ -44,7 +44,7 @@ async def test_a_logon_with_5000_orders_and_a_reset_socket_leave_each_order_one_
 
 
 async def logged_on_with_the_number_asked_for(running: Venue) -> FixClient:
-    """As a member does it: whoever is refused without a word, since its last connection is still there, comes again."""
+    """As a member does it: whoever is rejected without a word, since its last connection is still there, comes again."""
     number = 1
     while True:
         member = await running.connect(number=number)

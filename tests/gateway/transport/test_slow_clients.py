@@ -70,15 +70,15 @@ async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
 
 
 @on_uvloop
-async def test_thousands_of_messages_refused_at_one_moment_cost_nobody_the_gateway() -> None:
+async def test_thousands_of_messages_rejected_at_one_moment_cost_nobody_the_gateway() -> None:
     async with venue() as running:
         client = await running.connect()
         burst = client.frame("A", "98=0|108=30|141=Y|554=demo|")
         await client.send(burst + b"".join(client.frame("V", "262=M1|") for _ in range(6_000)))
-        refusals = (await client.frames(6_001))[1:]
-        assert numbers(refusals) == list(range(2, 6_002))
+        rejections = (await client.frames(6_001))[1:]
+        assert numbers(rejections) == list(range(2, 6_002))
         await client.send(client.frame("2", "7=2|16=0|"))
-        assert await client.frames(6_000) == [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in refusals]
+        assert await client.frames(6_000) == [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in rejections]
 
 
 @on_uvloop
@@ -101,7 +101,7 @@ async def test_thousands_of_mass_requests_that_wait_for_their_answers_cost_nobod
 async def test_a_client_that_never_reads_does_not_keep_its_session_from_the_next_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.transport.fix_connection.LAST_WORDS_S", 1_000)
+    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 1_000)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
         again = await running.connect(number=running.session().numbers[0])
@@ -112,7 +112,7 @@ async def test_a_client_that_never_reads_does_not_keep_its_session_from_the_next
 
 @on_uvloop
 async def test_a_client_that_never_reads_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gateway.transport.fix_connection.LAST_WORDS_S", 0.01)
+    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 0.01)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
         await until(lambda: stuck not in running.gateway.acceptor.connections)

@@ -1,4 +1,4 @@
-"""Whoever fails at the TLS handshake is refused like others: the reason is told to the operator."""
+"""Whoever fails at the TLS handshake is rejected like others: the reason is told to the operator."""
 
 import asyncio
 import contextlib
@@ -32,19 +32,19 @@ def test_tls_1_2_is_the_oldest_whatever_the_system_allows(tmp_path: Path) -> Non
 
 
 @on_uvloop
-async def test_a_handshake_that_fails_is_a_refused_logon_with_its_reason() -> None:
+async def test_a_handshake_that_fails_is_a_rejected_logon_with_its_reason() -> None:
     async with venue() as running:
         path = await ask_for_certificates(running)
-        refused = running.gateway.acceptor.refused_logons
+        rejected = running.gateway.acceptor.rejected_logons
         with contextlib.suppress(OSError):  # with TLS 1.3 the client learns it when it reads
             reader, writer = await asyncio.open_connection("127.0.0.1", running.port, ssl=client_context(path, None))
             writer.close()
             assert await reader.read() == b""
-        await until(lambda: len(refused) == 1)
+        await until(lambda: len(rejected) == 1)
         with socket.create_connection(("127.0.0.1", running.port)) as plain:
             plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
-            await until(lambda: len(refused) == 2)
-        assert [logon["reason"] for logon in refused] == [
+            await until(lambda: len(rejected) == 2)
+        assert [logon["reason"] for logon in rejected] == [
             "TLS_FAILED: the TLS handshake has failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
             "TLS_FAILED: the TLS handshake has failed (WRONG_VERSION_NUMBER)",
         ]

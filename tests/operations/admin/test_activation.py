@@ -27,10 +27,10 @@ from tests.operations.running_demo import (
 from tests.operations.venues import DEMO
 
 MATCHER = "exchange/symbol_partition/matching/matcher.py"
-RULE = "        if ids.knows(cl_ord_id):\n            return self._refuse("
+RULE = "        if ids.knows(cl_ord_id):\n            return self._reject("
 SUPERSTITION = f"""\
         if quantity == 13:
-            return self._refuse(Cause(position, now), entrance, fields, Refusal.QUANTITY_TOO_LARGE)
+            return self._reject(Cause(position, now), entrance, fields, Rejection.QUANTITY_TOO_LARGE)
 {RULE}"""
 NEXT_VERSION = (f"\nVERSION = {VERSION}\n", f"\nVERSION = {VERSION + 1}\n")
 
@@ -101,7 +101,7 @@ async def test_a_new_version_installed_under_a_running_venue_makes_nothing_until
             f"installed version {version} is not active, {Matcher.version} is: "
             f"ordinal admin CONFIG activate matcher sym-1 --version {version} --why TEXT"
         )
-        assert await outcome(client, "A2", "buy 13 ALFA 9.80") == ["0"], "its twin goes on"
+        assert await outcome(client, "A2", "buy 13 ALFA 9.80") == ["0"], "its replica goes on"
         admin = ("admin", str(DEMO), "activate", "matcher", "sym-1", "--data", str(venue.data), "--why", "release")
         wrong = ordinal(*admin, "--version", Matcher.version, sources=installed)
         assert (wrong.returncode, wrong.stderr) == (
@@ -170,14 +170,14 @@ async def test_a_version_that_derives_otherwise_what_was_published_may_not_take_
         printed, difference = shadow.communicate(timeout=DEADLINE_S)
         assert (shadow.returncode, printed) == (1, "")
         assert [line.split()[:2] for line in difference.splitlines()] == [
-            ["sym-1", "position"], ["written:", "order_accepted"], ["derived:", "order_refused"],
+            ["sym-1", "position"], ["written:", "order_accepted"], ["derived:", "order_rejected"],
         ]  # fmt: skip
         client.close()
         venue.process.kill()
         venue.process.wait(DEADLINE_S)
-    refused = ordinal("run", str(DEMO), "--data", str(data), "--port-base", str(venue.port_base), sources=other)
-    assert (refused.returncode, refused.stdout) == (1, "")
-    told = [line for line in refused.stderr.splitlines() if not line.startswith("{")]
+    rejected = ordinal("run", str(DEMO), "--data", str(data), "--port-base", str(venue.port_base), sources=other)
+    assert (rejected.returncode, rejected.stdout) == (1, "")
+    told = [line for line in rejected.stderr.splitlines() if not line.startswith("{")]
     assert told[0].startswith("matcher of sym-1: installed version ")
     assert "may not take over: since the last checkpoint, at 0, the previous version has published" in told[0]
     assert told[1:] == difference.splitlines()

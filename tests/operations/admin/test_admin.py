@@ -51,7 +51,7 @@ def told(frames: list[str]) -> list[tuple[str, str]]:
     return list(zip(values(frames, 150), texts, strict=True))
 
 
-async def test_a_halt_refuses_orders_and_lets_cancels_pass(venue: RunningVenue) -> None:
+async def test_a_halt_rejects_orders_and_lets_cancels_pass(venue: RunningVenue) -> None:
     client = await logged_on(venue, "ACME-1")
     await client.order("H1", "buy 10 ALFA 9.90")
     assert told(await client.frames(1)) == [("0", "")]
@@ -63,7 +63,7 @@ async def test_a_halt_refuses_orders_and_lets_cancels_pass(venue: RunningVenue) 
     await client.order("H2", "buy 10 ALFA 9.90")
     await client.cancel("H3", "H1")
     assert told(await client.frames(2)) == [("8", "INSTRUMENT_HALTED"), ("4", "")]
-    again = "refused: NOTHING_TO_DO (ALFA is halted already): sym-1 position N\n"
+    again = "rejected: NOTHING_TO_DO (ALFA is halted already): sym-1 position N\n"
     assert admin(venue, "instrument", "halt", "ALFA") == (1, again)
     assert admin(venue, "instrument", "resume", "ALFA") == (0, "ALFA resumed: sym-1 position N\n")
     await client.order("H4", "buy 10 ALFA 9.90")
@@ -87,7 +87,7 @@ async def test_an_order_is_canceled_on_behalf_of_its_member_who_is_told(venue: R
     (report,) = await client.frames(1)
     assert f"|37={order_id}|17=sym-2-{position}-0|150=4|39=4|" in report
     assert admin(venue, "cancel", order_id) == (
-        1, f"refused: ORDER_ENDED ({order_id.removeprefix('sym-2-')}): sym-2 position N\n",
+        1, f"rejected: ORDER_ENDED ({order_id.removeprefix('sym-2-')}): sym-2 position N\n",
     )  # fmt: skip
     await client.log_off()
 
@@ -265,7 +265,7 @@ async def test_the_old_password_of_a_session_that_the_config_has_had_never_comes
         assert (await let_in("ACME-7"), await let_in("ACME-8")) == ([False, False], [False, False])
 
 
-async def test_a_reload_publishes_what_the_config_has_by_now_and_refuses_changes(tmp_path: Path) -> None:
+async def test_a_reload_publishes_what_the_config_has_by_now_and_rejects_changes(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
     before = config.read_text()
     with running_demo(tmp_path / "data", config) as venue:

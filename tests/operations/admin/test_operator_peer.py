@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from exchange.telemetry.status import serve_facts
+from exchange.telemetry.status import serve_status
 from operations.admin import operator_peer as peers
 from operations.admin.client import Signature, operator_desk
 from operations.admin.operator_peer import operator_peer
@@ -96,7 +96,7 @@ async def test_a_gateway_that_starts_again_and_does_not_know_its_commands_yet_is
     aside = gateway.rename(gateway.with_suffix(".aside"))
     ends = iter([None, None, 1_000])  # when it is asked for its sessions, then twice for what it has taken
     sessions = [{"name": "ACME-1", "home_partition": "sym-1"}]
-    starting = await serve_facts(
+    starting = await serve_status(
         gateway, "gateway-1", lambda: {"sessions": sessions, "operator": {"sym-1": next(ends)}}
     )
     try:

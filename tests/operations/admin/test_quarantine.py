@@ -14,7 +14,7 @@ import pytest
 from operations.admin.operator_peer import OperatorPeer
 from operations.admin.quarantine import Place, quarantine
 from operations.config.loader import load_venue
-from operations.errors import WrongUseError
+from operations.errors import UsageError
 from tests.gateway.fix_client import values
 from tests.operations.members import logged_on, logged_on_again
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, RunningVenue, checkout, http, ordinal, running_demo
@@ -87,7 +87,7 @@ async def test_a_record_is_quarantined_only_for_decoders_that_its_partition_has(
 ) -> None:
     venue = load_venue(write_demo(tmp_path, append=PROJECTION))
     nobody = cast(OperatorPeer, None)  # nothing is asked before
-    with pytest.raises(WrongUseError, match=f"^--decoder: {reason}$"):
+    with pytest.raises(UsageError, match=f"^--decoder: {reason}$"):
         await quarantine(venue, tmp_path, nobody, Place(kind, partition, 0), "ana", "")
 
 
@@ -122,16 +122,16 @@ async def test_a_record_that_crashes_matchers_stops_its_partition_until_it_is_qu
     done = admin(venue, "quarantine", "sym-1", str(position), "--why", "crashes matchers")
     assert done.returncode == 0, done.stderr
     assert done.stdout.startswith(f"sym-1 position {position} quarantined: command position ")
-    assert "refused unread: orders/ACME/ACME-1[1] new_order " in done.stdout
-    refused, accepted, *fills = await acme.frames(4)
-    assert f"|37=sym-1-{position}|17=sym-1-{position}-0|150=8|39=8|103=99|11=MATCHERS|" in refused
-    assert "|58=QUARANTINED: " in refused
+    assert "rejected unread: orders/ACME/ACME-1[1] new_order " in done.stdout
+    rejected, accepted, *fills = await acme.frames(4)
+    assert f"|37=sym-1-{position}|17=sym-1-{position}-0|150=8|39=8|103=99|11=MATCHERS|" in rejected
+    assert "|58=QUARANTINED: " in rejected
     assert (values([accepted], 11), values(fills, 150)) == (["A2"], ["F", "F"])
     bids = [{"price": "9.90", "quantity": "10", "orders": 1}]
     assert json.loads(ordinal(*book, str(position + 1), sources=faulty).stdout)["bids"] == bids
     trace = ordinal("trace", str(venue.config), f"sym-1-{position}", "--json", "--data", str(venue.data))
     assert [json.loads(line)["kind"] for line in trace.stdout.splitlines()] == [
-        "new_order", "order_refused", "order_refused",
+        "new_order", "order_rejected", "order_rejected",
     ]  # fmt: skip
     again = admin(venue, "quarantine", "sym-1", str(position), "--why", "twice")
     assert again.returncode == 2
@@ -152,7 +152,7 @@ async def test_a_record_that_partitioners_cannot_deliver_is_marked_where_it_is_m
     position = said.split()[4]
     done = admin(venue, "quarantine", "sym-1", position, "--decoder", "partitioner", "--why", "crashes partitioners")
     assert done.returncode == 0, done.stderr
-    assert "refused unread: tape[" in done.stdout
+    assert "rejected unread: tape[" in done.stdout
     assert "order_accepted" in done.stdout
     assert values(await bolt.frames(1), 11) == ["B2"]
     tail = ordinal("tail", str(venue.config), "user-2", "--stream", "sym-1/BOLT", "--json", "--data", str(venue.data))

@@ -8,8 +8,8 @@ import pytest
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     CONFIG,
-    copy_scope_set,
     day_end_set,
+    drop_copy_scope_set,
     instrument_added,
     limit_set,
     participant_added,
@@ -119,13 +119,13 @@ def test_a_removed_session_is_no_entry_until_it_is_added_again() -> None:
         assert read_entries(demo_venue(), "sym-1", [*map(encode, records)]) == standing
 
 
-def refused(file: Path, *added: ReferenceData) -> list[str]:
+def rejected(file: Path, *added: ReferenceData) -> list[str]:
     with pytest.raises(ConfigError) as caught:
         missing_entries(load_venue(file), "sym-1", [*SYM_1, *added])
     return [line.replace(f"{file.parent}/", "") for line in caught.value.lines]
 
 
-def test_a_changed_entry_is_refused_naming_the_key(tmp_path: Path) -> None:
+def test_a_changed_entry_is_rejected_naming_the_key(tmp_path: Path) -> None:
     file = write_demo(
         tmp_path,
         ('day_end = "00:00"', 'day_end = "22:30"'),
@@ -133,7 +133,7 @@ def test_a_changed_entry_is_refused_naming_the_key(tmp_path: Path) -> None:
         ('name = "BOLT"\nuser_partition = "user-2"', 'name = "BOLT"\nuser_partition = "user-1"'),
         append="[limits]\nremembered_orders = 5\n",
     )
-    assert refused(file) == [
+    assert rejected(file) == [
         "venue.toml: limits.remembered_orders: changed to 5; allowed: as published, 100000",
         'venue.toml: venue.day_end: changed to "22:30"; allowed: as published, "00:00"',
         'venue.toml: instrument[ALFA].tick: changed to "0.05"; allowed: as published, "0.01"',
@@ -147,7 +147,7 @@ def test_a_session_that_a_command_added_is_in_the_config_as_it_is_or_not_at_all(
     file = with_dune_1(tmp_path)
     changed = 'comp_id = "DUNE-1"\nparticipant = "ACME"\nthrottle = true\n'
     file.write_text(file.read_text().replace('comp_id = "DUNE-1"\nparticipant = "DUNE"\n', changed))
-    assert refused(file, DUNE, DUNE_1) == [
+    assert rejected(file, DUNE, DUNE_1) == [
         'venue.toml: session[DUNE-1].participant: changed to "ACME"; allowed: as published, "DUNE"',
         "venue.toml: session[DUNE-1].throttle: changed to true; allowed: as published, false",
     ]
@@ -157,12 +157,12 @@ def test_a_session_that_a_command_added_is_in_the_config_as_it_is_or_not_at_all(
             f'{changed}purpose = "order_entry"\nhome_partition = "sym-2"',
         )
     )
-    assert refused(file, DUNE, DUNE_1) == [
+    assert rejected(file, DUNE, DUNE_1) == [
         'venue.toml: session[DUNE-1].home_partition: changed to "sym-2"; allowed: as published, "sym-1"',
     ]
 
 
-def test_an_entry_taken_out_is_refused(tmp_path: Path) -> None:
+def test_an_entry_taken_out_is_rejected(tmp_path: Path) -> None:
     file = write_demo(
         tmp_path,
         ('day_end = "00:00"', ""),
@@ -171,20 +171,20 @@ def test_an_entry_taken_out_is_refused(tmp_path: Path) -> None:
             "",
         ),
     )
-    assert refused(file) == [
+    assert rejected(file) == [
         'venue.toml: venue.day_end: missing; allowed: what sym-1 was told, day_end = "00:00"',
         "venue.toml: instrument[ALFA]: missing; allowed: what sym-1 was told, "
         'tick = "0.01", lot = "1", largest_order = 1000000',
     ]
 
 
-def test_an_entry_moved_to_another_partition_is_refused(tmp_path: Path) -> None:
+def test_an_entry_moved_to_another_partition_is_rejected(tmp_path: Path) -> None:
     file = write_demo(
         tmp_path,
         ('symbol = "ALFA"\npartition = "sym-1"', 'symbol = "ALFA"\npartition = "sym-2"'),
         append=EPSI_TEXT.replace("sym-1", "sym-2"),
     )
-    assert refused(file, EPSI) == [
+    assert rejected(file, EPSI) == [
         'venue.toml: instrument[ALFA].partition: changed to "sym-2"; allowed: as published, "sym-1"',
         'venue.toml: instrument[EPSI].partition: changed to "sym-2"; allowed: as published, "sym-1"',
     ]
@@ -195,26 +195,26 @@ def test_what_the_operator_added_may_be_missing_in_the_config_or_added_to_it_as_
     assert missing_entries(demo_venue(), "sym-1", published) == []
     assert missing_entries(load_venue(write_demo(tmp_path, append=EPSI_TEXT)), "sym-1", published) == []
     changed = write_demo(tmp_path, append=EPSI_TEXT.replace("2.5", "3"))
-    assert refused(changed, EPSI, DUNE) == [
+    assert rejected(changed, EPSI, DUNE) == [
         'venue.toml: instrument[EPSI].price_band: changed to "3"; allowed: as published, "2.5"'
     ]
 
 
 def test_what_the_operator_s_entries_need_stays_in_the_config(tmp_path: Path) -> None:
-    assert refused(write_demo(tmp_path), participant_added("DUNE", "user-3", "ana"), DUNE_1) == [
+    assert rejected(write_demo(tmp_path), participant_added("DUNE", "user-3", "ana"), DUNE_1) == [
         "venue.toml: partition.user-3: missing; allowed: to keep it, as participant[DUNE] is told there",
     ]
 
 
 def test_a_venue_without_passwords_does_not_go_on_where_something_was_traded() -> None:
     file = DEMO.with_name("certification.toml")
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as rejected:
         missing_entries(load_venue(file), "sym-1", [EPSI])
     why = "has been traded here; allowed with --echo: a data directory of its own"
-    assert refused.value.lines == (f"{file}: instrument[EPSI]: {why}",)
+    assert rejected.value.lines == (f"{file}: instrument[EPSI]: {why}",)
 
 
-def test_reference_data_of_a_later_version_is_refused(tmp_path: Path) -> None:
+def test_reference_data_of_a_later_version_is_rejected(tmp_path: Path) -> None:
     venue = demo_venue()
     with pytest.raises(ConfigError) as caught:
         read_entries(venue, "sym-1", [*map(encode, SYM_1), encode((39, "halt"))])
@@ -223,10 +223,10 @@ def test_reference_data_of_a_later_version_is_refused(tmp_path: Path) -> None:
 
 def test_the_scope_of_a_drop_copy_is_published_when_it_has_changed() -> None:
     venue = demo_venue()
-    acme = copy_scope_set("ACME-DC", ("ACME",), (), (), CONFIG, "")
-    crux = copy_scope_set("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
+    acme = drop_copy_scope_set("ACME-DC", ("ACME",), (), (), CONFIG, "")
+    crux = drop_copy_scope_set("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
     assert missing_scopes(venue, "sym-1", []) == [acme, crux]
-    other = copy_scope_set("ACME-DC", ("ACME", "BOLT"), (), (), "ada", "")
+    other = drop_copy_scope_set("ACME-DC", ("ACME", "BOLT"), (), (), "ada", "")
     assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux))]) == []
     assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux, other))]) == [acme]
 
@@ -274,6 +274,8 @@ runs = ["projection:desk:a", "projection:bolts:a"]
     named = 'comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ncopies_projections = ["desk", "bolts"]'
     (scope, _) = missing_scopes(load_venue(write_demo(tmp_path, named, append=text)), "sym-1", [])
     read = (("desk", "ACME"), ("desk", "CRUX"), ("bolts", "BOLT"))
-    assert scope == copy_scope_set("ACME-DC", ("CRUX",), (("HOUSE", "ACME"),), (("BOLT-1", "BOLT"),), CONFIG, "", read)
+    assert scope == drop_copy_scope_set(
+        "ACME-DC", ("CRUX",), (("HOUSE", "ACME"),), (("BOLT-1", "BOLT"),), CONFIG, "", read
+    )
     assert decode_reference_data(encode(scope)) == scope
     assert decode_reference_data(encode(scope[:7])) == scope._replace(projections=())

@@ -17,7 +17,7 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from operations.admin.reference_data import configured_entries
 from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
-from operations.errors import UnreachableError, WrongUseError
+from operations.errors import UnreachableError, UsageError
 from operations.history.record_text import describe_payload, payload_text
 from tests.exchange.streams.local.storage.test_retention import SEALED, retain, write
 from tests.operations.running_demo import ordinal
@@ -107,7 +107,7 @@ async def test_what_is_not_written_yet_is_counted_and_no_difference(tmp_path: Pa
 async def test_one_partition_can_be_audited_alone(tmp_path: Path) -> None:
     await write_log(tmp_path, await sequence_trade(tmp_path))
     assert audit(tmp_path, "sym-1") == TAPES[:2]
-    with pytest.raises(WrongUseError):
+    with pytest.raises(UsageError):
         audit(tmp_path, "sym-9")
 
 

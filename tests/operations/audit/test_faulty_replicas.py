@@ -1,4 +1,4 @@
-"""A copy that is wrong is found: by its twin's states when it remembers wrongly, by deriving again when it says so.
+"""A copy that is wrong is found: by its replica's states when it remembers wrongly, by deriving again when it says so.
 
 The copies are real ones on a real sequencer, and take a checkpoint every ten records.
 """
@@ -27,7 +27,7 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from operations.audit.continuous_audit import ContinuousAudit, settled_of
 from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
 from operations.history.record_text import payload_text
-from operations.monitoring.replica_states import StateDifference, TwinStates
+from operations.monitoring.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_copy, echo_venue
 from tests.exchange.streams.local.harness import until
 from tests.operations.venues import demo_venue
@@ -73,7 +73,7 @@ def _stamped(payload: bytes) -> bytes:
 
 
 @asynccontextmanager
-async def twins(venue: EchoVenue, *makes: Callable[[], Matcher]) -> AsyncIterator[Copies]:
+async def replicas(venue: EchoVenue, *makes: Callable[[], Matcher]) -> AsyncIterator[Copies]:
     async with echo_copy(venue, makes[0], "a") as one, echo_copy(venue, makes[1], "b") as other:
         yield one, other
 
@@ -95,23 +95,23 @@ async def publish(venue: EchoVenue, stream: str, payloads: list[bytes], partitio
 
 def difference_of(copies: Copies) -> list[StateDifference]:
     """What a monitor that has just started finds."""
-    states = TwinStates()
+    states = ReplicaStates()
     for copy in copies:
-        facts = copy.facts()
-        states.observe(Role(facts["kind"], facts["partition"], facts["tag"]), facts)
+        status = copy.status()
+        states.observe(Role(status["kind"], status["partition"], status["tag"]), status)
     return list(states.differences.values())
 
 
 async def traded_by(venue: EchoVenue, *makes: Callable[[], Matcher]) -> list[StateDifference]:
-    """Nine buys, and a sell that meets the best of them; what the twins' states say then."""
-    async with twins(venue, *makes) as copies:
+    """Nine buys, and a sell that meets the best of them; what the replicas' states say then."""
+    async with replicas(venue, *makes) as copies:
         await publish(venue, "refdata", REFDATA)
         for number in range(1, 10):
             await enter(venue, number, Side.BUY, 1000 + number)
             if number == 4:  # the cut below it must be named before the next is due, or that is passed over
-                await until(lambda: all(copy.facts()["checkpoint"] == 11 for copy in copies))
+                await until(lambda: all(copy.status()["checkpoint"] == 11 for copy in copies))
         await enter(venue, 10, Side.SELL, 1009)
-        await until(lambda: all(copy.facts()["checkpoint"] == 21 for copy in copies))
+        await until(lambda: all(copy.status()["checkpoint"] == 21 for copy in copies))
         return difference_of(copies)
 
 
@@ -125,7 +125,7 @@ def first_difference(data: Path) -> DifferenceError:
     return caught.value
 
 
-async def test_twins_that_are_right_have_equal_states_and_pass_the_audit(tmp_path: Path) -> None:
+async def test_replicas_that_are_right_have_equal_states_and_pass_the_audit(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         assert await traded_by(venue, RightMatcher, RightMatcher) == []
     assert sorted(audited(tmp_path), key=lambda entry: entry.stream) == [
@@ -135,11 +135,13 @@ async def test_twins_that_are_right_have_equal_states_and_pass_the_audit(tmp_pat
     ]
 
 
-async def test_a_copy_that_remembers_wrongly_is_found_by_its_twin_and_still_after_every_restart(tmp_path: Path) -> None:
+async def test_a_copy_that_remembers_wrongly_is_found_by_its_replica_and_still_after_every_restart(
+    tmp_path: Path,
+) -> None:
     found = StateDifference("matcher", "sym-1", position=21, equal_at=11)
     async with echo_venue(tmp_path) as venue:
         assert await traded_by(venue, RightMatcher, ForgetfulMatcher) == [found]
-        async with twins(venue, RightMatcher, ForgetfulMatcher) as copies:
+        async with replicas(venue, RightMatcher, ForgetfulMatcher) as copies:
             assert difference_of(copies) == [found]
 
 
@@ -161,7 +163,7 @@ async def test_the_audit_says_which_copy_remembers_wrongly(tmp_path: Path) -> No
     )
 
 
-async def test_a_copy_that_reads_a_clock_has_its_twin_s_state_and_is_found_by_deriving_again(tmp_path: Path) -> None:
+async def test_a_copy_that_reads_a_clock_has_its_replica_s_state_and_is_found_by_deriving_again(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         assert await traded_by(venue, ClockReadingMatcher, ClockReadingMatcher) == []
     records = list(open_log(tmp_path).records("sym-1"))
@@ -176,7 +178,7 @@ async def test_a_copy_that_reads_a_clock_has_its_twin_s_state_and_is_found_by_de
 
 def go_on(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[str]]:
     """From where on and how far sym-1 is proved, once all that is settled has been compared; the differences."""
-    audit.go_on(settled_of(venue.sequencer.facts(), venue.sequencer.facts(), 1), lambda name, done, total: None)
+    audit.go_on(settled_of(venue.sequencer.status(), venue.sequencer.status(), 1), lambda name, done, total: None)
     proof = audit.audits["sym-1"]
     return proof.begun, proof.proved, [difference.lines[0] for difference in audit.differences.values()]
 
@@ -188,7 +190,7 @@ async def test_an_audit_that_follows_proves_what_is_settled_since_and_stops_at_w
     async with echo_venue(tmp_path) as venue:
         await traded_by(venue, RightMatcher, RightMatcher)
         assert go_on(audit, venue) == (22, 26, [])
-        async with twins(venue, RightMatcher, RightMatcher):
+        async with replicas(venue, RightMatcher, RightMatcher):
             await enter(venue, 12, Side.BUY, 1000)
         assert go_on(audit, venue) == (22, 28, [])
     async with echo_venue(tmp_path) as venue:  # another epoch

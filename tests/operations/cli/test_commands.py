@@ -76,7 +76,7 @@ def test_two_terminals_cross(venue: RunningVenue) -> None:
         [
             "logged on as ACME-1; help shows the commands",
             "traded: sell 40 ALFA @ 10.50, 60 left, average 10.50, ExecID sym-1-N-1, OrderID sym-1-N",
-            "#1 refused: UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NOPE), OrderID sym-1-N",
+            "#1 rejected: UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NOPE), OrderID sym-1-N",
         ],
     )
 
@@ -95,7 +95,7 @@ def test_an_order_is_replaced_asked_for_and_canceled_by_its_number(venue: Runnin
             "#1 replaced: sell 90 BETA @ 10.60 gtc, 90 left, place lost, OrderID sym-1-N",
             "#1 live: sell 90 BETA @ 10.60 gtc, 90 left, average 0.00, OrderID sym-1-N",
             "#1 canceled, 0 done, OrderID sym-1-N",
-            "#1 replace refused: ORDER_ENDED: the order has ended",
+            "#1 replace rejected: ORDER_ENDED: the order has ended",
             "#2 accepted: buy 9 BETA @ 1.00 fok, OrderID sym-1-N",
             "#2 canceled: FILL_OR_KILL: the whole quantity could not trade at once, 0 done, OrderID sym-1-N",
         ],
@@ -149,7 +149,7 @@ def test_a_wrong_password_ends_the_terminal(venue: RunningVenue) -> None:
     assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr.startswith("the venue ended the session: ")
     status = json.loads(ordinal("status", CONFIG, "--data", str(venue.data), "--json").stdout)
-    assert "CRUX-1" in [refused["session"] for refused in status["refused_logons"]]
+    assert "CRUX-1" in [rejected["session"] for rejected in status["rejected_logons"]]
 
 
 def test_a_connection_that_is_closed_without_a_word_is_explained(venue: RunningVenue) -> None:
@@ -184,7 +184,7 @@ def test_status_has_processes_partitions_decoders_sessions_and_health(venue: Run
     status = json.loads(ordinal("status", CONFIG, "--data", str(venue.data), "--json").stdout)
     assert sorted(status) == [
         "clocks", "decoders", "halted", "health", "history", "installed_versions", "partitions", "processes",
-        "refused_logons", "sessions",
+        "rejected_logons", "sessions",
     ]  # fmt: skip
     assert status["history"] == [{"sequencer": "sequencer", "history": "keep", "free_point": 0, "segments": 0}]
     assert {decoder["name"]: decoder["version"] for decoder in status["decoders"]} == status["installed_versions"]
@@ -242,7 +242,7 @@ def test_tail_shows_records_and_ends_where_it_is_told(venue: RunningVenue) -> No
         "day_end_set",
         *["instrument_added"] * 2,
         *["participant_added"] * 3,
-        *["copy_scope_set"] * 2,
+        *["drop_copy_scope_set"] * 2,
         "limit_set",
     ]
     live = ordinal("tail", CONFIG, "sym-1", "--data", data, "--level", "sequenced", "--to", "7", "--json")
@@ -382,14 +382,14 @@ def test_without_a_command_there_is_help_and_nothing_else() -> None:
         (["admin", CONFIG, "session", "add", "ACME-3", "--participant", "ACME"], "session add"),
     ],
 )
-def test_an_empty_password_is_refused(arguments: list[str], command: str) -> None:
+def test_an_empty_password_is_rejected(arguments: list[str], command: str) -> None:
     done = ordinal(*arguments, stdin="\n")
     assert (done.returncode, done.stdout, done.stderr) == (
         2, "", f"{command}: no password; allowed: one line of at least one character, in UTF-8\n",
     )  # fmt: skip
 
 
-def test_a_process_that_the_config_does_not_have_is_refused(tmp_path: Path) -> None:
+def test_a_process_that_the_config_does_not_have_is_rejected(tmp_path: Path) -> None:
     done = ordinal("process", CONFIG, "matcher-c", "--data", str(tmp_path))
     assert (done.returncode, done.stderr) == (
         2,

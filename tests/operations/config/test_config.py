@@ -1,4 +1,4 @@
-"""A config either runs a venue or is refused, every fault in one line with file, key and what is allowed."""
+"""A config either runs a venue or is rejected, every fault in one line with file, key and what is allowed."""
 
 from pathlib import Path
 
@@ -96,7 +96,7 @@ def test_port_base_moves_every_port() -> None:
     assert (venue.processes["gateway-1"].order_entry_port, venue.processes["monitor"].http_port) == (9101, 9180)
 
 
-def test_a_port_moved_out_of_range_is_refused() -> None:
+def test_a_port_moved_out_of_range_is_rejected() -> None:
     with pytest.raises(ConfigError) as caught:
         load_venue(DEMO, port_base=65_500)
     assert caught.value.lines == (
@@ -192,10 +192,10 @@ def test_every_fault_is_one_line_with_file_key_and_what_is_allowed(
     assert faults(tmp_path, *replacements) == expected
 
 
-def test_twins_never_share_a_process(tmp_path: Path) -> None:
+def test_replicas_never_share_a_process(tmp_path: Path) -> None:
     both = [('runs = ["matcher:sym-1:a", "matcher:sym-2:a"]', 'runs = ["matcher:sym-1:a", "matcher:sym-1:b"]')]
     assert faults(tmp_path, *both) == [
-        "venue.toml: process.matcher-a.runs: both copies of matcher:sym-1; allowed: twins in two processes",
+        "venue.toml: process.matcher-a.runs: both copies of matcher:sym-1; allowed: replicas in two processes",
         "venue.toml: process.matcher-b.runs: matcher:sym-1:b runs in matcher-a too; allowed: once",
     ]
 
@@ -206,14 +206,14 @@ def test_roles_of_different_families_never_share_a_process(tmp_path: Path) -> No
     ]
 
 
-def test_a_partition_without_a_matcher_is_refused(tmp_path: Path) -> None:
+def test_a_partition_without_a_matcher_is_rejected(tmp_path: Path) -> None:
     alone = [('"matcher:sym-1:a", ', ""), ('"matcher:sym-1:b", ', "")]
     assert faults(tmp_path, *alone) == [
         "venue.toml: partition.sym-1: no process runs matcher:sym-1:a or b; allowed: one of each",
     ]
 
 
-def test_a_limit_that_nothing_reads_is_refused(tmp_path: Path) -> None:
+def test_a_limit_that_nothing_reads_is_rejected(tmp_path: Path) -> None:
     (line,) = faults(tmp_path, append="[limits]\nremembered_order = 5\n")
     assert line.startswith("venue.toml: limits.remembered_order: no such key; allowed: frame_bytes, record_bytes, ")
 
@@ -225,7 +225,7 @@ def test_a_limit_takes_a_whole_number(tmp_path: Path) -> None:
     ]
 
 
-def test_a_limit_that_does_not_fit_into_another_is_refused(tmp_path: Path) -> None:
+def test_a_limit_that_does_not_fit_into_another_is_rejected(tmp_path: Path) -> None:
     assert faults(tmp_path, append="[limits]\nblock_bytes = 33554432\n") == [
         "venue.toml: limits.block_bytes: above limits.frame_bytes; allowed: at most 16777216",
     ]
@@ -243,7 +243,7 @@ def test_a_limit_of_the_config_replaces_the_default(tmp_path: Path) -> None:
     assert venue.limits == load_venue(DEMO).limits | {"in_flight_orders": 7}
 
 
-def test_a_file_that_is_not_there_or_not_toml_is_refused(tmp_path: Path) -> None:
+def test_a_file_that_is_not_there_or_not_toml_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load_venue(tmp_path / "none.toml")
     assert caught.value.lines == (f"{tmp_path}/none.toml: no such file or directory; allowed: a readable file",)
@@ -256,7 +256,7 @@ def test_a_file_that_is_not_there_or_not_toml_is_refused(tmp_path: Path) -> None
     )
 
 
-def test_a_password_that_is_not_a_hash_is_refused(tmp_path: Path) -> None:
+def test_a_password_that_is_not_a_hash_is_rejected(tmp_path: Path) -> None:
     file = write_demo(tmp_path)
     credentials = tmp_path / "demo.credentials.toml"
     text = credentials.read_text()
@@ -350,7 +350,7 @@ def with_drop_copy(directory: Path, *keys: str, port: str = "drop_copy_port = 90
     return file
 
 
-def refused(file: Path) -> list[str]:
+def rejected(file: Path) -> list[str]:
     with pytest.raises(ConfigError) as caught:
         load_venue(file)
     return [line.replace(f"{file.parent}/", "") for line in caught.value.lines]
@@ -387,7 +387,7 @@ def test_a_drop_copy_without_a_scope_copies_its_participant(tmp_path: Path) -> N
     assert scoped.options == SessionOptions(copies_accounts=("A1",), copies_sessions=("BOLT-1",))
 
 
-def test_a_session_s_option_that_its_purpose_does_not_read_is_refused(tmp_path: Path) -> None:
+def test_a_session_s_option_that_its_purpose_does_not_read_is_rejected(tmp_path: Path) -> None:
     assert faults(tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nbeacon_s = 60\ncommitted = 2')) == [
         'venue.toml: session[ACME-1].beacon_s: nothing reads it; allowed: with purpose = "drop_copy"',
         "venue.toml: session[ACME-1].committed: 2 is not allowed; allowed: settle_level to the number of committers, "
@@ -397,11 +397,11 @@ def test_a_session_s_option_that_its_purpose_does_not_read_is_refused(tmp_path: 
         'venue.toml: session[ACME-1].versions: "FIX.4.3" is not allowed; allowed: "FIX.4.2", "FIX.4.4" and '
         '"FIX.5.0SP2" in brackets, or some of them; none: all',
     ]
-    assert refused(with_drop_copy(tmp_path, 'dialect = "fix5"')) == [
+    assert rejected(with_drop_copy(tmp_path, 'dialect = "fix5"')) == [
         'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: "strict" or "extended"',
     ]
     keys = ("throttle = true", 'copies_participants = ["GNU"]', 'copies_sessions = ["RISK-DC"]')
-    assert refused(with_drop_copy(tmp_path, *keys)) == [
+    assert rejected(with_drop_copy(tmp_path, *keys)) == [
         'venue.toml: session[RISK-DC].throttle: nothing reads it; allowed: with purpose = "order_entry"',
         'venue.toml: session[RISK-DC].copies_participants: "GNU" is not allowed; allowed: ACME, BOLT, CRUX',
         'venue.toml: session[RISK-DC].copies_sessions: "RISK-DC" is not allowed; '
@@ -413,7 +413,7 @@ def test_a_drop_copy_copies_no_more_names_than_can_be_read(tmp_path: Path) -> No
     """Else the venue would start once, and never again."""
     names = [f"ACCOUNT-{number:04}" for number in range(3_000)]
     accounts = "".join(f'[[account]]\nname = "{name}"\nparticipant = "ACME"\n' for name in names)
-    assert refused(with_drop_copy(tmp_path, f"copies_accounts = {names}\n", accounts)) == [
+    assert rejected(with_drop_copy(tmp_path, f"copies_accounts = {names}\n", accounts)) == [
         "venue.toml: session[RISK-DC]: the names that it copies take 57024 bytes; allowed: 49152, "
         "fewer or shorter names",
     ]
@@ -425,7 +425,7 @@ def test_a_drop_copy_copies_no_more_names_than_can_be_read(tmp_path: Path) -> No
 def test_a_drop_copy_reads_no_more_streams_than_its_journal_can_say_where_it_stands(tmp_path: Path) -> None:
     names = [f"MEMBER-{number:03}" for number in range(800)]
     members = "".join(f'[[participant]]\nname = "{name}"\nuser_partition = "user-1"\n' for name in names)
-    assert refused(with_drop_copy(tmp_path, f"copies_participants = {names}\n", members)) == [
+    assert rejected(with_drop_copy(tmp_path, f"copies_participants = {names}\n", members)) == [
         "venue.toml: session[RISK-DC]: copies 1600 streams, one of each participant in each symbol partition: "
         "204800 bytes; allowed: 196608, three quarters of record_bytes",
     ]
@@ -433,11 +433,11 @@ def test_a_drop_copy_reads_no_more_streams_than_its_journal_can_say_where_it_sta
 
 
 def test_drop_copies_have_a_port_of_their_own(tmp_path: Path) -> None:
-    assert refused(with_drop_copy(tmp_path, port="")) == [
+    assert rejected(with_drop_copy(tmp_path, port="")) == [
         "venue.toml: process.gateway-1.drop_copy_port: missing; allowed: a port, 1 to 65535, as there are drop-copy "
         "sessions",
     ]
-    assert refused(with_drop_copy(tmp_path, port="drop_copy_port = 9001")) == [
+    assert rejected(with_drop_copy(tmp_path, port="drop_copy_port = 9001")) == [
         "venue.toml: process.gateway-1.drop_copy_port: 9001 is taken by gateway-1; allowed: another",
     ]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from operations.errors import UnreachableError, WrongUseError
+from operations.errors import UnreachableError, UsageError
 from operations.fix_tools.certify import Certification, play_all, record_of
 from operations.fix_tools.transcript import Side, TranscriptError, difference, frame_to_send, read_transcript
 from tests.gateway.fix_client import framed
@@ -84,9 +84,9 @@ def test_a_difference_is_told_tag_by_tag(expected: str, received: str, said: str
     ],
 )
 def test_a_line_that_is_none_of_the_language_is_named(text: str, said: str) -> None:
-    with pytest.raises(TranscriptError) as refused:
+    with pytest.raises(TranscriptError) as rejected:
         read_transcript(text)
-    assert str(refused.value) == said
+    assert str(rejected.value) == said
 
 
 def free_port() -> int:
@@ -152,7 +152,7 @@ async def test_a_peer_that_cuts_the_connection_is_a_transcript_that_does_not_hol
 
 async def test_nobody_there_and_no_transcript_are_no_failure_of_the_peer(tmp_path: Path) -> None:
     played = Certification("127.0.0.1", free_port(), NAMES)
-    with pytest.raises(WrongUseError, match=r"no transcript; allowed: a file, or a directory with \*\.fix or \*\.def"):
+    with pytest.raises(UsageError, match=r"no transcript; allowed: a file, or a directory with \*\.fix or \*\.def"):
         await anext(play_all(played, tmp_path))
     (tmp_path / "a.fix").write_text(INITIATOR)
     with pytest.raises(UnreachableError, match="Connect"):

@@ -131,11 +131,11 @@ def test_an_order_that_is_good_till_canceled_lives_on() -> None:
 @pytest.mark.parametrize(
     ("line", "answer", "expected"),
     [
-        ("cancel 1", "39=2|434=1|102=0|58=ORDER_ENDED: gone", "#1 cancel refused: ORDER_ENDED: gone"),
-        ("replace 1 5", "39=2|434=2|102=0|58=ORDER_ENDED: gone", "#1 replace refused: ORDER_ENDED: gone"),
+        ("cancel 1", "39=2|434=1|102=0|58=ORDER_ENDED: gone", "#1 cancel rejected: ORDER_ENDED: gone"),
+        ("replace 1 5", "39=2|434=2|102=0|58=ORDER_ENDED: gone", "#1 replace rejected: ORDER_ENDED: gone"),
     ],
 )
-def test_a_refused_request_says_which_it_was(line: str, answer: str, expected: str) -> None:
+def test_a_rejected_request_says_which_it_was(line: str, answer: str, expected: str) -> None:
     terminal = terminal_with_order()
     terminal.command(line, NOON)
     assert report(terminal, f"35=9|37=sym-1-7|11=T-r1|41=T-1|{answer}") == expected
@@ -162,11 +162,11 @@ def test_the_status_of_no_order_is_unknown() -> None:
     assert terminal.command("orders", NOON) == "no live orders entered in this terminal"
 
 
-def test_refusals_and_orders_of_others_are_shown_too() -> None:
+def test_rejections_and_orders_of_others_are_shown_too() -> None:
     terminal = Terminal("T")
     terminal.command("buy NOPE 1 @ 1", NOON)
-    refused = "35=8|37=sym-1-5|17=sym-1-5-1|150=8|39=8|11=T-1|55=NOPE|54=1|151=0|14=0|6=0|58=UNKNOWN_SYMBOL: no"
-    assert report(terminal, refused) == "#1 refused: UNKNOWN_SYMBOL: no, OrderID sym-1-5"
+    rejected = "35=8|37=sym-1-5|17=sym-1-5-1|150=8|39=8|11=T-1|55=NOPE|54=1|151=0|14=0|6=0|58=UNKNOWN_SYMBOL: no"
+    assert report(terminal, rejected) == "#1 rejected: UNKNOWN_SYMBOL: no, OrderID sym-1-5"
     filled = f"35=8|37=sym-1-2|11=X|{TERMS}|17=sym-1-9-1|150=F|39=2|32=5|31=9|151=0|14=5|6=9"
     assert report(terminal, filled) == "traded: buy 5 ALFA @ 9, 0 left, average 9, ExecID sym-1-9-1, OrderID sym-1-2"
 
@@ -190,10 +190,10 @@ def test_what_cannot_be_seen_is_not_sent(line: str) -> None:
 def test_what_the_venue_repeats_cannot_steer_the_terminal() -> None:
     terminal = Terminal("T")
     terminal.command("buy ALFA 1 @ 1", NOON)
-    refused = "35=8|37=sym-1-5|17=sym-1-5-1|150=8|39=8|11=T-1|55=ALFA|54=1|151=0|14=0|6=0|58=BAD: 4\x1b[D9"
-    assert report(terminal, refused) == "#1 refused: BAD: 4\\x1b[D9, OrderID sym-1-5"
+    rejected = "35=8|37=sym-1-5|17=sym-1-5-1|150=8|39=8|11=T-1|55=ALFA|54=1|151=0|14=0|6=0|58=BAD: 4\x1b[D9"
+    assert report(terminal, rejected) == "#1 rejected: BAD: 4\\x1b[D9, OrderID sym-1-5"
     assert terminal.rejected(fields("35=3|58=\x1b[2J")).plain == "rejected: \\x1b[2J"
-    assert report(terminal, "35=j|58=\x07") == "refused: \\x07"
+    assert report(terminal, "35=j|58=\x07") == "rejected: \\x07"
     assert report(terminal, "35=B|148=BEACON|58=none") == "news: BEACON: none"
 
 

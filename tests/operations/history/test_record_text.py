@@ -9,9 +9,9 @@ from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading.operator_commands import instrument_halted
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order, sent_again
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import with_route
-from exchange.records.trading.trade_tape import OrderRefused, OrderStatus, Trade, TradeHalf
+from exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
 from operations.history.record_text import describe_payload, payload_text, record_to_json, record_to_line
 
 TIME = Nanoseconds(1_700_000_000_123_456_789)
@@ -100,14 +100,14 @@ def test_what_no_version_of_ours_wrote_is_shown_in_hex() -> None:
 
 
 def test_enumerations_are_shown_by_name_and_unknown_ones_as_they_are() -> None:
-    refused = OrderRefused(
-        Kind.ORDER_REFUSED, 41, 0, 1_767_603_600_123_456_789, "ACME", "CL1", 7, 2, "A1", None, "ABC", None, 7,
-        None, None, None, None, Refusal.PRICE_OFF_TICK, "9.901",
+    rejected = OrderRejected(
+        Kind.ORDER_REJECTED, 41, 0, 1_767_603_600_123_456_789, "ACME", "CL1", 7, 2, "A1", None, "ABC", None, 7,
+        None, None, None, None, RejectReason.PRICE_OFF_TICK, "9.901",
     )  # fmt: skip
-    assert payload_text(encode(refused)) == (
-        "order_refused cause=41 ordinal=0 transact_time=1767603600123456789 participant=ACME session=CL1 "
+    assert payload_text(encode(rejected)) == (
+        "order_rejected cause=41 ordinal=0 transact_time=1767603600123456789 participant=ACME session=CL1 "
         "session_epoch=7 msg_seq_num=2 cl_ord_id=A1 account=- symbol=ABC units=- side=7 order_type=- "
-        "time_in_force=- quantity=- price=- refusal=PRICE_OFF_TICK detail=9.901"
+        "time_in_force=- quantity=- price=- rejection=PRICE_OFF_TICK detail=9.901"
     )
 
 
@@ -129,7 +129,7 @@ def test_every_kind_has_its_names() -> None:
     )
     assert payload_text(encode(STATUS)).endswith(
         " side=SELL order_type=MARKET time_in_force=FILL_OR_KILL quantity=9 price=- cumulative=4 leaves=5 notional=40 "
-        "order_state=PARTLY_FILLED"
+        "ord_status=PARTLY_FILLED"
     )
     for kind in set(Kind) - {Kind.TICK}:
         # Of some number of fields each kind is readable: that of its class.

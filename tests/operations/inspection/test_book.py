@@ -10,7 +10,7 @@ from exchange.records.codec import encode
 from exchange.records.positions import End
 from exchange.records.trading.operator_commands import instrument_halted
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
-from operations.errors import UnreachableError, WrongUseError
+from operations.errors import UnreachableError, UsageError
 from operations.inspection.book import BookView, PriceLevel, print_book, view_book
 from tests.operations.derived_log import REFDATA
 from tests.operations.venues import demo_venue
@@ -109,12 +109,12 @@ def shown(book: BookView) -> list[str]:
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
-async def test_what_there_is_no_book_of_is_refused_with_what_is_allowed(tmp_path: Path) -> None:
+async def test_what_there_is_no_book_of_is_rejected_with_what_is_allowed(tmp_path: Path) -> None:
     await write_orders(tmp_path)
-    with pytest.raises(WrongUseError) as unknown:
+    with pytest.raises(UsageError) as unknown:
         view(tmp_path, "NOPE")
     assert unknown.value.lines == (f"{demo_venue().file}: no instrument NOPE; allowed: ALFA, BETA",)
-    with pytest.raises(WrongUseError) as beyond:
+    with pytest.raises(UsageError) as beyond:
         view(tmp_path, as_of=14)
     assert beyond.value.lines == ("--as-of: 14 is beyond the end of sym-1; allowed: 0 to 13",)
     with pytest.raises(UnreachableError):

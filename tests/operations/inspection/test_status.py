@@ -17,7 +17,7 @@ def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
         "installed_versions": {"matcher": "2"},
         "history": [{"sequencer": "sequencer", "history": "archive", "free_point": 5, "segments": 3}],
         "halted": [{"symbol": "X", "partition": "p"}],
-        "refused_logons": [
+        "rejected_logons": [
             {"time": 1_700_000_000_000_000_000 + 1_000_000_000 * second, "session": session, "reason": "NO ([/x])"}
             for second, session in enumerate(("[red]\x1b[2J", None, "[red]\x1b[2J", "[red]\x1b[2J"))
         ],
@@ -38,7 +38,7 @@ def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
         "halted instruments",
         "symbol  partition",
         "X       p",
-        "refused logons",
+        "rejected logons",
         "last                         times  session       reason",
         "2023-11-14T22:13:21.000000Z  1      -             NO ([/x])",
         r"2023-11-14T22:13:23.000000Z  3      [red]\x1b[2J  NO ([/x])",

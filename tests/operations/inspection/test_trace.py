@@ -20,7 +20,7 @@ from exchange.records.trading.order_entry import (
     status_request,
 )
 from exchange.records.trading.reference_data import instrument_added, limit_set, participant_added
-from operations.errors import CheckFailedError, WrongUseError
+from operations.errors import CheckFailedError, UsageError
 from operations.inspection.trace import Traced, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
 from tests.operations.venues import demo_venue
@@ -73,11 +73,11 @@ async def test_everything_about_an_order_is_found_in_order(tmp_path: Path) -> No
         "order_accepted sym-1-6-0 ACME-1 1 1",
         "trade sym-1-9-1 -",
         "order_replaced sym-1-10-0 ACME-1 1 3",
-        "cancel_refused - ACME-1 1 4",
+        "cancel_rejected - ACME-1 1 4",
         "order_status - ACME-1 1 5",
         "status_unknown - ACME-1 1 6",
         "order_canceled sym-1-16-0 -",
-        "cancel_refused - ACME-1 1 7",
+        "cancel_rejected - ACME-1 1 7",
     ]
     assert outline(trace(tmp_path, "sym-1-6")) == [
         f"sym-1 {ACME} new_order - ACME-1 1 1",
@@ -100,10 +100,10 @@ async def test_the_taker_has_its_own_half_and_no_request_of_another_participant(
         f"sym-1 {BOLT} cancel_order - BOLT-1 1 2",
         "sym-1 tape order_accepted sym-1-9-0 BOLT-1 1 1",
         "sym-1 tape trade sym-1-9-2 -",
-        "sym-1 tape cancel_refused - BOLT-1 1 2",
+        "sym-1 tape cancel_rejected - BOLT-1 1 2",
         "user-2 sym-1/BOLT order_accepted sym-1-9-0 BOLT-1 1 1",
         "user-2 sym-1/BOLT fill sym-1-9-2 -",
-        "user-2 sym-1/BOLT cancel_refused - BOLT-1 1 2",
+        "user-2 sym-1/BOLT cancel_rejected - BOLT-1 1 2",
     ]
     trade = traced[3].fields
     assert (trade["participant"], trade["last_quantity"], trade["leaves"]) == ("BOLT", 40, 0)
@@ -231,7 +231,7 @@ async def test_what_is_not_settled_is_not_told(tmp_path: Path) -> None:
 async def test_an_id_that_is_none_is_told_from_one_that_no_order_has(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS)
     for malformed in ("x", "sym-1", "sym-9-1", "user-1-1", "sym-1-01", "sym-1--1"):
-        with pytest.raises(WrongUseError):
+        with pytest.raises(UsageError):
             trace(tmp_path, malformed)
     for absent in ("sym-1-0", "sym-1-10", "sym-1-99999", "sym-2-1"):
         with pytest.raises(CheckFailedError) as caught:

@@ -18,27 +18,27 @@ def monitor_config() -> ProcessConfig:
 def round_at(second: float) -> dict[str, Polled]:
     """A round of answers `second` seconds into a quiet life: 10 ticks a second and nothing else."""
     end = int(10 * second)
-    answers = {name: Polled(facts(name, end), "", second) for name in demo_venue().processes}
+    answers = {name: Polled(status(name, end), "", second) for name in demo_venue().processes}
     return answers | {NODE: NEVER}
 
 
-def facts(process: str, end: int) -> dict[str, Any]:
+def status(process: str, end: int) -> dict[str, Any]:
     """What one process says when everything stands at `end`."""
     common = {"name": process, "pid": 7, "started": 0, "now": 0, "rss_bytes": 1, "cpu_us": 1, "ready": True}
     links = {"sequencers": {"sequencer": {"connected": True, "reason": ""}}}
     venue = demo_venue()
     family = venue.processes[process].family
     if family == "sequencer":
-        return common | sequencer_facts(end)
+        return common | sequencer_status(end)
     if family == "decoders":
-        return common | links | {"decoders": [decoder_facts(role, end) for role in venue.processes[process].roles]}
+        return common | links | {"decoders": [decoder_status(role, end) for role in venue.processes[process].roles]}
     if family == "gateway":
         reading = {name: {"position": end} for name in venue.user_partitions}
-        return common | links | {"sessions": [], "refused_logons": [], "user_partitions": reading, "counters": {}}
+        return common | links | {"sessions": [], "rejected_logons": [], "user_partitions": reading, "counters": {}}
     return common | {"sequencers": {}}
 
 
-def sequencer_facts(end: int) -> dict[str, Any]:
+def sequencer_status(end: int) -> dict[str, Any]:
     """What the sequencer says."""
     levels = {"sequenced": end, "committed:1": end}
     return {
@@ -58,13 +58,13 @@ def sequencer_facts(end: int) -> dict[str, Any]:
             "failed": None,
         },
         "retention": {"history": "keep", "free_point": 0, "segments": 0},
-        "refused_peers": 0,
-        "twin_differences": [],
+        "rejected_peers": 0,
+        "replica_differences": [],
         "connections": 9,
     }
 
 
-def decoder_facts(role: Role, end: int) -> dict[str, Any]:
+def decoder_status(role: Role, end: int) -> dict[str, Any]:
     """What a process says of one of its decoders or clocks."""
     return {
         "name": role.kind,

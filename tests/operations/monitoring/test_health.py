@@ -5,9 +5,9 @@ from dataclasses import replace
 from typing import Any
 
 from exchange.hosting.process_config import CommitterEntry, Role
-from operations.monitoring.health import NODE, Check, Health, HealthJudge
+from operations.monitoring.health import NODE, Check, Health, HealthEvaluator
 from operations.monitoring.status_poller import Polled
-from tests.operations.monitoring.demo_status import decoder_facts, facts, monitor_config, round_at
+from tests.operations.monitoring.demo_status import decoder_status, monitor_config, round_at
 
 Round = dict[str, Polled]
 Spoil = Callable[[Round, float], None]
@@ -15,7 +15,7 @@ Spoil = Callable[[Round, float], None]
 
 def judged(spoil: Spoil, seconds: float = 10.0) -> Health:
     """The verdict after three good seconds and `seconds` more in which every round is spoilt."""
-    judge = HealthJudge(monitor_config())
+    judge = HealthEvaluator(monitor_config())
     now = 0.0
     while now <= 3.0:
         judge.judge(round_at(now), now)
@@ -44,9 +44,9 @@ def dies(*names: str) -> Spoil:
 
 
 def decoders_of(answers: Round, process: str) -> list[dict[str, Any]]:
-    facts = answers[process].facts
-    assert facts is not None
-    decoders: list[dict[str, Any]] = facts["decoders"]
+    status = answers[process].status
+    assert status is not None
+    decoders: list[dict[str, Any]] = status["decoders"]
     return decoders
 
 
@@ -64,10 +64,10 @@ def test_a_quiet_venue_is_ok_with_a_check_for_each_partition_copy_and_gateway() 
 
 def test_what_is_on_its_way_at_the_first_look_is_not_behind() -> None:
     """Else every start would begin with a warning; what has not come by the next look is behind."""
-    judge = HealthJudge(monitor_config())
+    judge = HealthEvaluator(monitor_config())
     for second, status in ((5.0, "ok"), (5.5, "degraded")):
         answers = round_at(second)
-        answers["matcher-a"] = Polled(facts("matcher-a", 48), "", second)
+        answers["matcher-a"] = Polled(status("matcher-a", 48), "", second)
         assert judge.judge(answers, second).status == status
 
 
@@ -155,9 +155,9 @@ def test_a_partition_without_ticks_is_failed_and_its_readers_are_not_to_blame() 
 
 def test_a_log_that_failed_is_failed_with_its_reason() -> None:
     def fill_disk(answers: Round, now: float) -> None:
-        facts = answers["sequencer"].facts
-        assert facts is not None
-        facts["log"]["failed"] = "No space left on device (log)"
+        status = answers["sequencer"].status
+        assert status is not None
+        status["log"]["failed"] = "No space left on device (log)"
 
     health = judged(fill_disk, seconds=0.5)
     assert health.status == "failed"
@@ -166,9 +166,9 @@ def test_a_log_that_failed_is_failed_with_its_reason() -> None:
 
 def test_a_nearly_full_disk_is_degraded() -> None:
     def fill_disk(answers: Round, now: float) -> None:
-        facts = answers["sequencer"].facts
-        assert facts is not None
-        facts["log"] |= {"free_bytes_low": True, "free_bytes": 1024}
+        status = answers["sequencer"].status
+        assert status is not None
+        status["log"] |= {"free_bytes_low": True, "free_bytes": 1024}
 
     health = judged(fill_disk)
     assert health.status == "degraded"
@@ -178,12 +178,12 @@ def test_a_nearly_full_disk_is_degraded() -> None:
 def with_committer(settle_level: int, held_from: float, damaged: str = "") -> Health:
     """The verdict on a venue whose second committer syncs nothing more from that second on."""
     entry = CommitterEntry("/other-disk", "/run/committer-2.streams.sock", "sequencer")
-    judge = HealthJudge(replace(monitor_config(), settle_level=settle_level, committers={"committer-2": entry}))
+    judge = HealthEvaluator(replace(monitor_config(), settle_level=settle_level, committers={"committer-2": entry}))
     health = Health("", ())
     for step in range(20):
         now = step / 2
         answers, held = round_at(now), int(10 * min(now, held_from))
-        sequencer = answers["sequencer"].facts
+        sequencer = answers["sequencer"].status
         assert sequencer is not None
         link = {"connected": True, "reason": "", "position": held, "end": int(10 * now)}
         sequencer["committers"] = {"committer-2": link}
@@ -191,7 +191,7 @@ def with_committer(settle_level: int, held_from: float, damaged: str = "") -> He
             partition["levels"] = partition["levels"] | {"committed:2": held}
         answers["committer-2"] = Polled({"ready": True}, "", now)
         if damaged:
-            answers[damaged].facts["damage"] = ["segment-00000002.log: damaged"]
+            answers[damaged].status["damage"] = ["segment-00000002.log: damaged"]
         health = judge.judge(answers, now)
     return health
 
@@ -224,9 +224,9 @@ def test_a_committer_that_settling_waits_for_is_failed() -> None:
 
 def test_a_closed_gate_is_failed() -> None:
     def close_gate(answers: Round, now: float) -> None:
-        facts = answers["gateway-1"].facts
-        assert facts is not None
-        facts["stalled_partitions"] = ["sym-2"]
+        status = answers["gateway-1"].status
+        assert status is not None
+        status["stalled_partitions"] = ["sym-2"]
 
     health = judged(close_gate)
     assert health.status == "failed"
@@ -235,9 +235,9 @@ def test_a_closed_gate_is_failed() -> None:
 
 def test_a_full_port_is_degraded() -> None:
     def fill_port(answers: Round, now: float) -> None:
-        facts = answers["gateway-1"].facts
-        assert facts is not None
-        facts["full_ports"] = [9001]
+        status = answers["gateway-1"].status
+        assert status is not None
+        status["full_ports"] = [9001]
 
     health = judged(fill_port)
     assert health.status == "degraded"
@@ -246,15 +246,15 @@ def test_a_full_port_is_degraded() -> None:
     ]
 
 
-def test_twins_that_differ_are_failed() -> None:
+def test_replicas_that_differ_are_failed() -> None:
     def differ(answers: Round, now: float) -> None:
-        facts = answers["sequencer"].facts
-        assert facts is not None
-        facts["twin_differences"] = [{"partition": "sym-1", "stream": "tape", "stream_position": 7}]
+        status = answers["sequencer"].status
+        assert status is not None
+        status["replica_differences"] = [{"partition": "sym-1", "stream": "tape", "stream_position": 7}]
 
     health = judged(differ)
     assert health.status == "failed"
-    assert unwell(health) == [Check("sym-1", True, True, True, 0.0, "twins differ at tape 7")]
+    assert unwell(health) == [Check("sym-1", True, True, True, 0.0, "replicas differ at tape 7")]
 
 
 def test_copies_with_different_states_are_failed_also_while_one_of_them_is_away() -> None:
@@ -290,14 +290,14 @@ def audited(spoil: Callable[[dict[str, Any]], None]) -> Health:
         processes=(*config.monitor.processes, "auditor-1"),
         decoder_roles={**config.monitor.decoder_roles, "auditor-1": ("auditor:sym-1",)},
     )
-    judge = HealthJudge(replace(config, monitor=monitor))
+    judge = HealthEvaluator(replace(config, monitor=monitor))
     for step in range(27):
         now = step / 2
-        fact = decoder_facts(Role.parse("auditor:sym-1"), int(10 * now)) | {"difference": None}
+        fact = decoder_status(Role.parse("auditor:sym-1"), int(10 * now)) | {"difference": None}
         if now > 3:
             spoil(fact)
-        facts = {"ready": True, "decoders": [fact]} if fact else None
-        health = judge.judge(round_at(now) | {"auditor-1": Polled(facts, "does not run", now)}, now)
+        status = {"ready": True, "decoders": [fact]} if fact else None
+        health = judge.judge(round_at(now) | {"auditor-1": Polled(status, "does not run", now)}, now)
     return health
 
 
@@ -313,9 +313,9 @@ def test_an_auditor_that_found_a_difference_is_failed_and_one_that_is_gone_stops
 
 def test_a_process_cut_off_from_the_sequencer_is_not_connected() -> None:
     def cut_off(answers: Round, now: float) -> None:
-        facts = answers["gateway-1"].facts
-        assert facts is not None
-        facts["sequencers"] = {"sequencer": {"connected": False, "reason": "connection lost"}}
+        status = answers["gateway-1"].status
+        assert status is not None
+        status["sequencers"] = {"sequencer": {"connected": False, "reason": "connection lost"}}
 
     health = judged(cut_off)
     assert health.status == "failed"
@@ -336,7 +336,7 @@ def test_a_process_given_up_says_so() -> None:
 
 
 def test_a_restarted_decoder_is_well_again_when_it_has_caught_up() -> None:
-    judge = HealthJudge(monitor_config())
+    judge = HealthEvaluator(monitor_config())
     statuses = []
     for step in range(40):
         now = step / 2
@@ -355,7 +355,7 @@ def test_a_restarted_decoder_is_well_again_when_it_has_caught_up() -> None:
 def test_a_partition_that_is_gained_has_time_to_begin_and_then_counts_like_all_others() -> None:
     config = monitor_config()
     before = replace(config, partitions=config.partitions[1:])
-    judge = HealthJudge(before)
+    judge = HealthEvaluator(before)
     for now, has_begun, status in (
         (3.0, True, "ok"), (3.5, False, "degraded"), (33.0, False, "degraded"), (33.5, False, "failed"),
         (34.0, True, "ok"), (34.5, False, "failed"),
@@ -373,15 +373,15 @@ def test_a_user_partition_without_participants_has_no_ticks_to_wait_for() -> Non
     config = monitor_config()
     assert config.monitor is not None
     for without, status in (((), "failed"), (("user-2",), "ok")):
-        judge = HealthJudge(replace(config, monitor=replace(config.monitor, without_participants=without)))
+        judge = HealthEvaluator(replace(config, monitor=replace(config.monitor, without_participants=without)))
         for now in (3.0, 6.0, 9.0):
             answers = round_at(now)
-            told = answers["sequencer"].facts
+            told = answers["sequencer"].status
             assert told is not None
             for partition in told["partitions"]:
                 if partition["name"] == "user-2":
                     partition["levels"] = {"sequenced": 1, "committed:1": 1}
-            gateway = answers["gateway-1"].facts
+            gateway = answers["gateway-1"].status
             assert gateway is not None
             gateway["user_partitions"]["user-2"] = {"position": 1}
             health = judge.judge(answers, now)
@@ -390,11 +390,11 @@ def test_a_user_partition_without_participants_has_no_ticks_to_wait_for() -> Non
 
 def test_rounds_are_judged_by_the_monotonic_clock_alone() -> None:
     """The wall clock of no process is read: stepping every wall time by an hour changes nothing."""
-    judge = HealthJudge(monitor_config())
+    judge = HealthEvaluator(monitor_config())
     for step in range(20):
         answers = round_at(step / 2)
         if step > 10:
             for name, polled in answers.items():
-                if polled.facts is not None:
-                    answers[name] = replace(polled, facts=polled.facts | {"now": -3_600_000_000_000})
+                if polled.status is not None:
+                    answers[name] = replace(polled, status=polled.status | {"now": -3_600_000_000_000})
         assert judge.judge(answers, step / 2).status == "ok"

@@ -3,7 +3,7 @@
 from prometheus_client import CollectorRegistry, generate_latest
 
 from gateway.messages.order_rejects import CODES
-from operations.monitoring.health import HealthJudge
+from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
 from operations.monitoring.status_poller import Polled
 from tests.operations.monitoring.demo_status import monitor_config, round_at
@@ -12,7 +12,7 @@ from tests.operations.monitoring.demo_status import monitor_config, round_at
 def scraped(answers: dict[str, Polled]) -> dict[str, float]:
     """Sample to value after one round."""
     collector = VenueCollector()
-    collector.observe(answers, HealthJudge(monitor_config()).judge(answers, 1.0))
+    collector.observe(answers, HealthEvaluator(monitor_config()).judge(answers, 1.0))
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
     lines = generate_latest(registry).decode().splitlines()
@@ -30,11 +30,13 @@ def test_positions_are_ends_by_partition_and_level_and_by_decoder() -> None:
 def test_streams_are_counted_by_who_writes_them() -> None:
     samples = scraped(round_at(1.0))
     assert {
-        name: value for name, value in samples.items() if name.startswith(("ordinal_fills", "ordinal_absorbed"))
+        name: value
+        for name, value in samples.items()
+        if name.startswith(("ordinal_records_appended", "ordinal_absorbed"))
     } == {
-        'ordinal_fills_total{partition="sym-1",tag="a",writer="matcher"}': 5.0,
-        'ordinal_fills_total{partition="sym-1",tag="b",writer="matcher"}': 3.0,
-        'ordinal_fills_total{partition="sym-1",tag="",writer="gateway"}': 9.0,
+        'ordinal_records_appended_total{partition="sym-1",tag="a",writer="matcher"}': 5.0,
+        'ordinal_records_appended_total{partition="sym-1",tag="b",writer="matcher"}': 3.0,
+        'ordinal_records_appended_total{partition="sym-1",tag="",writer="gateway"}': 9.0,
         'ordinal_absorbed_total{partition="sym-1",tag="a",writer="matcher"}': 3.0,
         'ordinal_absorbed_total{partition="sym-1",tag="b",writer="matcher"}': 5.0,
     }
@@ -42,26 +44,26 @@ def test_streams_are_counted_by_who_writes_them() -> None:
 
 def test_traffic_adds_no_series() -> None:
     quiet, busy = round_at(1.0), round_at(1.0)
-    facts = busy["sequencer"].facts
-    assert facts is not None
-    facts["fills"]["sym-1"] |= {f"orders/M{n}/M{n}-1": {"null": n} for n in range(500)}
-    gateway = busy["gateway-1"].facts
+    status = busy["sequencer"].status
+    assert status is not None
+    status["fills"]["sym-1"] |= {f"orders/M{n}/M{n}-1": {"null": n} for n in range(500)}
+    gateway = busy["gateway-1"].status
     assert gateway is not None
-    gateway["refused_logons"] = [{"time": n, "session": f"X{n}", "reason": "unknown session"} for n in range(100)]
+    gateway["rejected_logons"] = [{"time": n, "session": f"X{n}", "reason": "unknown session"} for n in range(100)]
     assert scraped(busy).keys() == scraped(quiet).keys()
 
 
-def test_refusals_are_counted_by_the_codes_of_the_table_and_no_others() -> None:
+def test_rejections_are_counted_by_the_codes_of_the_table_and_no_others() -> None:
     answers = round_at(1.0)
-    gateway = answers["gateway-1"].facts
+    gateway = answers["gateway-1"].status
     assert gateway is not None
-    gateway["refusals"] = {"PRICE_OFF_TICK": 3, "SESSION_RESET": 1} | {f"X{n}": n for n in range(100)}
-    samples = {name: value for name, value in scraped(answers).items() if name.startswith("ordinal_refusals")}
+    gateway["rejections"] = {"PRICE_OFF_TICK": 3, "SESSION_RESET": 1} | {f"X{n}": n for n in range(100)}
+    samples = {name: value for name, value in scraped(answers).items() if name.startswith("ordinal_rejects")}
     assert {name: value for name, value in samples.items() if value} == {
-        'ordinal_refusals_total{code="PRICE_OFF_TICK",gateway="gateway-1"}': 3.0,
-        'ordinal_refusals_total{code="SESSION_RESET",gateway="gateway-1"}': 1.0,
+        'ordinal_rejects_total{code="PRICE_OFF_TICK",gateway="gateway-1"}': 3.0,
+        'ordinal_rejects_total{code="SESSION_RESET",gateway="gateway-1"}': 1.0,
     }
-    assert samples.keys() == {f'ordinal_refusals_total{{code="{code}",gateway="gateway-1"}}' for code in CODES}
+    assert samples.keys() == {f'ordinal_rejects_total{{code="{code}",gateway="gateway-1"}}' for code in CODES}
 
 
 def test_metrics_and_health_agree() -> None:
@@ -77,11 +79,11 @@ def test_metrics_and_health_agree() -> None:
 def test_states_that_differ_are_shown_by_decoder_and_partition() -> None:
     answers = round_at(1.0)
     for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
-        facts = answers[process].facts
-        assert facts is not None
-        for decoder in facts["decoders"]:
+        status = answers[process].status
+        assert status is not None
+        for decoder in status["decoders"]:
             decoder["digests"] = [[10, digest if decoder["partition"] == "sym-2" else "00"]]
-    assert {name: value for name, value in scraped(answers).items() if "twin_states" in name} == {
-        'ordinal_twin_states_differ{decoder="matcher",partition="sym-1"}': 0.0,
-        'ordinal_twin_states_differ{decoder="matcher",partition="sym-2"}': 1.0,
+    assert {name: value for name, value in scraped(answers).items() if "replica_states" in name} == {
+        'ordinal_replica_states_differ{decoder="matcher",partition="sym-1"}': 0.0,
+        'ordinal_replica_states_differ{decoder="matcher",partition="sym-2"}': 1.0,
     }

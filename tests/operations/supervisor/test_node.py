@@ -65,17 +65,17 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     assert all(continued[name].end > end for name, end in ends.items() if name not in VENUE_PARTITIONS)
 
 
-def test_changed_reference_data_is_refused_before_any_port_opens(tmp_path: Path) -> None:
+def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
         venue.stop()
     changed = write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'))
     base = str(venue.port_base)
-    refused = ordinal("run", str(changed), "--data", str(tmp_path / "data"), "--port-base", base)
-    assert (refused.returncode, refused.stdout) == (2, "")
-    assert refused.stderr.splitlines()[-1] == (
+    rejected = ordinal("run", str(changed), "--data", str(tmp_path / "data"), "--port-base", base)
+    assert (rejected.returncode, rejected.stdout) == (2, "")
+    assert rejected.stderr.splitlines()[-1] == (
         f'{changed}: instrument[ALFA].tick: changed to "0.05"; allowed: as published, "0.01"'
     )
-    assert "gateway-1" not in refused.stderr
+    assert "gateway-1" not in rejected.stderr
 
 
 def test_a_process_that_is_killed_is_started_again(tmp_path: Path) -> None:

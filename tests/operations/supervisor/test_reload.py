@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from exchange.telemetry.status import serve_facts
+from exchange.telemetry.status import serve_status
 from gateway.sessions.credentials import hashed_password
 from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes
@@ -168,11 +168,11 @@ async def test_a_venue_of_which_no_gateway_runs_is_not_reloaded(tmp_path: Path) 
     config = write_demo(tmp_path)
     monitor = plan_processes(load_venue(config), tmp_path)["monitor"]
     write_process_config(monitor)
-    server = await serve_facts(monitor.facts_path, "monitor", lambda: {"ready": True})
-    with pytest.raises(UnreachableError) as refused:
+    server = await serve_status(monitor.status_path, "monitor", lambda: {"ready": True})
+    with pytest.raises(UnreachableError) as rejected:
         await reload(config, tmp_path, "jane", "")
     server.close()
-    assert str(refused.value) == f"{tmp_path}: no gateway runs; nothing was published"
+    assert str(rejected.value) == f"{tmp_path}: no gateway runs; nothing was published"
 
 
 @pytest.fixture(scope="module")
@@ -210,7 +210,7 @@ def test_a_running_venue_takes_another_schedule_of_resets_or_none(running: Runni
          'participant[BOLT].user_partition: changed to "user-1"; allowed: as published, "user-2"'),
     ],
 )  # fmt: skip
-def test_what_a_running_venue_cannot_change_is_refused_before_anything_has_happened(
+def test_what_a_running_venue_cannot_change_is_rejected_before_anything_has_happened(
     running: RunningVenue, replacements: list[tuple[str, str]], append: str, line: str
 ) -> None:
     config = running.config

@@ -17,10 +17,10 @@ from tests.gateway.in_process_venue import until
 ANSWERS = """
     import asyncio, signal, sys
     from pathlib import Path
-    from exchange.telemetry.status import serve_facts
+    from exchange.telemetry.status import serve_status
 
     async def main():
-        server = await serve_facts(Path(sys.argv[1]), "child", lambda: {"ready": True})
+        server = await serve_status(Path(sys.argv[1]), "child", lambda: {"ready": True})
         stop = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
         await stop.wait()
@@ -44,14 +44,14 @@ async def test_a_process_is_running_when_it_says_that_it_is_ready_and_stops_when
     assert process.state is State.RUNNING
     await process.stop(30, asyncio.Event())
     await life
-    assert process.facts == {"name": "child", "pid": None, "state": "stopped", "deaths": 0, "last_death": None}
+    assert process.status == {"name": "child", "pid": None, "state": "stopped", "deaths": 0, "last_death": None}
 
 
 async def test_a_process_that_dies_too_often_is_failed(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", deaths_per_minute=3)
     await process.keep_running()
     assert process.gave_up.is_set()
-    assert process.facts == {
+    assert process.status == {
         "name": "child", "pid": None, "state": "failed", "deaths": 3, "last_death": "exit code 3",
     }  # fmt: skip
 
@@ -67,7 +67,7 @@ async def test_a_process_that_would_end_the_same_way_again_is_failed_at_once_wit
     await process.keep_running()
     assert process.gave_up.is_set()
     assert process.reason == "log cannot be used: it is damaged"
-    assert process.facts == {
+    assert process.status == {
         "name": "child", "pid": None, "state": "failed", "deaths": 1, "last_death": "exit code 78",
     }  # fmt: skip
 
@@ -117,7 +117,7 @@ async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None
     process = supervised(tmp_path / "s.sock", program, hang_s=1)
     life = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    os.kill(process.facts["pid"], signal.SIGUSR1)
+    os.kill(process.status["pid"], signal.SIGUSR1)
     await until(lambda: process.deaths and process.state is State.RUNNING)
     assert process.last_death == "signal SIGKILL"
     await process.stop(30, asyncio.Event())
@@ -144,7 +144,7 @@ async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Pa
     process = supervised(tmp_path / "s.sock", ANSWERS, hang_s=1)
     life = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    pid = process.facts["pid"]
+    pid = process.status["pid"]
     os.kill(pid, signal.SIGSTOP)
     time.sleep(1.5)  # noqa: ASYNC251 - pauses the supervisor
     await asyncio.sleep(0.25)  # the supervisor resumes first

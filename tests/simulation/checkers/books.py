@@ -16,19 +16,19 @@ from exchange.records.trading.connection_state import (
     GATEWAY_STREAMS,
     DisconnectCompleted,
     GatewayAlive,
-    SessionGone,
-    SessionPresent,
+    SessionConnected,
+    SessionDisconnected,
 )
 from exchange.records.trading.order_entry import (
     CancelOrder,
+    InvalidOrder,
+    InvalidReplace,
     MassCancel,
     MassStatusRequest,
     NewOrder,
+    PossDupRequest,
     ReplaceOrder,
-    SentAgain,
     StatusRequest,
-    UnacceptableOrder,
-    UnacceptableReplace,
 )
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.routes import split_route
@@ -38,17 +38,17 @@ from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
 
 _CLASSES: dict[int, Any] = {
-    Kind.SENT_AGAIN: SentAgain,
+    Kind.POSS_DUP_REQUEST: PossDupRequest,
     Kind.NEW_ORDER: NewOrder,
     Kind.CANCEL_ORDER: CancelOrder,
     Kind.REPLACE_ORDER: ReplaceOrder,
     Kind.STATUS_REQUEST: StatusRequest,
-    Kind.UNACCEPTABLE_ORDER: UnacceptableOrder,
-    Kind.UNACCEPTABLE_REPLACE: UnacceptableReplace,
+    Kind.INVALID_ORDER: InvalidOrder,
+    Kind.INVALID_REPLACE: InvalidReplace,
     Kind.MASS_CANCEL: MassCancel,
     Kind.MASS_STATUS_REQUEST: MassStatusRequest,
-    Kind.SESSION_PRESENT: SessionPresent,
-    Kind.SESSION_GONE: SessionGone,
+    Kind.SESSION_CONNECTED: SessionConnected,
+    Kind.SESSION_DISCONNECTED: SessionDisconnected,
     Kind.GATEWAY_ALIVE: GatewayAlive,
     Kind.DISCONNECT_COMPLETED: DisconnectCompleted,
 }

@@ -58,7 +58,7 @@ def _answered_number(fields: tuple[Any, ...]) -> int:
 
 def _logon(fields: tuple[Any, ...]) -> str:
     """What the gateway has asked for itself, by its id, since it has the number of another request; else nothing."""
-    if fields[0] == Kind.MASS_STATUS_TOLD and MassAnswer(*fields).scope == MassScope.AT_LOGON:
+    if fields[0] == Kind.MASS_STATUS_REPORTED and MassAnswer(*fields).scope == MassScope.AT_LOGON:
         return MassAnswer(*fields).request_id
     return ""
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from exchange.records.trading.reference_data import CopyScopeSet
+from exchange.records.trading.reference_data import DropCopyScopeSet
 from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import MassAnswer
 from gateway.messages.execution_report import render
@@ -42,17 +42,17 @@ def check(evidence: Evidence) -> None:
         assert not client.wrong_beacons, f"{client.name} was sent a wrong beacon: {client.wrong_beacons[0]}"
 
 
-def _scope(evidence: Evidence, session: str) -> tuple[int, CopyScopeSet]:
+def _scope(evidence: Evidence, session: str) -> tuple[int, DropCopyScopeSet]:
     """What a drop copy is sent, and since when."""
     for partition in evidence.symbol_partitions():
         for record in evidence.records[partition]:
             fields = decode_fields(record.payload) if record.stream == REFERENCE_DATA else (0,)
-            if fields[0] == Kind.COPY_SCOPE_SET and fields[1] == session:
-                return record.sequencing_time, CopyScopeSet(*fields)
+            if fields[0] == Kind.DROP_COPY_SCOPE_SET and fields[1] == session:
+                return record.sequencing_time, DropCopyScopeSet(*fields)
     raise AssertionError(f"{session} has no scope")
 
 
-def _owed(evidence: Evidence, since: int, scope: CopyScopeSet) -> Iterator[Told]:
+def _owed(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[Told]:
     """The copy of each event: the report of the session that entered the order, or else of the one that asked."""
     for partition in evidence.user_partitions():
         for record in evidence.records[partition]:
@@ -78,7 +78,7 @@ def _owed(evidence: Evidence, since: int, scope: CopyScopeSet) -> Iterator[Told]
                     break
 
 
-def _mass_cancels(evidence: Evidence, since: int, scope: CopyScopeSet) -> Iterator[Told]:
+def _mass_cancels(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[Told]:
     """What members were told of their mass cancels in the end."""
     answers: dict[tuple[str, bytes], int] = {}
     for _, participant, fields in evidence.told:

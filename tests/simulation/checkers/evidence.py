@@ -14,7 +14,7 @@ from exchange.streams.local.storage.log_reader import LogReader
 from exchange.streams.local.storage.segment import read_blocks
 from gateway.messages.execution_report import render
 from gateway.reports.recipients import TAKEN_IN, recipients
-from tests.simulation.drop_copy_clients import CopyClient
+from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import Told, body_of
 from tests.simulation.members import Member
 
@@ -37,7 +37,7 @@ class Evidence:
     settled: Mapping[str, Mapping[int, Noted]]
     decoders: Sequence[tuple[str, int, Decoder]]
     members: Sequence[Member]
-    copies: Sequence[CopyClient]
+    copies: Sequence[DropCopyClient]
 
     def symbol_partitions(self) -> list[str]:
         """The partitions with order books."""

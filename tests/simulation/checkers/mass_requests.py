@@ -10,10 +10,10 @@ Does not check the reports of the single orders: those are like any others.
 
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
-from exchange.records.trading.connection_state import SessionPresent
+from exchange.records.trading.connection_state import SessionConnected
 from exchange.records.trading.order_entry import MassScope, is_request
 from exchange.records.trading.trade_tape import STREAM as TAPE
-from exchange.records.trading.trade_tape import MassAnswer, PresenceTold
+from exchange.records.trading.trade_tape import ConnectionStateReported, MassAnswer
 from tests.simulation.checkers.evidence import Evidence
 
 
@@ -23,7 +23,7 @@ def check(evidence: Evidence) -> None:
     at_logon: dict[str, dict[bytes, int]] = {}
     canceled_for: dict[str, dict[str, int]] = {}
     for source, _, fields in evidence.told:
-        if fields[0] in (Kind.MASS_CANCELED, Kind.MASS_STATUS_TOLD):
+        if fields[0] in (Kind.MASS_CANCELED, Kind.MASS_STATUS_REPORTED):
             answer = MassAnswer(*fields)
             if answer.scope == MassScope.AT_LOGON:
                 listed = at_logon.setdefault(answer.session, {})
@@ -31,8 +31,8 @@ def check(evidence: Evidence) -> None:
                 continue
             key = answer.session, answer.request_id.encode()
             orders[key] = orders.get(key, 0) + answer.orders
-        elif fields[0] == Kind.PRESENCE_TOLD:
-            told = PresenceTold(*fields)
+        elif fields[0] == Kind.CONNECTION_STATE_REPORTED:
+            told = ConnectionStateReported(*fields)
             canceled_for.setdefault(told.session, {})[source] = told.canceled_for
     for member in evidence.members:
         expected = {(request, total) for (session, request), total in orders.items() if session == member.name}
@@ -55,17 +55,17 @@ def _check_returns(evidence: Evidence) -> None:
         for record in evidence.records[partition]:
             is_asked = record.stream.startswith("orders/")
             fields = decode_fields(record.payload) if is_asked or record.stream == TAPE else (0,)
-            if fields[0] == Kind.PRESENCE_TOLD:
-                told = PresenceTold(*fields)
+            if fields[0] == Kind.CONNECTION_STATE_REPORTED:
+                told = ConnectionStateReported(*fields)
                 canceled_for[told.session] = told.canceled_for
             elif is_asked:
                 session = record.stream.split("/")[2]
-                if fields[0] == Kind.SESSION_PRESENT:
-                    present[session] = SessionPresent(*fields).incarnation
+                if fields[0] == Kind.SESSION_CONNECTED:
+                    present[session] = SessionConnected(*fields).fencing_token
                 elif is_request(fields) and canceled_for.get(session, 0) < present.get(session, 0):
                     of_presence = found.setdefault((session, present[session]), {})
                     of_presence.setdefault(partition, canceled_for.get(session, 0))
-    for (session, incarnation), partitions in found.items():
+    for (session, fencing_token), partitions in found.items():
         assert len(set(partitions.values())) == 1, (
-            f"{session}, presence {incarnation}, asks where its orders were canceled for presences {partitions}"
+            f"{session}, presence {fencing_token}, asks where its orders were canceled for presences {partitions}"
         )

@@ -37,7 +37,7 @@ ISSUE = 0
 """An incarnation to be issued: the next one."""
 
 
-class ClaimRefusal(StrEnum):
+class ClaimRejectReason(StrEnum):
     """Why a claim fails; the code of the FAILED that answers it."""
 
     HELD = "held"
@@ -81,7 +81,7 @@ class FrameType(IntEnum):
     RECORDS = 71
     GAP = 72
     FAILED = 73
-    REFUSED = 74
+    REJECTED = 74
     STATE_IS = 75
     OWNED = 76
     DISPOSSESSED = 77
@@ -95,7 +95,7 @@ class FrameType(IntEnum):
 
 
 class ProtocolError(ValueError):
-    """What a peer sent is not this protocol. The peer is refused with the text; nobody else notices."""
+    """What a peer sent is not this protocol. The peer is rejected with the text; nobody else notices."""
 
 
 def control_frame(kind: FrameType, *fields: Any) -> bytes:

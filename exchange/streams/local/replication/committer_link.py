@@ -24,7 +24,7 @@ from exchange.streams.local.storage.lineage import Held, Start, shared_end
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of, system_reason_of
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 from exchange.unix_sockets import unix_address
 
 _FIRST_RETRY_S = 0.02
@@ -144,9 +144,9 @@ class CommitterLink(asyncio.Protocol):
                 else:
                     raise ProtocolError(f"frame type {kind} is nothing that a committer says")
         except ProtocolError as error:
-            self._refuse(reason_of(error))
+            self._reject(reason_of(error))
 
-    def _refuse(self, reason: str) -> None:
+    def _reject(self, reason: str) -> None:
         self._away(reason)
         if self._transport is not None:
             self._transport.abort()
@@ -179,7 +179,7 @@ class CommitterLink(asyncio.Protocol):
         own = sequencer.held
         known = not held.starts or held.starts[-1] in own.starts
         if not known:
-            self._refuse("it holds what this log does not know: keep its directory, and give it an empty one")
+            self._reject("it holds what this log does not know: keep its directory, and give it an empty one")
             return
         self._next = shared_end(own, held)
         self.ends = {}  # told again, and its disk may be another
@@ -199,7 +199,7 @@ class CommitterLink(asyncio.Protocol):
             blocks = self._sequencer.blocks_from(self._next, LOG_SHARE_BYTES)
         except (LogError, OSError) as error:
             # History that is damaged stops the committer that lacks it, and nobody else.
-            self._refuse(reason_of(error))
+            self._reject(reason_of(error))
             return
         if blocks:
             data = b"".join(blocks)
@@ -214,6 +214,6 @@ class CommitterLink(asyncio.Protocol):
         if self._sequencer is not None:
             self._sequencer.committer_moved(number for number, _ in rows)
 
-    def facts(self, log_end: int) -> Facts:
+    def status(self, log_end: int) -> ProcessStatus:
         """Whether it follows, and how far it has come in a log of `log_end` bytes."""
         return {"connected": self._next is not None, "reason": self.reason, "position": self.end, "end": log_end}

@@ -25,12 +25,12 @@ from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log import FILLING, Log, cut_dead_tail
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 log = logger()
 
 
-class LogCopy:
+class LogFollower:
     """Owns the directory; follows whichever sequencer connected last. `failed` ends with what stopped its disk."""
 
     def __init__(self, data_dir: Path, limits: StreamLimits, disk: Disk = DISK) -> None:
@@ -131,7 +131,7 @@ class LogCopy:
         if not self.failed.done():
             self.log.close()
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """What the facts socket answers."""
         return {
             "ready": True,
@@ -147,7 +147,7 @@ class LogCopy:
 class Leader(asyncio.Protocol):
     """A sequencer at the other end of a Unix socket that only this user can open."""
 
-    def __init__(self, copy: LogCopy) -> None:
+    def __init__(self, copy: LogFollower) -> None:
         self._copy = copy
         self._splitter = FrameSplitter(copy.limits.frame_bytes)
         self._transport: asyncio.Transport | None = None
@@ -170,7 +170,7 @@ class Leader(asyncio.Protocol):
             for kind, body in self._splitter.feed(data):
                 self._obey(kind, body)
         except (ProtocolError, DamagedBlockError, LogError) as error:
-            log.warning("sequencer refused", reason=str(error))
+            log.warning("sequencer rejected", reason=str(error))
             self._transport.abort()
         except OSError as error:
             self._copy.fail(error)

@@ -30,7 +30,7 @@ class StreamTable:
     name: str
     number: int
     end: StreamEnd
-    incarnation: int = 0
+    fencing_token: int = 0
 
 
 @dataclass(slots=True)
@@ -118,7 +118,7 @@ class LogTable:
             for payload in run.payloads():
                 named = binding_of(payload)
                 if isinstance(named, StreamOwned):
-                    partition.streams[named.number].incarnation = named.incarnation
+                    partition.streams[named.number].fencing_token = named.fencing_token
                 else:
                     partition.streams[named.number] = StreamTable(named.name, named.number, StreamEnd(0))
 
@@ -130,7 +130,7 @@ class LogTable:
                 table.number,
                 table.end,
                 table.epochs,
-                [[stream.name, stream.number, stream.end, stream.incarnation] for stream in table.streams.values()],
+                [[stream.name, stream.number, stream.end, stream.fencing_token] for stream in table.streams.values()],
                 table.sequencing_time,
             ]
             for table in self.partitions.values()

@@ -11,7 +11,7 @@ from exchange.streams.local.storage.segment import Segment
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import Facts
+from exchange.telemetry.status import ProcessStatus
 
 LOOK_S = 10.0
 _SECOND_NS = 1_000_000_000
@@ -87,7 +87,7 @@ class Retainer:
             outcome = error
         self._loop.call_soon_threadsafe(_settle, done, outcome)
 
-    def facts(self) -> Facts:
+    def status(self) -> ProcessStatus:
         """What becomes of history, and from which log offset on it was needed when some was last old enough."""
         return {"history": self.retention.history, "free_point": self._free_point, "segments": self._seen_to}
 

@@ -13,7 +13,7 @@ from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
-from exchange.streams.local.replication.log_follower import Leader, LogCopy
+from exchange.streams.local.replication.log_follower import Leader, LogFollower
 from exchange.streams.local.replication.repair import mark_as_run, repair
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer
@@ -21,7 +21,7 @@ from exchange.streams.local.storage.disk import DISK, Disk
 
 ACCESS = (
     Access("writer", "sym-1", ("*",), ("tape", "orders/*")),
-    Access("twin", "sym-1", ("*",), ("tape",)),
+    Access("replica", "sym-1", ("*",), ("tape",)),
     Access("gateway", "sym-1", ("refdata",), ("orders/*",)),
     Access("observer", "sym-1", ("*",), ()),
 )
@@ -76,9 +76,9 @@ def committer_socket(data_dir: Path, name: str) -> Path:
 @asynccontextmanager
 async def committer(
     data_dir: Path, name: str, disk: Disk = DISK, limits: StreamLimits | None = None
-) -> AsyncIterator[LogCopy]:
+) -> AsyncIterator[LogFollower]:
     """A running extra committer for the sequencer of `data_dir`, in a directory beside it."""
-    copy = LogCopy(data_dir.with_name(name), limits or StreamLimits(), disk)
+    copy = LogFollower(data_dir.with_name(name), limits or StreamLimits(), disk)
     path = committer_socket(data_dir, name)
     path.unlink(missing_ok=True)
     server = await asyncio.get_running_loop().create_unix_server(lambda: Leader(copy), str(path))

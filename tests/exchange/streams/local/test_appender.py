@@ -1,4 +1,4 @@
-"""The appender: positions, blocks, twins."""
+"""The appender: positions, blocks, replicas."""
 
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from exchange.streams.local.appender import Appender, Gap
@@ -16,7 +16,7 @@ def run(first: int, *payloads: bytes) -> object:
     return make_run(0, StreamPosition(first), Nanoseconds(5), payloads)
 
 
-def test_twins_fill_a_stream_once_and_the_second_copy_is_absorbed() -> None:
+def test_replicas_fill_a_stream_once_and_the_second_copy_is_absorbed() -> None:
     appender = appender_at()
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None
@@ -98,7 +98,7 @@ def test_an_appender_goes_on_where_the_log_ends() -> None:
     assert table.cut_after(Epoch(2)) is None
 
 
-def test_twins_that_publish_other_bytes_at_one_position_are_noticed() -> None:
+def test_replicas_that_publish_other_bytes_at_one_position_are_noticed() -> None:
     appender = appender_at()
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None

@@ -38,7 +38,7 @@ async def test_a_reader_that_is_slow_while_a_segment_is_sealed_misses_nothing(tm
         observer._transport.resume_reading()  # type: ignore[union-attr]
         await until(lambda: reader.block_reader.end == 401)
         assert [record[2] for record in reader.records if record[1] == TAPE] == list(range(400))
-        assert (observer.connections, running.refused_peers) == (1, 0)
+        assert (observer.connections, running.rejected_peers) == (1, 0)
 
 
 class HeldDisk(Disk):
@@ -76,11 +76,11 @@ async def test_a_far_reader_is_served_while_seals_wait_for_the_disk(tmp_path: Pa
             for reader in readers:
                 observer.subscribe(reader)
             await until(lambda: all(reader.block_reader.end == settled for reader in readers))
-            assert running.refused_peers == 0
+            assert running.rejected_peers == 0
         finally:
             disk.free.set()
         await until(lambda: all(reader.block_reader.end == 61 for reader in readers))
-        assert (observer.connections, running.refused_peers) == (1, 0)
+        assert (observer.connections, running.rejected_peers) == (1, 0)
 
 
 async def publish(writer: StreamClient, stream: StreamWriter, count: int) -> None:
@@ -164,21 +164,21 @@ async def test_a_peer_that_does_not_read_is_told_nothing_until_it_does(tmp_path:
     async with (
         sequencer(tmp_path, StreamLimits(reader_buffer_bytes=1_000)) as running,
         client(tmp_path, "writer") as writer,
-        client(tmp_path, "twin") as twin,
+        client(tmp_path, "replica") as replica,
     ):
         tape = writer.writer("sym-1", TAPE, "a")
         reader = Recorder(SEQUENCED, Position(0))
-        twin.subscribe(reader)
-        copy = twin.writer("sym-1", TAPE, "b")
+        replica.subscribe(reader)
+        copy = replica.writer("sym-1", TAPE, "b")
         await until(lambda: copy.number is not None and tape.number is not None)
-        (peer,) = (peer for peer in running.peers if peer.process == "twin")
-        twin._transport.pause_reading()  # type: ignore[union-attr]
+        (peer,) = (peer for peer in running.peers if peer.process == "replica")
+        replica._transport.pause_reading()  # type: ignore[union-attr]
         while not peer._paused:
             await publish(writer, tape, 1)
         buffered = peer._transport.get_write_buffer_size()  # type: ignore[union-attr]
         await publish(writer, tape, 5)
         await until(lambda: not running._progress_due)
         assert peer._transport.get_write_buffer_size() == buffered  # type: ignore[union-attr]
-        twin._transport.resume_reading()  # type: ignore[union-attr]
+        replica._transport.resume_reading()  # type: ignore[union-attr]
         await until(lambda: reader.block_reader.end == tape.next + 1)
         await until(lambda: copy.settled == tape.next)

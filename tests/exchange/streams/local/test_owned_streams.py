@@ -9,22 +9,22 @@ from structlog.testing import capture_logs
 from exchange.records.positions import Position
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import ClaimRefusedError, StreamClient
-from exchange.streams.local.protocol.wire import ClaimRefusal
+from exchange.streams.local.client import ClaimRejectedError, StreamClient
+from exchange.streams.local.protocol.wire import ClaimRejectReason
 from exchange.streams.local.stream_writer import OwnedWriter
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 STREAM = "orders/ACME/ACME-1"
 
 
-async def own(of: StreamClient, incarnation: int = 0) -> OwnedWriter:
-    return await of.own("sym-1", STREAM, incarnation, acknowledged=True)
+async def own(of: StreamClient, fencing_token: int = 0) -> OwnedWriter:
+    return await of.own("sym-1", STREAM, fencing_token, acknowledged=True)
 
 
-async def refusal(of: StreamClient, incarnation: int = 0) -> ClaimRefusal:
-    with pytest.raises(ClaimRefusedError) as refused:
-        await own(of, incarnation)
-    return refused.value.refusal
+async def reject_reason(of: StreamClient, fencing_token: int = 0) -> ClaimRejectReason:
+    with pytest.raises(ClaimRejectedError) as rejected:
+        await own(of, fencing_token)
+    return rejected.value.reject_reason
 
 
 async def own_as_soon_as_possible(of: StreamClient) -> OwnedWriter:
@@ -32,8 +32,8 @@ async def own_as_soon_as_possible(of: StreamClient) -> OwnedWriter:
         while True:
             try:
                 return await own(of)
-            except ClaimRefusedError as error:
-                assert error.refusal == ClaimRefusal.RETURNING
+            except ClaimRejectedError as error:
+                assert error.reject_reason == ClaimRejectReason.RETURNING
                 await asyncio.sleep(0.001)
 
 
@@ -51,20 +51,20 @@ async def written(of: StreamClient, count: int) -> list[bytes]:
     return [payload for _, stream, _, payload in await recorder.until(count) if stream == STREAM]
 
 
-async def test_a_stream_that_a_live_process_holds_is_refused_until_it_yields(tmp_path: Path) -> None:
+async def test_a_stream_that_a_live_process_holds_is_rejected_until_it_yields(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
         first = await own(one)
         one.stage(first, [b"order 1"])
-        assert await refusal(other) == ClaimRefusal.HELD
+        assert await reject_reason(other) == ClaimRejectReason.HELD
         one.stage(first, [b"order 2"])
         one.yield_stream(first)
         second = await own(other)
-        assert (first.incarnation, second.incarnation, second.next) == (1, 2, 2)
+        assert (first.fencing_token, second.fencing_token, second.next) == (1, 2, 2)
         await until(lambda: first.lost)
         one.stage(first, [b"too late"])
         other.stage(second, [b"order 3"])
         assert await written(other, 6) == [b"order 1", b"order 2", b"order 3"]
-        assert await refusal(one, 1) == ClaimRefusal.FENCED
+        assert await reject_reason(one, 1) == ClaimRejectReason.FENCED
         assert one.connections == other.connections == 1
 
 
@@ -73,9 +73,9 @@ async def test_waiting_for_an_owner_to_leave_fills_no_log(tmp_path: Path) -> Non
         await own(one, 7)
         await until(lambda: other.connected)
         with capture_logs() as logged:
-            assert await refusal(other) == ClaimRefusal.HELD
-            assert await refusal(other, 6) == ClaimRefusal.FENCED
-        assert [entry["code"] for entry in logged] == [ClaimRefusal.FENCED]
+            assert await reject_reason(other) == ClaimRejectReason.HELD
+            assert await reject_reason(other, 6) == ClaimRejectReason.FENCED
+        assert [entry["code"] for entry in logged] == [ClaimRejectReason.FENCED]
 
 
 async def test_a_higher_incarnation_takes_a_stream_from_a_living_owner(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ async def test_who_waits_for_a_stream_to_settle_is_told_when_another_owner_takes
         await asyncio.sleep(0)
         one._transport.resume_reading()
         for waits in (waiting, one.settled(first)):
-            with pytest.raises(ClaimRefusedError, match="sym-1 orders/ACME/ACME-1 has another owner by now"):
+            with pytest.raises(ClaimRejectedError, match="sym-1 orders/ACME/ACME-1 has another owner by now"):
                 await asyncio.wait_for(waits, 10)
 
 
@@ -108,7 +108,7 @@ async def test_a_dead_owner_holds_nothing(tmp_path: Path) -> None:
         async with client(tmp_path, "gateway") as one:
             one.stage(await own(one), [b"order 1"])
         second = await own(other)
-        assert (second.incarnation, second.next) == (2, 1)
+        assert (second.fencing_token, second.next) == (2, 1)
 
 
 async def test_no_restart_forgets_an_owner_and_one_that_lives_goes_on(tmp_path: Path) -> None:
@@ -120,11 +120,11 @@ async def test_no_restart_forgets_an_owner_and_one_that_lives_goes_on(tmp_path: 
             await other.settled(second)
         await until(lambda: not other.connected)
         async with sequencer(tmp_path):
-            assert await refusal(one, 4) == ClaimRefusal.FENCED
+            assert await reject_reason(one, 4) == ClaimRejectReason.FENCED
             assert first.lost
             other.stage(second, [b"order 2"])
             await other.settled(second)
-            assert (second.incarnation, second.lost, second.next) == (5, False, 2)
+            assert (second.fencing_token, second.lost, second.next) == (5, False, 2)
             assert await written(other, 5) == [b"order 1", b"order 2"]
 
 
@@ -135,10 +135,10 @@ async def test_after_a_restart_an_owner_that_lives_keeps_its_stream_though_anoth
             first = await own(one)
         way.unlink()
         async with sequencer(tmp_path, StreamLimits(owner_return_ms=60_000)):
-            assert await refusal(other) == ClaimRefusal.RETURNING
+            assert await reject_reason(other) == ClaimRejectReason.RETURNING
             way.symlink_to(tmp_path / way.name)
             await until(lambda: first.number is not None)
-            assert await refusal(other) == ClaimRefusal.HELD
+            assert await reject_reason(other) == ClaimRejectReason.HELD
             one.stage(first, [b"order"])
             await one.settled(first)
             assert not first.lost
@@ -149,10 +149,10 @@ async def test_an_owner_that_died_with_the_sequencer_is_replaced_as_soon_as_its_
         async with sequencer(tmp_path), client(tmp_path, "gateway") as one:
             await own(one)
         async with sequencer(tmp_path, StreamLimits(owner_return_ms=60_000)):
-            assert await refusal(other) == ClaimRefusal.RETURNING
+            assert await reject_reason(other) == ClaimRejectReason.RETURNING
             async with client(tmp_path, "gateway") as restarted:
                 await until(lambda: restarted.connected)
-                assert (await own_as_soon_as_possible(other)).incarnation == 2
+                assert (await own_as_soon_as_possible(other)).fencing_token == 2
 
 
 async def test_an_owner_that_does_not_come_back_is_waited_for_no_longer_than_the_limit(tmp_path: Path) -> None:
@@ -160,7 +160,7 @@ async def test_an_owner_that_does_not_come_back_is_waited_for_no_longer_than_the
         async with sequencer(tmp_path), client(tmp_path, "gateway") as one:
             await own(one)
         async with sequencer(tmp_path, StreamLimits(owner_return_ms=100)):
-            assert (await own_as_soon_as_possible(other)).incarnation == 2
+            assert (await own_as_soon_as_possible(other)).fencing_token == 2
 
 
 async def test_an_owner_is_told_at_once_how_far_its_stream_is_appended(tmp_path: Path) -> None:
@@ -181,7 +181,7 @@ async def test_an_abandoned_claim_is_given_up(tmp_path: Path) -> None:
         claim.cancel()
         await asyncio.wait((claim,))
         await until(lambda: getattr(running.appenders["sym-1"].stream(STREAM), "yielded", False))
-        assert (await own(other)).incarnation == 2
+        assert (await own(other)).fencing_token == 2
 
 
 async def test_who_claims_again_keeps_the_stream_when_an_abandoned_claim_is_answered_late(tmp_path: Path) -> None:
@@ -197,9 +197,9 @@ async def test_who_claims_again_keeps_the_stream_when_an_abandoned_claim_is_answ
         assert stream is not None
         await until(lambda: running.appenders["sym-1"].settled >= stream.owned_from)
         again = asyncio.ensure_future(own(one))
-        await until(lambda: stream.incarnation == 2)
+        await until(lambda: stream.fencing_token == 2)
         one._transport.resume_reading()
-        assert (await again).incarnation == 2
+        assert (await again).fencing_token == 2
         one.stage(await again, [b"order"])
         await one.settled(await again)  # whatever was yielded has arrived before
-        assert await refusal(other) == ClaimRefusal.HELD
+        assert await reject_reason(other) == ClaimRejectReason.HELD

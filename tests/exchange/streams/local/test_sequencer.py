@@ -1,4 +1,4 @@
-"""The sequencer over real sockets: twins, levels, epochs, rights, hostile peers, slow readers."""
+"""The sequencer over real sockets: replicas, levels, epochs, rights, hostile peers, slow readers."""
 
 import asyncio
 import gc
@@ -30,13 +30,13 @@ BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
 
 
 @pytest.mark.parametrize("level", [SEQUENCED, COMMITTED_1])
-async def test_twins_write_one_stream_and_readers_get_it_once(tmp_path: Path, level: int) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "writer") as a, client(tmp_path, "twin") as b:
+async def test_replicas_write_one_stream_and_readers_get_it_once(tmp_path: Path, level: int) -> None:
+    async with sequencer(tmp_path), client(tmp_path, "writer") as a, client(tmp_path, "replica") as b:
         recorder = Recorder(level, Position(0))
         a.subscribe(recorder)
         for place in range(50):
-            for twin, tag in ((a, "a"), (b, "b")):
-                twin.stage(twin.writer("sym-1", "tape", tag), [b"%d" % place, b"more"])
+            for replica, tag in ((a, "a"), (b, "b")):
+                replica.stage(replica.writer("sym-1", "tape", tag), [b"%d" % place, b"more"])
             await asyncio.sleep(0)
         records = await recorder.until(101)
     payloads = [payload for place in range(50) for payload in (b"%d" % place, b"more")]
@@ -133,7 +133,7 @@ async def test_reading_and_writing_need_rights(tmp_path: Path) -> None:
         with pytest.raises(StreamClientError, match="gateway may not write sym-1 tape"):
             await gateway.failed
     async with sequencer(tmp_path), client(tmp_path, "stranger") as stranger:
-        with pytest.raises(StreamClientError, match="refused this process: process 'stranger' is not of this venue"):
+        with pytest.raises(StreamClientError, match="rejected this process: process 'stranger' is not of this venue"):
             await stranger.failed
 
 
@@ -147,9 +147,9 @@ async def test_a_stream_name_has_a_longest_length_and_a_longer_one_is_never_writ
         for name in (longest + "x", "orders/x/" + "x" * 5_000_000):
             async with client(tmp_path, "gateway") as gateway:
                 gateway.writer("sym-1", name, None)
-                with pytest.raises(StreamClientError) as refused:
+                with pytest.raises(StreamClientError) as rejected:
                     await gateway.failed
-            assert str(refused.value) == f"a stream name of {len(name.encode())} bytes is over stream_name_bytes 128"
+            assert str(rejected.value) == f"a stream name of {len(name.encode())} bytes is over stream_name_bytes 128"
         writer.stage(writer.writer("sym-1", "tape", "a"), [b"second"])
         records = await recorder.until(4)
     async with sequencer(tmp_path) as again:
@@ -169,7 +169,7 @@ async def test_an_untagged_stream_has_one_live_writer(tmp_path: Path) -> None:
         await recorder.until(2)
         async with client(tmp_path, "gateway") as second:
             waiting = second.writer("sym-1", "orders/A/1", None, from_end=True)
-            await until(lambda: running.refused_requests)
+            await until(lambda: running.rejected_requests)
             assert waiting.number is None
             await first.close()
             await until(lambda: waiting.number is not None)
@@ -310,7 +310,7 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
         ),
     ],
 )
-async def test_a_peer_that_breaks_the_protocol_is_refused_with_a_reason_and_nobody_else_notices(
+async def test_a_peer_that_breaks_the_protocol_is_rejected_with_a_reason_and_nobody_else_notices(
     tmp_path: Path, sent: bytes, reason: str
 ) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
@@ -320,15 +320,15 @@ async def test_a_peer_that_breaks_the_protocol_is_refused_with_a_reason_and_nobo
         writer.stage(tape, [b"before"])
         await recorder.until(2)
         frames = await raw_exchange(tmp_path, sent)
-        assert frames[-1][0] == FrameType.REFUSED
+        assert frames[-1][0] == FrameType.REJECTED
         assert control_fields(frames[-1][1], 1) == (reason,)
-        assert running.refused_peers == 1
+        assert running.rejected_peers == 1
         writer.stage(tape, [b"after"])
         assert (await recorder.until(3))[1:] == [(1, "tape", 0, b"before"), (2, "tape", 1, b"after")]
         assert writer.connections == 1
 
 
-async def test_damaged_history_refuses_who_reads_it_with_the_place_and_nobody_else(tmp_path: Path) -> None:
+async def test_damaged_history_rejects_who_reads_it_with_the_place_and_nobody_else(tmp_path: Path) -> None:
     limits = StreamLimits(recent_bytes=1, segment_bytes=4000)
     async with sequencer(tmp_path, limits), client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", "tape", None)

@@ -136,7 +136,7 @@ async def test_only_what_there_is_can_be_passed_over(
         raw = await Raw.connect(tmp_path)
         raw.writer.write(control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, SEQUENCED, None, 0))
         raw.writer.write(control_frame(FrameType.PASS_OVER, number, streams))
-        assert await raw.until(FrameType.REFUSED) == (reason,)
+        assert await raw.until(FrameType.REJECTED) == (reason,)
         raw.writer.close()
 
 
@@ -144,7 +144,7 @@ async def test_a_subscription_has_a_number_that_its_frames_can_carry(tmp_path: P
     async with sequencer(tmp_path):
         raw = await Raw.connect(tmp_path)
         raw.writer.write(control_frame(FrameType.SUBSCRIBE, 2**32, "sym-1", None, SEQUENCED, None, 0))
-        assert await raw.until(FrameType.REFUSED) == ("subscription 4294967296 is above 4294967295",)
+        assert await raw.until(FrameType.REJECTED) == ("subscription 4294967296 is above 4294967295",)
         raw.writer.close()
 
 

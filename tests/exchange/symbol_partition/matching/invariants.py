@@ -5,16 +5,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
+    CancelRejected,
     MassCanceled,
-    MassStatusTold,
+    MassStatusReported,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
-    ReplaceRefused,
+    ReplaceRejected,
     Trade,
     TradeHalf,
 )
@@ -80,15 +80,15 @@ class Reports:
                     told = self.orders[record.order_position]
                     assert terms_of(record) in (told.terms, (told.cancel_id, *told.terms[1:]))
                     assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
-                    assert (record.leaves, record.order_state) == (told.leaves, told.state)
-                case MassCanceled() | MassStatusTold():
+                    assert (record.leaves, record.ord_status) == (told.leaves, told.state)
+                case MassCanceled() | MassStatusReported():
                     assert record is tape[-1]
                     assert record.orders == len(tape) - 1
-                case CancelRefused() | ReplaceRefused():
+                case CancelRejected() | ReplaceRejected():
                     # Judged before anything else happens, and nothing else does.
                     assert len(tape) == 1
                     if record.order_position is not None:
-                        assert record.order_state == self.orders[record.order_position].state
+                        assert record.ord_status == self.orders[record.order_position].state
 
     def follow_trade(self, trade: Trade) -> None:
         """Both halves say what the chain says, for the same quantity at the maker's price."""

@@ -11,21 +11,21 @@ from typing import Any
 
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
-from exchange.records.trading.connection_state import DisconnectCompleted, SessionGone, SessionPresent
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
     MassCancel,
     MassStatusRequest,
     NewOrder,
+    PossDupRequest,
     ReplaceOrder,
-    ScopedQuestion,
-    SentAgain,
+    ScopedStatusRequest,
     StatusRequest,
-    UnacceptableCancel,
-    UnacceptableOrder,
-    UnacceptableReplace,
     status_request,
 )
 from exchange.records.trading.reference_data import (
@@ -36,23 +36,23 @@ from exchange.records.trading.reference_data import (
     ParticipantAdded,
     Units,
 )
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
-    CommandRefused,
+    CancelRejected,
+    CommandRejected,
+    ConnectionStateReported,
     InstrumentStateChanged,
     MassCanceled,
-    MassStatusTold,
+    MassStatusReported,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
     OrderListed,
-    OrderRefused,
+    OrderRejected,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
-    PresenceTold,
-    ReplaceRefused,
+    ReplaceRejected,
     StatusUnknown,
     Trade,
     TradeHalf,
@@ -67,17 +67,17 @@ NOBODY = (None, None, None, None)
 FILL_OR_KILL_LEVELS = 1_000
 GATEWAY_LAPSE_TICKS = 30
 PRESENCES_REMEMBERED = 16
-AT_THE_GATE = (Refusal.THROTTLED, Refusal.NOT_ENTITLED, Refusal.GATE_CLOSED)
+AT_THE_GATE = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
 
 REQUESTS: dict[int, Any] = {
     Kind.NEW_ORDER: NewOrder,
-    Kind.UNACCEPTABLE_ORDER: UnacceptableOrder,
+    Kind.INVALID_ORDER: InvalidOrder,
     Kind.REPLACE_ORDER: ReplaceOrder,
-    Kind.UNACCEPTABLE_REPLACE: UnacceptableReplace,
+    Kind.INVALID_REPLACE: InvalidReplace,
 }
 """What may be sent again."""
 
-Request = CancelOrder | ReplaceOrder | UnacceptableCancel | UnacceptableReplace
+Request = CancelOrder | ReplaceOrder | InvalidCancel | InvalidReplace
 
 
 @dataclass
@@ -157,7 +157,7 @@ class SlowPresence:
     session: str
     position: int
     began: int
-    record: SessionPresent
+    record: SessionConnected
     said_gone: int | None = None
     is_over: bool = False
 
@@ -218,8 +218,8 @@ class SlowMatcher:
         match request:
             case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
                 detail = f"delay {(now - event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
-                reject = self.refuse_order if isinstance(request, NewOrder) else self.refuse_request
-                return [reject(participant, session, request, Refusal.LATE_ORDER, detail)]
+                reject = self.reject_order if isinstance(request, NewOrder) else self.reject_request
+                return [reject(participant, session, request, RejectReason.LATE_ORDER, detail)]
             case NewOrder():
                 return numbered(self.enter(participant, session, request))
             case CancelOrder():
@@ -230,18 +230,18 @@ class SlowMatcher:
                 return [self.tell_status(participant, session, request)]
             case MassCancel() | MassStatusRequest():
                 return numbered(self.answer_mass_request(participant, session, request))
-            case ScopedQuestion():
+            case ScopedStatusRequest():
                 return self.answer_in_scope(participant, stream, request)
-            case SentAgain():
+            case PossDupRequest():
                 return self.take_again(participant, session, stream, request)
-            case SessionPresent() | SessionGone() | DisconnectCompleted():
+            case SessionConnected() | SessionDisconnected() | DisconnectCompleted():
                 return numbered(self.take_presence(participant, session, request))
-            case UnacceptableOrder():
-                refusal, detail = self.refusal_of_unacceptable(participant, request)
-                return [self.refuse_order(participant, session, request, refusal, detail)]
-            case UnacceptableCancel() | UnacceptableReplace():
-                refusal, detail = self.refusal_of_unacceptable(participant, request)
-                return [self.refuse_request(participant, session, request, refusal, detail)]
+            case InvalidOrder():
+                reject_reason, detail = self.validate_invalid(participant, request)
+                return [self.reject_order(participant, session, request, reject_reason, detail)]
+            case InvalidCancel() | InvalidReplace():
+                reject_reason, detail = self.validate_invalid(participant, request)
+                return [self.reject_request(participant, session, request, reject_reason, detail)]
         raise AssertionError(request)
 
     def is_late(self, participant: str, request: Any) -> bool:
@@ -315,10 +315,10 @@ class SlowMatcher:
                 instrument = self.instruments.get(command.symbol)
                 halted = isinstance(command, InstrumentHalted)
                 if instrument is None:
-                    return [self.refuse_command(Refusal.UNKNOWN_SYMBOL, command.symbol)]
+                    return [self.reject_command(RejectReason.UNKNOWN_SYMBOL, command.symbol)]
                 if instrument.halted == halted:
                     state = "is halted already" if halted else "is not halted"
-                    return [self.refuse_command(Refusal.NOTHING_TO_DO, f"{command.symbol} {state}")]
+                    return [self.reject_command(RejectReason.NOTHING_TO_DO, f"{command.symbol} {state}")]
                 instrument.halted = halted
                 if not halted:
                     instrument.last_price = None
@@ -327,14 +327,14 @@ class SlowMatcher:
             case CancelOnBehalf():
                 named = [order for order in self.orders if order.position == command.order_position]
                 if not named or not self.is_remembered(named[0]):
-                    return [self.refuse_command(Refusal.UNKNOWN_ORDER, str(command.order_position))]
+                    return [self.reject_command(RejectReason.UNKNOWN_ORDER, str(command.order_position))]
                 if named[0].leaves == 0:
-                    return [self.refuse_command(Refusal.ORDER_ENDED, str(command.order_position))]
-                return [self.end_canceled(named[0], NOBODY, EndReason.OPERATOR)]
+                    return [self.reject_command(RejectReason.ORDER_ENDED, str(command.order_position))]
+                return [self.end_canceled(named[0], NOBODY, CancelReason.OPERATOR)]
         return []  # a session's reset is for gateways
 
-    def refuse_command(self, refusal: Refusal, detail: str) -> CommandRefused:
-        return CommandRefused(*self.head(Kind.COMMAND_REFUSED), refusal, detail)
+    def reject_command(self, reject_reason: RejectReason, detail: str) -> CommandRejected:
+        return CommandRejected(*self.head(Kind.COMMAND_REJECTED), reject_reason, detail)
 
     # Ids and names
 
@@ -372,10 +372,12 @@ class SlowMatcher:
         return sorted(resting, key=lambda order: (sign(side) * (order.price or 0), order.place))
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
-        refusal = next(self.refusals_of_order(participant, request), None)
-        if refusal is not None:
+        reject_reason = next(self.rejections_of_order(participant, request), None)
+        if reject_reason is not None:
             return [
-                self.refuse_order(participant, session, request, refusal, self.detail(participant, request, refusal))
+                self.reject_order(
+                    participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
+                )
             ]
         price = None if request.order_type == MARKET else request.price
         order = SlowOrder(participant, session, self.position, *request[3:10], price, place=self.position)
@@ -396,11 +398,11 @@ class SlowMatcher:
         if order.leaves == 0:
             self.use(participant, order.cl_ord_id, order.position)
         elif order.time_in_force == FILL_OR_KILL:
-            tape.append(self.end_canceled(order, NOBODY, EndReason.FILL_OR_KILL))
+            tape.append(self.end_canceled(order, NOBODY, CancelReason.FILL_OR_KILL))
         elif order.order_type == MARKET:
-            tape.append(self.end_canceled(order, NOBODY, EndReason.MARKET_REMAINDER))
+            tape.append(self.end_canceled(order, NOBODY, CancelReason.MARKET_REMAINDER))
         elif order.time_in_force == IMMEDIATE_OR_CANCEL:
-            tape.append(self.end_canceled(order, NOBODY, EndReason.IMMEDIATE_REMAINDER))
+            tape.append(self.end_canceled(order, NOBODY, CancelReason.IMMEDIATE_REMAINDER))
         return tape
 
     def trade(self, taker: SlowOrder) -> list[Any]:
@@ -427,7 +429,7 @@ class SlowMatcher:
             )  # fmt: skip
         return tape
 
-    def end_canceled(self, order: SlowOrder, asked: tuple[Any, ...], reason: EndReason) -> OrderCanceled:
+    def end_canceled(self, order: SlowOrder, asked: tuple[Any, ...], reason: CancelReason) -> OrderCanceled:
         order.ended_as = CANCELED
         self.use(order.participant, order.cl_ord_id, order.position)
         return OrderCanceled(
@@ -439,17 +441,19 @@ class SlowMatcher:
     # Requests on an order
 
     def cancel(self, participant: str, session: str, request: CancelOrder) -> list[Any]:
-        refusal = next(self.refusals_of_request(participant, request), None)
-        if refusal is not None:
+        reject_reason = next(self.rejections_of_request(participant, request), None)
+        if reject_reason is not None:
             return [
-                self.refuse_request(participant, session, request, refusal, self.detail(participant, request, refusal))
+                self.reject_request(
+                    participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
+                )
             ]
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
         assert order is not None
         self.use(participant, request.cl_ord_id, order.position)
         order.cancel_id = request.cl_ord_id
         asked = (session, request.session_epoch, request.msg_seq_num, request.cl_ord_id)
-        return [self.end_canceled(order, asked, EndReason.REQUESTED)]
+        return [self.end_canceled(order, asked, CancelReason.REQUESTED)]
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
@@ -457,10 +461,12 @@ class SlowMatcher:
         if order is not None and order.leaves and order.symbol == request.symbol:
             omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
             request = request._replace(**{name: getattr(order, name) for name in omitted})
-        refusal = next(self.refusals_of_request(participant, request), None)
-        if refusal is not None:
+        reject_reason = next(self.rejections_of_request(participant, request), None)
+        if reject_reason is not None:
             return [
-                self.refuse_request(participant, session, request, refusal, self.detail(participant, as_sent, refusal))
+                self.reject_request(
+                    participant, session, request, reject_reason, self.detail(participant, as_sent, reject_reason)
+                )
             ]
         assert order is not None
         loses_place = self.loses_place(order, request)
@@ -496,23 +502,23 @@ class SlowMatcher:
         order = self.named(participant, request.cl_ord_id, request.order_position)
         by_order_id = request.order_position is not None
         if participant not in self.used:
-            refusal = Refusal.UNKNOWN_PARTICIPANT
+            reject_reason = RejectReason.UNKNOWN_PARTICIPANT
         elif request.symbol not in self.instruments and not by_order_id:
-            refusal = Refusal.UNKNOWN_SYMBOL
+            reject_reason = RejectReason.UNKNOWN_SYMBOL
         elif order is None:
-            refusal = Refusal.UNKNOWN_ORDER
+            reject_reason = RejectReason.UNKNOWN_ORDER
         elif book_of(order) != book_of(request) and not by_order_id:
-            refusal = Refusal.ORDER_MISMATCH
+            reject_reason = RejectReason.ORDER_MISMATCH
         else:
             asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
             status = self.status_of(order, participant, asked)
             return status._replace(cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
         return StatusUnknown(
             *self.head(Kind.STATUS_UNKNOWN), participant, session, request.session_epoch, request.msg_seq_num,
-            request.request_id, request.cl_ord_id, request.symbol, request.side, refusal,
+            request.request_id, request.cl_ord_id, request.symbol, request.side, reject_reason,
         )  # fmt: skip
 
-    def answer_in_scope(self, participant: str, stream: str, request: ScopedQuestion) -> list[Any]:
+    def answer_in_scope(self, participant: str, stream: str, request: ScopedStatusRequest) -> list[Any]:
         """Forget the participant's other orders for as long as the question is answered."""
         fields = decode(request.question)
         asked = (StatusRequest if fields[0] == Kind.STATUS_REQUEST else MassStatusRequest)(*fields)
@@ -530,24 +536,24 @@ class SlowMatcher:
 
     # What is sent again
 
-    def take_again(self, participant: str, session: str, stream: str, again: SentAgain) -> list[Any]:
+    def take_again(self, participant: str, session: str, stream: str, again: PossDupRequest) -> list[Any]:
         request = REQUESTS[again.request[0]](*again.request)
-        is_order = isinstance(request, NewOrder | UnacceptableOrder)
+        is_order = isinstance(request, NewOrder | InvalidOrder)
         is_known = participant in self.used and self.is_duplicate(participant, request.cl_ord_id)
         if is_order and again.may_be_known and self.named(participant, request.cl_ord_id, None) is not None:
             named = (request.cl_ord_id, None, request.symbol, request.side)
             asked = status_request(request.session_epoch, request.msg_seq_num, None, *named)
             return [self.tell_status(participant, session, asked)]
-        is_held_back = getattr(request, "refusal", None) in AT_THE_GATE
+        is_held_back = getattr(request, "reject_reason", None) in AT_THE_GATE
         if is_held_back or participant not in self.used or is_known or self.is_late(participant, request):
             return self.take(self.position, self.event_time, self.now, stream, request)
         if self.is_stale(participant, session, again):
             if is_order:
-                return [self.refuse_order(participant, session, request, Refusal.STALE_ORDER, "")]
-            return [self.refuse_request(participant, session, request, Refusal.STALE_ORDER, "")]
+                return [self.reject_order(participant, session, request, RejectReason.STALE_ORDER, "")]
+            return [self.reject_request(participant, session, request, RejectReason.STALE_ORDER, "")]
         return self.take(self.position, self.event_time, self.now, stream, request)
 
-    def is_stale(self, participant: str, session: str, again: SentAgain) -> bool:
+    def is_stale(self, participant: str, session: str, again: PossDupRequest) -> bool:
         if again.first_sent is None:
             return False
         age = again.sent_again - again.first_sent
@@ -576,13 +582,13 @@ class SlowMatcher:
         ]
 
     def answer_mass_request(self, participant: str, session: str, request: MassCancel | MassStatusRequest) -> list[Any]:
-        refusal, detail = next(self.refusals_of_mass_request(participant, request), (None, ""))
+        reject_reason, detail = next(self.rejections_of_mass_request(participant, request), (None, ""))
         cancels = isinstance(request, MassCancel)
         if cancels:
-            self.use_for_refused(participant, request.request_id, refusal)
+            self.use_for_rejected(participant, request.request_id, reject_reason)
         asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
         tape: list[Any] = []
-        for order in self.live_in_order() if refusal is None else []:
+        for order in self.live_in_order() if reject_reason is None else []:
             if (
                 order.participant == participant
                 and (request.whole_participant or order.session == session)
@@ -590,29 +596,29 @@ class SlowMatcher:
                 and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
             ):
                 if cancels:
-                    tape.append(self.end_canceled(order, asked, EndReason.MASS_CANCEL))
+                    tape.append(self.end_canceled(order, asked, CancelReason.MASS_CANCEL))
                 else:
                     status = self.status_of(order, participant, asked)
                     tape.append(OrderListed(*status)._replace(kind=Kind.ORDER_LISTED))
-        answer = (participant, session, *request[1:9], len(tape), refusal, detail)
+        answer = (participant, session, *request[1:9], len(tape), reject_reason, detail)
         if cancels:
             return [*tape, MassCanceled(*self.head(Kind.MASS_CANCELED), *answer)]
-        return [*tape, MassStatusTold(*self.head(Kind.MASS_STATUS_TOLD), *answer)]
+        return [*tape, MassStatusReported(*self.head(Kind.MASS_STATUS_REPORTED), *answer)]
 
-    def refusals_of_mass_request(
+    def rejections_of_mass_request(
         self, participant: str, request: MassCancel | MassStatusRequest
-    ) -> Iterator[tuple[Refusal, str]]:
-        found = None if request.refusal is None else Refusal(request.refusal)
+    ) -> Iterator[tuple[RejectReason, str]]:
+        found = None if request.reject_reason is None else RejectReason(request.reject_reason)
         if found in AT_THE_GATE:
             yield found, request.detail
         if participant not in self.used:
-            yield Refusal.UNKNOWN_PARTICIPANT, ""
+            yield RejectReason.UNKNOWN_PARTICIPANT, ""
         if isinstance(request, MassCancel) and self.is_duplicate(participant, request.request_id):
-            yield Refusal.DUPLICATE_CL_ORD_ID, ""
+            yield RejectReason.DUPLICATE_CL_ORD_ID, ""
         if found is not None:
             yield found, request.detail
         if request.symbol is not None and request.symbol not in self.instruments:
-            yield Refusal.UNKNOWN_SYMBOL, request.symbol
+            yield RejectReason.UNKNOWN_SYMBOL, request.symbol
 
     # Sessions that are disconnected
 
@@ -629,25 +635,25 @@ class SlowMatcher:
         return own[-1] if own else None
 
     def take_presence(
-        self, participant: str, session: str, record: SessionPresent | SessionGone | DisconnectCompleted
+        self, participant: str, session: str, record: SessionConnected | SessionDisconnected | DisconnectCompleted
     ) -> list[Any]:
         if (participant, session) not in self.sessions:
             self.sessions.append((participant, session))
         latest = self.latest(participant, session)
-        incarnation = 0 if latest is None else latest.record.incarnation
+        fencing_token = 0 if latest is None else latest.record.fencing_token
         canceled_for = self.canceled_for.get((participant, session), (0, False))[0]
         match record:
-            case SessionPresent():
+            case SessionConnected():
                 self.hear(record.gateway, record.life)
-                if record.incarnation > max(incarnation, canceled_for):
+                if record.fencing_token > max(fencing_token, canceled_for):
                     self.presences.append(SlowPresence(participant, session, self.position, self.ticks, record))
-            case SessionGone() if latest is not None and record.incarnation == incarnation:
+            case SessionDisconnected() if latest is not None and record.fencing_token == fencing_token:
                 if not record.cancels:
                     latest.is_over = True
                 elif latest.said_gone is None:
                     latest.said_gone = self.ticks
-            case DisconnectCompleted() if record.incarnation > canceled_for:
-                disconnect = participant, session, record.incarnation, record.good_till_cancel
+            case DisconnectCompleted() if record.fencing_token > canceled_for:
+                disconnect = participant, session, record.fencing_token, record.good_till_cancel
                 return self.cancel_for([disconnect], min(self.event_time, self.now))
         return [self.tell_presence(participant, session)]
 
@@ -669,24 +675,24 @@ class SlowMatcher:
             presence = self.latest(participant, session)
             if presence is None:
                 continue
-            _, _, _, incarnation, _, _, cancels, grace, good_till_cancel = presence.record
+            _, _, _, fencing_token, _, _, cancels, grace, good_till_cancel = presence.record
             since = self.gone_since(presence)
             if not cancels or presence.is_over or since is None:
                 continue
             if self.ticks - max(since, self.ticks_before_epoch) > grace:
-                due.append((participant, session, incarnation, good_till_cancel))
+                due.append((participant, session, fencing_token, good_till_cancel))
         return self.cancel_for(due, self.now)
 
     def cancel_for(self, disconnects: list[tuple[str, str, int, bool]], asked_at: int) -> list[Any]:
         """Cancel what sessions entered before the first presence after an incarnation, and say so for each."""
         tape: list[Any] = []
         for order in self.live_in_order():
-            for participant, session, incarnation, good_till_cancel in disconnects:
+            for participant, session, fencing_token, good_till_cancel in disconnects:
                 later = [
                     presence.position
                     for presence in self.presences
                     if (presence.participant, presence.session) == (participant, session)
-                    and presence.record.incarnation > incarnation
+                    and presence.record.fencing_token > fencing_token
                 ]
                 if (
                     (order.participant, order.session) == (participant, session)
@@ -694,59 +700,59 @@ class SlowMatcher:
                     and all(order.position < position for position in later)
                     and (good_till_cancel or order.time_in_force != GOOD_TILL_CANCEL)
                 ):
-                    tape.append(self.end_canceled(order, NOBODY, EndReason.CANCEL_ON_DISCONNECT))
-        for participant, session, incarnation, good_till_cancel in disconnects:
+                    tape.append(self.end_canceled(order, NOBODY, CancelReason.CANCEL_ON_DISCONNECT))
+        for participant, session, fencing_token, good_till_cancel in disconnects:
             self.canceled_at.append((participant, session, asked_at))
-            self.canceled_for[participant, session] = incarnation, good_till_cancel
+            self.canceled_for[participant, session] = fencing_token, good_till_cancel
             latest = self.latest(participant, session)
-            if latest is not None and latest.record.incarnation <= incarnation:
+            if latest is not None and latest.record.fencing_token <= fencing_token:
                 latest.is_over = True
             tape.append(self.tell_presence(participant, session))
         return tape
 
-    def tell_presence(self, participant: str, session: str) -> PresenceTold:
+    def tell_presence(self, participant: str, session: str) -> ConnectionStateReported:
         latest = self.latest(participant, session)
-        return PresenceTold(
-            *self.head(Kind.PRESENCE_TOLD), participant, session, latest.record.incarnation if latest else 0,
+        return ConnectionStateReported(
+            *self.head(Kind.CONNECTION_STATE_REPORTED), participant, session, latest.record.fencing_token if latest else 0,
             *self.canceled_for.get((participant, session), (0, False)),
         )  # fmt: skip
 
-    # Refusals, each list in the order of docs/rules.md, "Which refusal"
+    # Rejections, each list in the order of docs/rules.md, "Which rejection"
 
-    def refusals_of_any(self, participant: str, cl_ord_id: str) -> Iterator[Refusal]:
+    def rejections_of_any(self, participant: str, cl_ord_id: str) -> Iterator[RejectReason]:
         if participant not in self.used:
-            yield Refusal.UNKNOWN_PARTICIPANT
+            yield RejectReason.UNKNOWN_PARTICIPANT
         if self.is_duplicate(participant, cl_ord_id):
-            yield Refusal.DUPLICATE_CL_ORD_ID
+            yield RejectReason.DUPLICATE_CL_ORD_ID
 
-    def refusals_of_price_and_quantity(
+    def rejections_of_price_and_quantity(
         self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int | None
-    ) -> Iterator[Refusal]:
+    ) -> Iterator[RejectReason]:
         if order_type == LIMIT and price is not None and not 0 < price < 2**63:
-            yield Refusal.PRICE_MALFORMED
+            yield RejectReason.PRICE_MALFORMED
         if quantity is not None and quantity < 1:
-            yield Refusal.QUANTITY_MALFORMED
+            yield RejectReason.QUANTITY_MALFORMED
         if quantity is not None and quantity > instrument.largest_order:
-            yield Refusal.QUANTITY_TOO_LARGE
+            yield RejectReason.QUANTITY_TOO_LARGE
 
-    def refusals_of_order(self, participant: str, order: NewOrder) -> Iterator[Refusal]:
-        yield from self.refusals_of_any(participant, order.cl_ord_id)
+    def rejections_of_order(self, participant: str, order: NewOrder) -> Iterator[RejectReason]:
+        yield from self.rejections_of_any(participant, order.cl_ord_id)
         if order.symbol not in self.instruments:
-            yield Refusal.UNKNOWN_SYMBOL
+            yield RejectReason.UNKNOWN_SYMBOL
         if order.order_type not in (MARKET, LIMIT):
-            yield Refusal.UNSUPPORTED_ORDER_TYPE
+            yield RejectReason.UNSUPPORTED_ORDER_TYPE
         if order.time_in_force not in (DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL):
-            yield Refusal.UNSUPPORTED_TIME_IN_FORCE
+            yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
         instrument = self.instruments[order.symbol]
         if order.order_type == LIMIT and order.price is None:
-            yield Refusal.PRICE_MISSING
-        yield from self.refusals_of_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
+            yield RejectReason.PRICE_MISSING
+        yield from self.rejections_of_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
         if self.is_account_unknown(participant, order.account):
-            yield Refusal.UNKNOWN_ACCOUNT
+            yield RejectReason.UNKNOWN_ACCOUNT
         if instrument.halted:
-            yield Refusal.INSTRUMENT_HALTED
+            yield RejectReason.INSTRUMENT_HALTED
         if order.order_type == LIMIT and instrument.is_outside_band(order.price or 0):
-            yield Refusal.PRICE_OUTSIDE_BAND
+            yield RejectReason.PRICE_OUTSIDE_BAND
 
     def is_account_unknown(self, participant: str, account: str | None) -> bool:
         owners = [owner for name, owner in self.accounts if name == account]
@@ -754,60 +760,60 @@ class SlowMatcher:
             return False
         return bool(owners) or participant in [owner for _, owner in self.accounts]
 
-    def refusals_of_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[Refusal]:
-        yield from self.refusals_of_any(participant, request.cl_ord_id)
+    def rejections_of_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[RejectReason]:
+        yield from self.rejections_of_any(participant, request.cl_ord_id)
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             if request.order_type != LIMIT:
-                yield Refusal.UNSUPPORTED_ORDER_TYPE
+                yield RejectReason.UNSUPPORTED_ORDER_TYPE
             if request.time_in_force not in (None, DAY, GOOD_TILL_CANCEL):
-                yield Refusal.UNSUPPORTED_TIME_IN_FORCE
-            yield from self.refusals_of_price_and_quantity(instrument, LIMIT, request.price, request.quantity)
+                yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
+            yield from self.rejections_of_price_and_quantity(instrument, LIMIT, request.price, request.quantity)
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
         if order is None:
-            yield Refusal.UNKNOWN_ORDER
+            yield RejectReason.UNKNOWN_ORDER
             return
         instrument = self.instruments[order.symbol]
         if book_of(order) != book_of(request):
-            yield Refusal.ORDER_MISMATCH
+            yield RejectReason.ORDER_MISMATCH
         if isinstance(request, ReplaceOrder) and request.account not in (None, order.account):
-            yield Refusal.ORDER_MISMATCH
+            yield RejectReason.ORDER_MISMATCH
         if order.leaves == 0:
-            yield Refusal.ORDER_ENDED
+            yield RejectReason.ORDER_ENDED
         if request.order_position is None and request.orig_cl_ord_id != order.cl_ord_id:
-            yield Refusal.SUPERSEDED_CL_ORD_ID
+            yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder) and self.loses_place(order, request):
             if instrument.halted:
-                yield Refusal.INSTRUMENT_HALTED
+                yield RejectReason.INSTRUMENT_HALTED
             if instrument.is_outside_band(request.price or 0):
-                yield Refusal.PRICE_OUTSIDE_BAND
+                yield RejectReason.PRICE_OUTSIDE_BAND
 
-    def refusal_of_unacceptable(
-        self, participant: str, request: UnacceptableOrder | UnacceptableCancel | UnacceptableReplace
-    ) -> tuple[Refusal, str]:
-        if request.refusal in AT_THE_GATE:
-            return Refusal(request.refusal), request.detail
+    def validate_invalid(
+        self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace
+    ) -> tuple[RejectReason, str]:
+        if request.reject_reason in AT_THE_GATE:
+            return RejectReason(request.reject_reason), request.detail
         if participant not in self.used:
-            return Refusal.UNKNOWN_PARTICIPANT, ""
+            return RejectReason.UNKNOWN_PARTICIPANT, ""
         if self.is_duplicate(participant, request.cl_ord_id):
-            return Refusal.DUPLICATE_CL_ORD_ID, ""
-        return Refusal(request.refusal), request.detail
+            return RejectReason.DUPLICATE_CL_ORD_ID, ""
+        return RejectReason(request.reject_reason), request.detail
 
-    def detail(self, participant: str, request: Any, refusal: Refusal) -> str:
-        if refusal == Refusal.UNKNOWN_ACCOUNT:
+    def detail(self, participant: str, request: Any, reject_reason: RejectReason) -> str:
+        if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
             return str(request.account)
-        if refusal in (Refusal.ORDER_MISMATCH, Refusal.SUPERSEDED_CL_ORD_ID):
+        if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
             order = self.named(participant, request.orig_cl_ord_id, request.order_position)
             assert order is not None
-            if refusal == Refusal.SUPERSEDED_CL_ORD_ID:
+            if reject_reason == RejectReason.SUPERSEDED_CL_ORD_ID:
                 return f"use {order.cl_ord_id}"
             account = "no account" if order.account is None else f"account {order.account}"
             return f"the order has symbol {order.symbol}, side {order.side}, {account}"
-        if refusal not in (Refusal.QUANTITY_TOO_LARGE, Refusal.PRICE_OUTSIDE_BAND):
+        if reject_reason not in (RejectReason.QUANTITY_TOO_LARGE, RejectReason.PRICE_OUTSIDE_BAND):
             return ""
         instrument = self.instruments[request.symbol]
         value, low, high, unit = request.price, 1, 2**63 - 1, instrument.units[:2]
-        if refusal == Refusal.QUANTITY_TOO_LARGE:
+        if reject_reason == RejectReason.QUANTITY_TOO_LARGE:
             value, high, unit = request.quantity, instrument.largest_order, instrument.units[2:]
         else:
             last = instrument.last_price
@@ -816,36 +822,36 @@ class SlowMatcher:
         texts = ["unchanged" if n is None else f"{Decimal(f'{n * unit[0]}e-{unit[1]}'):f}" for n in (value, low, high)]
         return "{}; allowed: {} to {}".format(*texts)
 
-    def use_for_refused(self, participant: str, cl_ord_id: str, refusal: Refusal | None) -> None:
-        if refusal not in (Refusal.UNKNOWN_PARTICIPANT, Refusal.DUPLICATE_CL_ORD_ID, *AT_THE_GATE):
+    def use_for_rejected(self, participant: str, cl_ord_id: str, reject_reason: RejectReason | None) -> None:
+        if reject_reason not in (RejectReason.UNKNOWN_PARTICIPANT, RejectReason.DUPLICATE_CL_ORD_ID, *AT_THE_GATE):
             self.use(participant, cl_ord_id)
 
-    def refuse_order(
-        self, participant: str, session: str, request: NewOrder | UnacceptableOrder, refusal: Refusal, detail: str
-    ) -> OrderRefused:
-        self.use_for_refused(participant, request.cl_ord_id, refusal)
+    def reject_order(
+        self, participant: str, session: str, request: NewOrder | InvalidOrder, reject_reason: RejectReason, detail: str
+    ) -> OrderRejected:
+        self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
         units, terms = None, (None, None, None, None)
         if isinstance(request, NewOrder) and request.symbol in self.instruments:
             units = self.instruments[request.symbol].units
             terms = (request.order_type, request.time_in_force, request.quantity, request.price)
-        return OrderRefused(
-            *self.head(Kind.ORDER_REFUSED), participant, session, request.session_epoch, request.msg_seq_num,
-            request.cl_ord_id, request.account, request.symbol, units, request.side, *terms, refusal, detail,
+        return OrderRejected(
+            *self.head(Kind.ORDER_REJECTED), participant, session, request.session_epoch, request.msg_seq_num,
+            request.cl_ord_id, request.account, request.symbol, units, request.side, *terms, reject_reason, detail,
         )  # fmt: skip
 
-    def refuse_request(
-        self, participant: str, session: str, request: Request, refusal: Refusal, detail: str
-    ) -> CancelRefused | ReplaceRefused:
+    def reject_request(
+        self, participant: str, session: str, request: Request, reject_reason: RejectReason, detail: str
+    ) -> CancelRejected | ReplaceRejected:
         order = self.named(participant, request.orig_cl_ord_id, request.order_position)
         answer = (
             participant, session, request.session_epoch, request.msg_seq_num, request.cl_ord_id, request.orig_cl_ord_id,
             order.position if order else None, order.state if order else None,
-            order.account if order else None, refusal, detail,
+            order.account if order else None, reject_reason, detail,
         )  # fmt: skip
-        self.use_for_refused(participant, request.cl_ord_id, refusal)
-        if isinstance(request, CancelOrder | UnacceptableCancel):
-            return CancelRefused(*self.head(Kind.CANCEL_REFUSED), *answer)
-        return ReplaceRefused(*self.head(Kind.REPLACE_REFUSED), *answer)
+        self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
+        if isinstance(request, CancelOrder | InvalidCancel):
+            return CancelRejected(*self.head(Kind.CANCEL_REJECTED), *answer)
+        return ReplaceRejected(*self.head(Kind.REPLACE_REJECTED), *answer)
 
 
 def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:

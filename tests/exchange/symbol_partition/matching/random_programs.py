@@ -13,8 +13,8 @@ from exchange.records.trading.connection_state import (
     disconnect_completed,
     gateway_alive,
     gateway_stream,
-    session_gone,
-    session_present,
+    session_connected,
+    session_disconnected,
 )
 from exchange.records.trading.operator_commands import (
     cancel_on_behalf,
@@ -27,17 +27,17 @@ from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     cancel_order,
+    invalid_cancel,
+    invalid_order,
+    invalid_replace,
     mass_cancel,
     mass_status_request,
     new_order,
     order_stream,
     replace_order,
-    scoped_question,
+    scoped_status_request,
     sent_again,
     status_request,
-    unacceptable_cancel,
-    unacceptable_order,
-    unacceptable_replace,
 )
 from exchange.records.trading.reference_data import (
     account_added,
@@ -46,7 +46,7 @@ from exchange.records.trading.reference_data import (
     limit_set,
     participant_added,
 )
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
 from tests.exchange.symbol_partition.tape import BUY, DAY, EPOCH, FOK, GTC, IOC, LIMIT, MARKET, SELL, UNITS
 
@@ -73,7 +73,7 @@ class RandomProgram:
             self.replace: choice.choice((5, 25, 60)),
             self.ask_status: 8,
             self.ask_in_scope: 4,
-            self.send_unacceptable: 2,
+            self.send_invalid: 2,
             self.send_again: choice.choice((0, 3, 10)),
             self.command: choice.choice((0, 2, 8)),
             self.tick: choice.choice((0, 0, 1, 6)),
@@ -83,7 +83,7 @@ class RandomProgram:
         }
         if self.steps[self.connect_or_disconnect]:
             self.steps[self.tick] = 20
-        self.incarnation = self.life = 1
+        self.fencing_token = self.life = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
 
@@ -227,24 +227,26 @@ class RandomProgram:
         if isinstance(asked, MassCancel):
             asked = MassStatusRequest(*asked)._replace(kind=Kind.MASS_STATUS_REQUEST)
         accounts, sessions = self.choice.choice(((), ("HOUSE",))), self.choice.choice(((), ("ACME-1",), ("BOLT-1",)))
-        return 0, stream, scoped_question(EPOCH, self.position, accounts, sessions, encode(asked))
+        return 0, stream, scoped_status_request(EPOCH, self.position, accounts, sessions, encode(asked))
 
-    def send_unacceptable(self) -> Step:
+    def send_invalid(self) -> Step:
         session, _, (cl_ord_id, named, order_position), _ = self.target()
-        refusal = self.choice.choice((Refusal.PRICE_OFF_TICK, Refusal.PRICE_OFF_TICK, Refusal.THROTTLED))
-        refused = ("?", BUY, refusal, "Price(44) 1.005")
+        reject_reason = self.choice.choice(
+            (RejectReason.PRICE_OFF_TICK, RejectReason.PRICE_OFF_TICK, RejectReason.THROTTLED)
+        )
+        rejected = ("?", BUY, reject_reason, "Price(44) 1.005")
         requests = (
-            unacceptable_order(EPOCH, self.position, cl_ord_id, None, *refused),
-            unacceptable_cancel(EPOCH, self.position, cl_ord_id, named, order_position, *refused),
-            unacceptable_replace(EPOCH, self.position, cl_ord_id, named, order_position, *refused),
+            invalid_order(EPOCH, self.position, cl_ord_id, None, *rejected),
+            invalid_cancel(EPOCH, self.position, cl_ord_id, named, order_position, *rejected),
+            invalid_replace(EPOCH, self.position, cl_ord_id, named, order_position, *rejected),
         )
         return self.asks(session, self.choice.choice(requests))
 
     def send_again(self) -> Step:
         """An order or a replacement that comes again: a little or much later, or after its session was canceled for."""
-        make = self.choice.choice((self.enter, self.enter, self.replace, self.send_unacceptable))
+        make = self.choice.choice((self.enter, self.enter, self.replace, self.send_invalid))
         _, stream, request = make()
-        if request.kind == Kind.UNACCEPTABLE_CANCEL:
+        if request.kind == Kind.INVALID_CANCEL:
             return 0, stream, request
         sent_at = self.now + self.choice.choice((0, 0, -SECOND, 1, SECOND))
         ages = [0, 1, SECOND, SECOND + 1]
@@ -260,13 +262,18 @@ class RandomProgram:
         session = self.choice.choice(SESSIONS)
         make = self.choice.choice((mass_cancel, mass_status_request))
         symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
-        refusals = (Refusal.UNKNOWN_SYMBOL, Refusal.UNSUPPORTED_SCOPE, Refusal.THROTTLED, Refusal.NOT_ENTITLED)
-        refused = (self.choice.choice(refusals), "why") if self.one_in(6) else (None, "")
+        rejections = (
+            RejectReason.UNKNOWN_SYMBOL,
+            RejectReason.UNSUPPORTED_SCOPE,
+            RejectReason.THROTTLED,
+            RejectReason.NOT_ENTITLED,
+        )
+        rejected = (self.choice.choice(rejections), "why") if self.one_in(6) else (None, "")
         return self.asks(
             session,
             make(
                 EPOCH, self.position, self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
-                self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *refused,
+                self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *rejected,
             ),
         )  # fmt: skip
 
@@ -274,9 +281,9 @@ class RandomProgram:
         """Sessions come and go in any order, at gateways that fall silent or begin another life."""
         session = self.choice.choice(SESSIONS)
         gateway = self.choice.choice(("gateway-1", "gateway-1", "gateway-2"))
-        near = max(1, self.incarnation - self.choice.choice((0, 0, 0, 1, 3, 30)))
+        near = max(1, self.fencing_token - self.choice.choice((0, 0, 0, 1, 3, 30)))
         latest = self.slow.latest(session.split("-")[0], session)
-        own = near if latest is None or self.one_in(4) else latest.record.incarnation
+        own = near if latest is None or self.one_in(4) else latest.record.fencing_token
         draw = self.choice.randrange(16)
         if draw < 2:
             return 0, "epochs", epoch_began("sym-1", 2, 0, ())
@@ -284,12 +291,12 @@ class RandomProgram:
             self.life += self.one_in(4)
             return 0, gateway_stream(gateway), gateway_alive(max(1, self.life - self.one_in(6)))
         if draw < 8:
-            return self.asks(session, session_gone(EPOCH, self.position, own, not self.one_in(4)))
+            return self.asks(session, session_disconnected(EPOCH, self.position, own, not self.one_in(4)))
         if draw < 10:
             return self.asks(session, disconnect_completed(EPOCH, self.position, near, self.one_in(2)))
-        self.incarnation += not self.one_in(10)
-        present = session_present(
-            EPOCH, self.position, self.incarnation, gateway, max(1, self.life - self.one_in(8)), not self.one_in(5),
+        self.fencing_token += not self.one_in(10)
+        present = session_connected(
+            EPOCH, self.position, self.fencing_token, gateway, max(1, self.life - self.one_in(8)), not self.one_in(5),
             self.choice.choice((0, 1, 4)), self.one_in(3),
         )  # fmt: skip
         return self.asks(session, present)

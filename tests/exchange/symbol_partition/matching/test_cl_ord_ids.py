@@ -113,7 +113,7 @@ def test_a_page_holds_what_was_remembered_since_the_one_before(monkeypatch: pyte
     assert ids.younger.state() == (2, 1, (["A7"], [NO_ORDER], [None]))
 
 
-def test_a_snapshot_without_one_of_its_pages_is_refused() -> None:
+def test_a_snapshot_without_one_of_its_pages_is_rejected() -> None:
     ids = ClOrdIds()
     for number in range(PAGE):
         ids.remember(f"A{number}", number, ended(number), 2 * PAGE)

@@ -6,15 +6,15 @@ import pytest
 
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import epoch_began
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import (
     GATEWAY_LAPSE_TICKS,
     disconnect_completed,
     gateway_alive,
-    session_gone,
-    session_present,
+    session_connected,
+    session_disconnected,
 )
-from exchange.records.trading.trade_tape import InputRefused, OrderCanceled, PresenceTold
+from exchange.records.trading.trade_tape import ConnectionStateReported, InputRejected, OrderCanceled
 from exchange.symbol_partition.matching.connection_tracker import PRESENCES_REMEMBERED
 from tests.exchange.symbol_partition.tape import BUY, DAY, EPOCH, GTC, LIMIT, UNITS, SymbolPartition, time_of
 
@@ -35,12 +35,12 @@ class Connected(SymbolPartition):
         return self.put("orders/ACME/ACME-1", record)
 
     def present(
-        self, incarnation: int, life: int = 1, cancels: bool = True, good_till_cancel: bool = False
+        self, fencing_token: int, life: int = 1, cancels: bool = True, good_till_cancel: bool = False
     ) -> list[Any]:
-        return self.say(session_present(EPOCH, 4, incarnation, "gateway-1", life, cancels, GRACE, good_till_cancel))
+        return self.say(session_connected(EPOCH, 4, fencing_token, "gateway-1", life, cancels, GRACE, good_till_cancel))
 
-    def gone(self, incarnation: int = 1, cancels: bool = True) -> list[Any]:
-        return self.say(session_gone(EPOCH, 4, incarnation, cancels))
+    def gone(self, fencing_token: int = 1, cancels: bool = True) -> list[Any]:
+        return self.say(session_disconnected(EPOCH, 4, fencing_token, cancels))
 
     def alive(self, life: int = 1) -> None:
         assert self.put("gateways/gateway-1", gateway_alive(life)) == []
@@ -58,15 +58,15 @@ class Connected(SymbolPartition):
 
 def test_orders_of_the_day_end_when_the_grace_has_passed_and_it_is_told() -> None:
     partition = Connected()
-    told = PresenceTold(Kind.PRESENCE_TOLD, 9, 0, time_of(9), "ACME", "ACME-1", 1, 0, False)
+    told = ConnectionStateReported(Kind.CONNECTION_STATE_REPORTED, 9, 0, time_of(9), "ACME", "ACME-1", 1, 0, False)
     assert partition.gone() == [told]
     assert [partition.tick() for _ in range(GRACE)] == [[]] * GRACE
     assert partition.tick() == [
         OrderCanceled(
             Kind.ORDER_CANCELED, 13, 0, time_of(13), "ACME", "ACME-1", None, None, None, None, 6, "A1", None, "ALFA",
-            UNITS, BUY, LIMIT, DAY, 10, 990, 0, 0, EndReason.CANCEL_ON_DISCONNECT,
+            UNITS, BUY, LIMIT, DAY, 10, 990, 0, 0, CancelReason.CANCEL_ON_DISCONNECT,
         ),
-        PresenceTold(Kind.PRESENCE_TOLD, 13, 1, time_of(13), "ACME", "ACME-1", 1, 1, False),
+        ConnectionStateReported(Kind.CONNECTION_STATE_REPORTED, 13, 1, time_of(13), "ACME", "ACME-1", 1, 1, False),
     ]  # fmt: skip
     assert partition.live() == ["A2", "A3"]
     assert partition.ticks_until_canceled() is None
@@ -145,15 +145,15 @@ def test_what_went_elsewhere_goes_here_and_nothing_that_was_entered_since() -> N
 def test_a_disconnect_too_far_back_is_completed_by_canceling_nothing() -> None:
     for presences, live in ((PRESENCES_REMEMBERED, ["A2", "A3"]), (PRESENCES_REMEMBERED + 1, ["A1", "A2", "A3"])):
         partition = Connected()
-        for incarnation in range(2, 2 + presences):
-            partition.present(incarnation)
+        for fencing_token in range(2, 2 + presences):
+            partition.present(fencing_token)
         assert partition.say(disconnect_completed(EPOCH, 4, 1, False))[-1].canceled_for == 1
         assert partition.live() == live
 
 
-def test_what_no_gateway_says_of_itself_is_refused() -> None:
+def test_what_no_gateway_says_of_itself_is_rejected() -> None:
     partition = SymbolPartition()
-    (refused,) = partition.put("gateways/gateway-1", (int(Kind.GATEWAY_ALIVE), -1))
-    assert refused == InputRefused(
-        Kind.INPUT_REFUSED, 5, 0, time_of(5), "gateways/gateway-1", "not a record that a writer of this stream makes"
+    (rejected,) = partition.put("gateways/gateway-1", (int(Kind.GATEWAY_ALIVE), -1))
+    assert rejected == InputRejected(
+        Kind.INPUT_REJECTED, 5, 0, time_of(5), "gateways/gateway-1", "not a record that a writer of this stream makes"
     )

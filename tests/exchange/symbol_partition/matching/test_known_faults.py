@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.order_entry import unacceptable_cancel, unacceptable_order, unacceptable_replace
+from exchange.records.trading.order_entry import invalid_cancel, invalid_order, invalid_replace
 from exchange.records.trading.reference_data import day_end_set
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.tape import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
 AN_HOUR = 3_600_000_000_000
@@ -40,8 +40,8 @@ def expire(partition: SymbolPartition) -> None:
         lambda partition: partition.replace("ACME-1", "G1", "A1", BUY, 2_000_000, 995),
         lambda partition: partition.status("ACME-2", "A1", BUY),
         lambda partition: partition.order("ACME-2", "A1", BUY, 5, 995),
-        put(unacceptable_cancel(1, 2, "C1", "A1", None, "ALFA", BUY, Refusal.UNKNOWN_SYMBOL, "")),
-        put(unacceptable_replace(1, 2, "G1", "A1", None, "ALFA", BUY, Refusal.PRICE_OFF_TICK, "")),
+        put(invalid_cancel(1, 2, "C1", "A1", None, "ALFA", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+        put(invalid_replace(1, 2, "G1", "A1", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, "")),
     ],
 )
 def test_a_request_that_changes_nothing_leaves_the_order_its_id_and_terms(request_: Act) -> None:
@@ -69,10 +69,10 @@ def test_a_request_that_comes_too_late_learns_how_the_order_ended(end: Act, stat
     for position in (None, 5):
         (late_cancel,) = partition.cancel("ACME-1", f"C{position}", "A1", BUY, order_position=position)
         (late_replace,) = partition.replace("ACME-1", f"G{position}", "A1", BUY, 9, 990, order_position=position)
-        for refused in (late_cancel, late_replace):
-            answer = (refused.refusal, refused.order_position, refused.order_state, refused.orig_cl_ord_id)
-            assert answer == (Refusal.ORDER_ENDED, 5, state, "A1")
-    assert partition.cancel_on_behalf(5).refusal == Refusal.ORDER_ENDED
+        for rejected in (late_cancel, late_replace):
+            answer = (rejected.reject_reason, rejected.order_position, rejected.ord_status, rejected.orig_cl_ord_id)
+            assert answer == (RejectReason.ORDER_ENDED, 5, state, "A1")
+    assert partition.cancel_on_behalf(5).reject_reason == RejectReason.ORDER_ENDED
 
 
 # An id works once, whatever it was used for, and is judged before anything else happens
@@ -83,7 +83,7 @@ def replace_away(partition: SymbolPartition) -> None:
     partition.replace("ACME-1", "X2", "X1", BUY, 10, 991)
 
 
-def refuse_while_halted(partition: SymbolPartition) -> None:
+def reject_while_halted(partition: SymbolPartition) -> None:
     partition.halt()
     partition.order("ACME-1", "X1", BUY, 10, 1000)
     partition.resume()
@@ -94,18 +94,16 @@ FIRST_USES: dict[str, Act] = {
     "a filled order": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 1000),
     "an order killed": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 990, time_in_force=FOK),
     "a market order": lambda partition: partition.order("ACME-1", "X1", BUY, 30, None, order_type=MARKET),
-    "a refused order": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 0),
-    "an order refused for a reason that has passed": refuse_while_halted,
+    "a rejected order": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 0),
+    "an order rejected for a reason that has passed": reject_while_halted,
     "a cancel": lambda partition: partition.cancel("ACME-1", "X1", "OLD", BUY),
-    "a refused cancel": lambda partition: partition.cancel("ACME-1", "X1", "ELSE", BUY),
+    "a rejected cancel": lambda partition: partition.cancel("ACME-1", "X1", "ELSE", BUY),
     "a replacement": lambda partition: partition.replace("ACME-1", "X1", "OLD", BUY, 5, 980),
-    "a refused replacement": lambda partition: partition.replace("ACME-1", "X1", "ELSE", BUY, 5, 980),
+    "a rejected replacement": lambda partition: partition.replace("ACME-1", "X1", "ELSE", BUY, 5, 980),
     "an id replaced since": replace_away,
-    "an unacceptable order": put(unacceptable_order(1, 2, "X1", None, "?", BUY, Refusal.UNKNOWN_SYMBOL, "")),
-    "an unacceptable cancel": put(unacceptable_cancel(1, 2, "X1", "OLD", None, "?", BUY, Refusal.UNKNOWN_SYMBOL, "")),
-    "an unacceptable replacement": put(
-        unacceptable_replace(1, 2, "X1", "OLD", None, "?", BUY, Refusal.UNKNOWN_SYMBOL, "")
-    ),
+    "an invalid order": put(invalid_order(1, 2, "X1", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+    "an invalid cancel": put(invalid_cancel(1, 2, "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+    "an invalid replacement": put(invalid_replace(1, 2, "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
 }
 
 
@@ -125,7 +123,7 @@ def test_an_id_works_once_and_its_second_use_touches_nothing(first_use: str) -> 
                 *partition.replace(session, "X1", "X1", BUY, 10, 1000),
                 *partition.replace(session, "X1", "OLD", BUY, 10, 1000),
             ]
-            assert [answer.refusal for answer in answers] == [Refusal.DUPLICATE_CL_ORD_ID] * 5
+            assert [answer.reject_reason for answer in answers] == [RejectReason.DUPLICATE_CL_ORD_ID] * 5
         assert partition.book() == before
         partition.restart()
     accepted = partition.order("BOLT-1", "X1", BUY, 10, 900)
@@ -149,7 +147,7 @@ def test_a_replacements_quantity_counts_what_has_traded(total: int, price: int) 
     swept = partition.order("BOLT-1", "B2", BUY, 20, 1001)
     assert trades(swept) == ([("A2", "B2", price, leaves)] if leaves else [])
     status = partition.status("ACME-1", "A2", SELL)
-    assert (status.cumulative, status.leaves, status.order_state) == (max(total, 4), 0, 2)
+    assert (status.cumulative, status.leaves, status.ord_status) == (max(total, 4), 0, 2)
     assert status.notional == 4000 + price * leaves
 
 

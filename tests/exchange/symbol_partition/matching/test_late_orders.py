@@ -18,6 +18,6 @@ def test_late_orders_and_replaces_are_rejected_and_late_cancels_are_not() -> Non
     assert outcomes(partition.order("ACME-1", "A", SELL, 5, 1000)) == ["OrderAccepted"]
     partition.delay = 3_001_000_000
     rejects = [*partition.order("BOLT-1", "B", BUY, 5, 1000), *partition.replace("ACME-1", "C", "A", SELL, 5, 900)]
-    assert outcomes(rejects) == ["OrderRefused", "ReplaceRefused"]
-    assert {(reject.refusal, reject.detail) for reject in rejects} == {(54, "delay 3001 ms, limit 3000 ms")}
+    assert outcomes(rejects) == ["OrderRejected", "ReplaceRejected"]
+    assert {(reject.reject_reason, reject.detail) for reject in rejects} == {(54, "delay 3001 ms, limit 3000 ms")}
     assert outcomes(partition.cancel("ACME-1", "D", "A", SELL)) == ["OrderCanceled"]

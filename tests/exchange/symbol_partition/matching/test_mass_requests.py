@@ -3,15 +3,15 @@
 from typing import Any
 
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
-from exchange.records.trading.order_entry import mass_cancel, mass_status_request, order_stream, unacceptable_order
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.order_entry import invalid_order, mass_cancel, mass_status_request, order_stream
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
     MassCanceled,
-    MassStatusTold,
+    MassStatusReported,
     OrderCanceled,
     OrderListed,
-    OrderRefused,
+    OrderRejected,
 )
 from tests.exchange.symbol_partition.tape import (
     BUY,
@@ -34,18 +34,27 @@ class Many(SymbolPartition):
 
     def ask(
         self, make: Any, session: str, request_id: str, symbol: str | None = None, side: int | None = None,
-        whole_participant: bool = False, refusal: Refusal | None = None, detail: str = "",
+        whole_participant: bool = False, reject_reason: RejectReason | None = None, detail: str = "",
     ) -> list[Any]:  # fmt: skip
         scope = 7 if symbol is None else 1
         request = make(
-            EPOCH, self.next_position, request_id, scope, symbol, side, whole_participant, TARGETS, refusal, detail
+            EPOCH,
+            self.next_position,
+            request_id,
+            scope,
+            symbol,
+            side,
+            whole_participant,
+            TARGETS,
+            reject_reason,
+            detail,
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
     def canceled(self, session: str, request_id: str, **narrowed: Any) -> list[str]:
         """The ids of the orders that a mass cancel ends, whose number it tells."""
         *orders, answer = self.ask(mass_cancel, session, request_id, **narrowed)
-        assert answer.refusal is None
+        assert answer.reject_reason is None
         assert answer.orders == len(orders)
         return [order.order_cl_ord_id for order in orders]
 
@@ -69,11 +78,11 @@ def test_each_order_has_its_own_end_and_then_their_number_is_told() -> None:
     assert partition.ask(mass_cancel, "ACME-1", "M1", symbol="ALFA", side=BUY) == [
         OrderCanceled(
             Kind.ORDER_CANCELED, 12, 0, time_of(12), "ACME", "ACME-1", *asked, 5, "A6", None, "ALFA", UNITS, BUY, LIMIT,
-            DAY, 10, 990, 0, 0, EndReason.MASS_CANCEL,
+            DAY, 10, 990, 0, 0, CancelReason.MASS_CANCEL,
         ),
         OrderCanceled(
             Kind.ORDER_CANCELED, 12, 1, time_of(12), "ACME", "ACME-1", *asked, 8, "A3", None, "ALFA", UNITS, BUY, LIMIT,
-            GTC, 5, 990, 0, 0, EndReason.MASS_CANCEL,
+            GTC, 5, 990, 0, 0, CancelReason.MASS_CANCEL,
         ),
         MassCanceled(
             Kind.MASS_CANCELED, 12, 2, time_of(12), "ACME", "ACME-1", EPOCH, 12, "M1", 1, "ALFA", BUY, False, TARGETS,
@@ -93,30 +102,30 @@ def test_all_that_the_session_entered_goes_or_all_that_its_participant_has() -> 
     assert partition.canceled("ACME-1", "M2", symbol="ALFA", side=SELL) == []
 
 
-def test_a_mass_cancel_uses_its_id_and_is_refused_under_a_used_one() -> None:
+def test_a_mass_cancel_uses_its_id_and_is_rejected_under_a_used_one() -> None:
     partition = with_orders()
     partition.canceled("ACME-2", "M1")
-    refused = MassCanceled(
+    rejected = MassCanceled(
         Kind.MASS_CANCELED, 13, 0, time_of(13), "ACME", "ACME-1", EPOCH, 13, "M1", 7, None, None, False, TARGETS, 0,
-        Refusal.DUPLICATE_CL_ORD_ID, "",
+        RejectReason.DUPLICATE_CL_ORD_ID, "",
     )  # fmt: skip
-    assert partition.ask(mass_cancel, "ACME-1", "M1") == [refused]
-    assert partition.order("ACME-1", "M1", BUY, 1, 900)[0].refusal == Refusal.DUPLICATE_CL_ORD_ID
+    assert partition.ask(mass_cancel, "ACME-1", "M1") == [rejected]
+    assert partition.order("ACME-1", "M1", BUY, 1, 900)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
 
 
-def test_refusals_come_in_their_order() -> None:
+def test_rejections_come_in_their_order() -> None:
     partition = with_orders()
-    scope, gate = Refusal.UNSUPPORTED_SCOPE, Refusal.NOT_ENTITLED
-    for session, request_id, refusal, told in (
+    scope, gate = RejectReason.UNSUPPORTED_SCOPE, RejectReason.NOT_ENTITLED
+    for session, request_id, reject_reason, told in (
         ("NOBODY-1", "A3", gate, gate),
-        ("NOBODY-1", "A3", scope, Refusal.UNKNOWN_PARTICIPANT),
-        ("ACME-1", "A3", scope, Refusal.DUPLICATE_CL_ORD_ID),
+        ("NOBODY-1", "A3", scope, RejectReason.UNKNOWN_PARTICIPANT),
+        ("ACME-1", "A3", scope, RejectReason.DUPLICATE_CL_ORD_ID),
         ("ACME-1", "M1", scope, scope),
-        ("ACME-1", "M2", None, Refusal.UNKNOWN_SYMBOL),
-        ("ACME-1", "M2", None, Refusal.DUPLICATE_CL_ORD_ID),
+        ("ACME-1", "M2", None, RejectReason.UNKNOWN_SYMBOL),
+        ("ACME-1", "M2", None, RejectReason.DUPLICATE_CL_ORD_ID),
     ):
-        (answer,) = partition.ask(mass_cancel, session, request_id, symbol="NONE", refusal=refusal)
-        assert (answer.refusal, answer.orders) == (told, 0)
+        (answer,) = partition.ask(mass_cancel, session, request_id, symbol="NONE", reject_reason=reject_reason)
+        assert (answer.reject_reason, answer.orders) == (told, 0)
 
 
 def test_a_mass_status_request_tells_of_live_orders_and_changes_nothing() -> None:
@@ -127,27 +136,27 @@ def test_a_mass_status_request_tells_of_live_orders_and_changes_nothing() -> Non
         Kind.ORDER_LISTED, 13, 0, time_of(13), "ACME", "ACME-1", EPOCH, 13, "A3", 5, "A6", None, "ALFA", UNITS, BUY,
         LIMIT, DAY, 10, 990, 0, 10, 0, 0,
     )  # fmt: skip
-    assert [(order.cl_ord_id, order.cumulative, order.leaves, order.order_state) for order in others] == [
+    assert [(order.cl_ord_id, order.cumulative, order.leaves, order.ord_status) for order in others] == [
         ("A3", 1, 4, 1),
         ("A5", 0, 5, 0),
     ]
-    assert answer == MassStatusTold(
-        Kind.MASS_STATUS_TOLD, 13, 3, time_of(13), "ACME", "ACME-1", EPOCH, 13, "A3", 1, "ALFA", None, False, TARGETS,
+    assert answer == MassStatusReported(
+        Kind.MASS_STATUS_REPORTED, 13, 3, time_of(13), "ACME", "ACME-1", EPOCH, 13, "A3", 1, "ALFA", None, False, TARGETS,
         3, None, "",
     )  # fmt: skip
-    assert outcomes(partition.ask(mass_status_request, "CRUX-2", "Q")) == ["MassStatusTold"]
+    assert outcomes(partition.ask(mass_status_request, "CRUX-2", "Q")) == ["MassStatusReported"]
 
 
-def test_what_a_gateway_does_not_let_through_is_refused_first_and_uses_no_id() -> None:
+def test_what_a_gateway_does_not_let_through_is_rejected_first_and_uses_no_id() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 980)
     for cl_ord_id in ("A1", "A2"):
         position = partition.next_position
-        held = unacceptable_order(EPOCH, position, cl_ord_id, None, "ALFA", BUY, Refusal.THROTTLED, "")
+        held = invalid_order(EPOCH, position, cl_ord_id, None, "ALFA", BUY, RejectReason.THROTTLED, "")
         assert partition.put("orders/ACME/ACME-1", held) == [
-            OrderRefused(
-                Kind.ORDER_REFUSED, position, 0, time_of(position), "ACME", "ACME-1", EPOCH, position, cl_ord_id, None,
-                "ALFA", None, BUY, None, None, None, None, Refusal.THROTTLED, "",
+            OrderRejected(
+                Kind.ORDER_REJECTED, position, 0, time_of(position), "ACME", "ACME-1", EPOCH, position, cl_ord_id, None,
+                "ALFA", None, BUY, None, None, None, None, RejectReason.THROTTLED, "",
             )
         ]  # fmt: skip
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]

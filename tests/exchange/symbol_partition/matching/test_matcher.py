@@ -5,9 +5,9 @@ import pytest
 from exchange.decoding.snapshot import whole
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import session_reset
-from exchange.records.trading.order_entry import cancel_order, new_order, unacceptable_cancel, unacceptable_order
+from exchange.records.trading.order_entry import cancel_order, invalid_cancel, invalid_order, new_order
 from exchange.records.trading.reference_data import (
     account_added,
     day_end_set,
@@ -15,20 +15,20 @@ from exchange.records.trading.reference_data import (
     limit_set,
     participant_added,
 )
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
-    CommandRefused,
-    InputRefused,
+    CancelRejected,
+    CommandRejected,
+    InputRejected,
     InstrumentStateChanged,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
-    OrderRefused,
+    OrderRejected,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
-    ReplaceRefused,
+    ReplaceRejected,
     StatusUnknown,
     Trade,
     TradeHalf,
@@ -83,7 +83,7 @@ def test_acceptance_then_trades_at_the_makers_prices_then_the_remainders_cancel(
         ),
         OrderCanceled(
             Kind.ORDER_CANCELED, 7, 5, time_of(7), "CRUX", "CRUX-2", None, None, None, None, 7, "C1", None, "ALFA",
-            UNITS, BUY, LIMIT, IOC, 10, 1005, 7, 7006, EndReason.IMMEDIATE_REMAINDER,
+            UNITS, BUY, LIMIT, IOC, 10, 1005, 7, 7006, CancelReason.IMMEDIATE_REMAINDER,
         ),
     ]  # fmt: skip
     assert partition.book() == ([], [])
@@ -102,7 +102,7 @@ def test_a_market_order_has_no_price_and_never_rests() -> None:
         assert caused[-1] == OrderCanceled(
             Kind.ORDER_CANCELED, position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", None, None, None,
             None, position, name, None, "ALFA", UNITS, SELL, MARKET, time_in_force, 6, None, traded, traded,
-            EndReason.MARKET_REMAINDER,
+            CancelReason.MARKET_REMAINDER,
         )  # fmt: skip
     assert partition.book() == ([], [])
 
@@ -127,7 +127,7 @@ def test_a_fill_or_kill_order_trades_at_a_thousand_prices_at_most(side: int, wor
         ),
         OrderCanceled(
             Kind.ORDER_CANCELED, 1006, 1, time_of(1006), "BOLT", "BOLT-1", None, None, None, None, 1006, "B1", None,
-            "ALFA", UNITS, side, LIMIT, FOK, 1001, worst, 0, 0, EndReason.FILL_OR_KILL,
+            "ALFA", UNITS, side, LIMIT, FOK, 1001, worst, 0, 0, CancelReason.FILL_OR_KILL,
         ),
     ]  # fmt: skip
     filled = partition.order("BOLT-1", "B2", side, 1000, worst, time_in_force=FOK)
@@ -159,7 +159,7 @@ def test_a_cancel_ends_its_order_and_names_its_request() -> None:
     assert partition.cancel("ACME-2", "K1", "A1", BUY) == [
         OrderCanceled(
             Kind.ORDER_CANCELED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", EPOCH, 7, "K1", 5, "A1", "HOUSE", "ALFA",
-            UNITS, BUY, LIMIT, DAY, 10, 990, 4, 3960, EndReason.REQUESTED,
+            UNITS, BUY, LIMIT, DAY, 10, 990, 4, 3960, CancelReason.REQUESTED,
         )
     ]  # fmt: skip
     assert partition.book() == ([], [])
@@ -188,13 +188,13 @@ def test_a_replacement_says_the_new_terms_who_asked_and_whether_the_place_was_ke
     assert partition.book() == ([("A3", 1001, 2)], [])
 
 
-def test_a_refused_replacement_says_which_order_it_named_and_its_state() -> None:
+def test_a_rejected_replacement_says_which_order_it_named_and_its_state() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
-        ReplaceRefused(
-            Kind.REPLACE_REFUSED, 6, 0, time_of(6), "ACME", "ACME-2", EPOCH, 6, "A2", "A1", 5, 0, None,
-            Refusal.PRICE_MALFORMED, "",
+        ReplaceRejected(
+            Kind.REPLACE_REJECTED, 6, 0, time_of(6), "ACME", "ACME-2", EPOCH, 6, "A2", "A1", 5, 0, None,
+            RejectReason.PRICE_MALFORMED, "",
         )
     ]  # fmt: skip
 
@@ -210,11 +210,14 @@ def test_a_status_gives_the_whole_order_to_whoever_asked() -> None:
             Kind.ORDER_STATUS, position, 0, time_of(position), "ACME", "ACME-2", EPOCH, position, "Q", 5, "A2", "HOUSE",
             "ALFA", UNITS, BUY, LIMIT, DAY, 8, 990, 4, 4, 3960, 1,
         )  # fmt: skip
-    for name, side, refusal in (("A1", SELL, Refusal.ORDER_MISMATCH), ("A9", BUY, Refusal.UNKNOWN_ORDER)):
+    for name, side, reject_reason in (
+        ("A1", SELL, RejectReason.ORDER_MISMATCH),
+        ("A9", BUY, RejectReason.UNKNOWN_ORDER),
+    ):
         position = partition.next_position
         assert partition.status("ACME-2", name, side) == StatusUnknown(
             Kind.STATUS_UNKNOWN, position, 0, time_of(position), "ACME", "ACME-2", EPOCH, position, "Q", name, "ALFA",
-            side, refusal,
+            side, reject_reason,
         )  # fmt: skip
 
 
@@ -289,24 +292,26 @@ def test_the_operators_commands_are_answered_on_the_tape() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     state = InstrumentStateChanged(Kind.INSTRUMENT_STATE_CHANGED, 6, 0, time_of(6), "ALFA", True)
-    refused = CommandRefused(Kind.COMMAND_REFUSED, 7, 0, time_of(7), Refusal.NOTHING_TO_DO, "ALFA is halted already")
+    rejected = CommandRejected(
+        Kind.COMMAND_REJECTED, 7, 0, time_of(7), RejectReason.NOTHING_TO_DO, "ALFA is halted already"
+    )
     assert partition.halt() == state
     partition.restart()
-    assert partition.halt() == refused
+    assert partition.halt() == rejected
     assert partition.cancel_on_behalf(5) == OrderCanceled(
         Kind.ORDER_CANCELED, 8, 0, time_of(8), "ACME", "ACME-1", None, None, None, None, 5, "A1", None, "ALFA", UNITS,
-        BUY, LIMIT, DAY, 10, 990, 0, 0, EndReason.OPERATOR,
+        BUY, LIMIT, DAY, 10, 990, 0, 0, CancelReason.OPERATOR,
     )  # fmt: skip
     assert partition.book() == ([], [])
-    assert partition.cancel_on_behalf(5) == refused._replace(
-        cause=9, transact_time=time_of(9), refusal=Refusal.ORDER_ENDED, detail="5"
+    assert partition.cancel_on_behalf(5) == rejected._replace(
+        cause=9, transact_time=time_of(9), reject_reason=RejectReason.ORDER_ENDED, detail="5"
     )
-    assert partition.cancel_on_behalf(6).refusal == Refusal.UNKNOWN_ORDER, "a position that is no order's"
+    assert partition.cancel_on_behalf(6).reject_reason == RejectReason.UNKNOWN_ORDER, "a position that is no order's"
     assert partition.resume() == state._replace(cause=11, transact_time=time_of(11), halted=False)
-    assert partition.resume()[-2:] == (Refusal.NOTHING_TO_DO, "ALFA is not halted")
-    assert partition.halt("NONE").refusal == Refusal.UNKNOWN_SYMBOL
+    assert partition.resume()[-2:] == (RejectReason.NOTHING_TO_DO, "ALFA is not halted")
+    assert partition.halt("NONE").reject_reason == RejectReason.UNKNOWN_SYMBOL
     assert partition.put("operator", session_reset("ACME-1", "jane", "")) == []
-    assert outcomes(partition.put("operator", (99, "x"))) == ["InputRefused"]
+    assert outcomes(partition.put("operator", (99, "x"))) == ["InputRejected"]
 
 
 def test_a_limit_price_may_differ_from_the_last_trades_by_the_bands_share_rounded_down() -> None:
@@ -316,18 +321,22 @@ def test_a_limit_price_may_differ_from_the_last_trades_by_the_bands_share_rounde
     partition.order("ACME-1", "A1", BUY, 1, 1050)
     partition.order("BOLT-1", "B1", SELL, 1, 1050)
     for side, outside, inside in ((BUY, 1034, 1035), (SELL, 1066, 1065)):
-        assert partition.order("ACME-1", f"O{side}", side, 1, outside)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+        assert (
+            partition.order("ACME-1", f"O{side}", side, 1, outside)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+        )
         assert outcomes(partition.order("ACME-1", f"I{side}", side, 2, inside)) == ["OrderAccepted"]
-        (refused,) = partition.replace("ACME-1", f"P{side}", f"I{side}", side, 2, outside)
-        assert refused.refusal == Refusal.PRICE_OUTSIDE_BAND
+        (rejected,) = partition.replace("ACME-1", f"P{side}", f"I{side}", side, 2, outside)
+        assert rejected.reject_reason == RejectReason.PRICE_OUTSIDE_BAND
     partition.restart()
-    assert partition.order("ACME-1", "O3", BUY, 1, 1034)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+    assert partition.order("ACME-1", "O3", BUY, 1, 1034)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
     assert outcomes(partition.order("BOLT-1", "M", SELL, 3, None, order_type=MARKET)) == [
         "OrderAccepted", "Trade", "Trade",
     ]  # fmt: skip
     # The last trade was at 5 ticks, and one tick is always inside; what rests far away is not judged where it stands.
     for price in (3, 7):
-        assert partition.order("ACME-1", f"FAR{price}", BUY, 1, price)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+        assert (
+            partition.order("ACME-1", f"FAR{price}", BUY, 1, price)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+        )
     assert partition.replace("ACME-1", "K", f"I{SELL}", SELL, 1, 1065)[0].keeps_priority
     for price in (4, 6):
         assert outcomes(partition.order("ACME-1", f"NEAR{price}", BUY, 1, price)) == ["OrderAccepted"]
@@ -337,37 +346,37 @@ def test_a_resumed_instrument_has_no_band_until_its_next_trade() -> None:
     partition = SymbolPartition(price_band=150)
     partition.order("ACME-1", "A1", BUY, 1, 5)
     partition.order("BOLT-1", "B1", SELL, 1, 5)
-    assert partition.order("ACME-1", "A2", BUY, 1, 1000)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+    assert partition.order("ACME-1", "A2", BUY, 1, 1000)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
     partition.halt()
     partition.restart()
     partition.resume()
     partition.restart()
     assert outcomes(partition.order("ACME-1", "A3", BUY, 2, 1000)) == ["OrderAccepted"]
     assert outcomes(partition.order("BOLT-1", "B2", SELL, 1, 1000)) == ["OrderAccepted", "Trade"]
-    assert partition.order("ACME-1", "A4", BUY, 1, 5)[0].refusal == Refusal.PRICE_OUTSIDE_BAND
+    assert partition.order("ACME-1", "A4", BUY, 1, 5)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
 
 
 @pytest.mark.parametrize(
-    ("filled", "request_", "refusal", "order_position", "order_state"),
+    ("filled", "request_", "reject_reason", "order_position", "ord_status"),
     [
-        (0, ("A1", "A1", None, "BETA", SELL), Refusal.DUPLICATE_CL_ORD_ID, 5, 0),
-        (3, ("C1", "A1", None, "NONE", BUY), Refusal.ORDER_MISMATCH, 5, 1),
-        (0, ("C1", "A9", None, "NONE", BUY), Refusal.UNKNOWN_ORDER, None, None),
-        (0, ("C1", "A9", None, "BETA", BUY), Refusal.UNKNOWN_ORDER, None, None),
-        (0, ("C1", "A1", 99, "ALFA", BUY), Refusal.UNKNOWN_ORDER, None, None),
-        (0, ("C1", "A1", -1, "ALFA", BUY), Refusal.UNKNOWN_ORDER, None, None),
-        (3, ("C1", "A1", None, "BETA", BUY), Refusal.ORDER_MISMATCH, 5, 1),
-        (0, ("C1", "A9", 5, "ALFA", SELL), Refusal.ORDER_MISMATCH, 5, 0),
-        (10, ("C1", "A1", 5, "ALFA", SELL), Refusal.ORDER_MISMATCH, 5, 2),
-        (10, ("C1", "A1", 5, "ALFA", BUY), Refusal.ORDER_ENDED, 5, 2),
+        (0, ("A1", "A1", None, "BETA", SELL), RejectReason.DUPLICATE_CL_ORD_ID, 5, 0),
+        (3, ("C1", "A1", None, "NONE", BUY), RejectReason.ORDER_MISMATCH, 5, 1),
+        (0, ("C1", "A9", None, "NONE", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A9", None, "BETA", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A1", 99, "ALFA", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A1", -1, "ALFA", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (3, ("C1", "A1", None, "BETA", BUY), RejectReason.ORDER_MISMATCH, 5, 1),
+        (0, ("C1", "A9", 5, "ALFA", SELL), RejectReason.ORDER_MISMATCH, 5, 0),
+        (10, ("C1", "A1", 5, "ALFA", SELL), RejectReason.ORDER_MISMATCH, 5, 2),
+        (10, ("C1", "A1", 5, "ALFA", BUY), RejectReason.ORDER_ENDED, 5, 2),
     ],
 )
-def test_a_cancel_is_refused_for_the_first_reason_that_holds(
+def test_a_cancel_is_rejected_for_the_first_reason_that_holds(
     filled: int,
     request_: tuple[str, str, int | None, str, int],
-    refusal: Refusal,
+    reject_reason: RejectReason,
     order_position: int | None,
-    order_state: int | None,
+    ord_status: int | None,
 ) -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
@@ -375,11 +384,11 @@ def test_a_cancel_is_refused_for_the_first_reason_that_holds(
         partition.order("BOLT-1", "B1", SELL, filled, 990)
     cl_ord_id, orig_cl_ord_id, position, symbol, side = request_
     caused = partition.cancel("ACME-1", cl_ord_id, orig_cl_ord_id, side, order_position=position, symbol=symbol)
-    assert outcomes(caused) == ["CancelRefused"]
-    assert (caused[0].refusal, caused[0].order_position, caused[0].order_state) == (
-        refusal,
+    assert outcomes(caused) == ["CancelRejected"]
+    assert (caused[0].reject_reason, caused[0].order_position, caused[0].ord_status) == (
+        reject_reason,
         order_position,
-        order_state,
+        ord_status,
     )
     assert partition.book()[0] == ([("A1", 990, 10 - filled)] if filled < 10 else [])
 
@@ -389,13 +398,16 @@ def test_an_order_names_an_account_of_its_participant_or_any_while_there_is_none
     partition.put("refdata", account_added("HOUSE", "ACME"))
     partition.put("refdata", account_added("HOUSE", "BOLT"))  # too late: it is ACME's
     partition.restart()
-    refused = []
+    rejected = []
     for session in ("ACME-1", "BOLT-1"):
         for account in (None, "HOUSE", "DESK"):
             (told,) = partition.order(session, f"{session}-{account}", BUY, 1, 990, account=account)
-            if isinstance(told, OrderRefused):
-                refused.append((session, account, told.refusal))
-    assert refused == [("ACME-1", "DESK", Refusal.UNKNOWN_ACCOUNT), ("BOLT-1", "HOUSE", Refusal.UNKNOWN_ACCOUNT)]
+            if isinstance(told, OrderRejected):
+                rejected.append((session, account, told.reject_reason))
+    assert rejected == [
+        ("ACME-1", "DESK", RejectReason.UNKNOWN_ACCOUNT),
+        ("BOLT-1", "HOUSE", RejectReason.UNKNOWN_ACCOUNT),
+    ]
 
 
 def test_a_cancel_finds_its_order_by_position_whatever_orig_cl_ord_id_says() -> None:
@@ -411,8 +423,8 @@ def test_nobody_cancels_for_another_participant() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     for name, position in (("C1", None), ("C2", 5)):
-        (refused,) = partition.cancel("BOLT-1", name, "A1", BUY, order_position=position)
-        assert (refused.refusal, refused.order_position) == (Refusal.UNKNOWN_ORDER, None)
+        (rejected,) = partition.cancel("BOLT-1", name, "A1", BUY, order_position=position)
+        assert (rejected.reject_reason, rejected.order_position) == (RejectReason.UNKNOWN_ORDER, None)
 
 
 def test_a_duplicate_does_not_disturb_the_original() -> None:
@@ -422,61 +434,61 @@ def test_a_duplicate_does_not_disturb_the_original() -> None:
     partition.cancel("ACME-1", "A1", "A1", BUY)
     (canceled,) = partition.cancel("ACME-1", "C1", "A1", BUY)
     assert (canceled.order_position, canceled.quantity) == (5, 10)
-    (refused,) = partition.cancel("ACME-1", "C2", "A1", BUY, order_position=6)
-    assert refused.refusal == Refusal.UNKNOWN_ORDER, "a refused duplicate is no order"
+    (rejected,) = partition.cancel("ACME-1", "C2", "A1", BUY, order_position=6)
+    assert rejected.reject_reason == RejectReason.UNKNOWN_ORDER, "a rejected duplicate is no order"
 
 
-def test_ids_of_refused_orders_and_of_all_cancels_are_used_up() -> None:
+def test_ids_of_rejected_orders_and_of_all_cancels_are_used_up() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "R1", BUY, 10, None)
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.cancel("ACME-1", "F1", "A9", BUY)
     partition.cancel("ACME-1", "F2", "A1", BUY)
-    partition.put("orders/ACME/ACME-1", unacceptable_order(1, 2, "U1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, ""))
+    partition.put("orders/ACME/ACME-1", invalid_order(1, 2, "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, ""))
     partition.put(
-        "orders/ACME/ACME-1", unacceptable_cancel(1, 2, "U2", "A1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, "")
+        "orders/ACME/ACME-1", invalid_cancel(1, 2, "U2", "A1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "")
     )
     for used in ("R1", "A1", "F1", "F2", "U1", "U2"):
-        assert partition.order("ACME-2", used, BUY, 1, 990)[0].refusal == Refusal.DUPLICATE_CL_ORD_ID
-    assert partition.cancel("ACME-1", "F3", "R1", BUY)[0].refusal == Refusal.UNKNOWN_ORDER
-    assert partition.cancel("ACME-1", "F4", "F1", BUY)[0].refusal == Refusal.UNKNOWN_ORDER
+        assert partition.order("ACME-2", used, BUY, 1, 990)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
+    assert partition.cancel("ACME-1", "F3", "R1", BUY)[0].reject_reason == RejectReason.UNKNOWN_ORDER
+    assert partition.cancel("ACME-1", "F4", "F1", BUY)[0].reject_reason == RejectReason.UNKNOWN_ORDER
 
 
-def test_what_a_gateway_could_not_convert_is_refused_with_its_reason_after_the_id_is_judged() -> None:
+def test_what_a_gateway_could_not_convert_is_rejected_with_its_reason_after_the_id_is_judged() -> None:
     partition = SymbolPartition()
     stream = "orders/ACME/ACME-1"
-    order = unacceptable_order(3, 8, "U1", "HOUSE", "alfa", 0, Refusal.PRICE_OFF_TICK, "Price(44) 1.005")
+    order = invalid_order(3, 8, "U1", "HOUSE", "alfa", 0, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005")
     assert partition.put(stream, order) == [
-        OrderRefused(
-            Kind.ORDER_REFUSED, 5, 0, time_of(5), "ACME", "ACME-1", 3, 8, "U1", "HOUSE", "alfa", None, 0,
-            None, None, None, None, Refusal.PRICE_OFF_TICK, "Price(44) 1.005",
+        OrderRejected(
+            Kind.ORDER_REJECTED, 5, 0, time_of(5), "ACME", "ACME-1", 3, 8, "U1", "HOUSE", "alfa", None, 0,
+            None, None, None, None, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005",
         )
     ]  # fmt: skip
-    assert partition.put(stream, order)[0][-2:] == (Refusal.DUPLICATE_CL_ORD_ID, "")
+    assert partition.put(stream, order)[0][-2:] == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    cancel = unacceptable_cancel(3, 9, "U2", "", 7, "alfa", SELL, Refusal.UNKNOWN_SYMBOL, "Symbol(55) alfa")
+    cancel = invalid_cancel(3, 9, "U2", "", 7, "alfa", SELL, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa")
     assert partition.put(stream, cancel) == [
-        CancelRefused(
-            Kind.CANCEL_REFUSED, 8, 0, time_of(8), "ACME", "ACME-1", 3, 9, "U2", "", 7, 0, None, Refusal.UNKNOWN_SYMBOL,
+        CancelRejected(
+            Kind.CANCEL_REJECTED, 8, 0, time_of(8), "ACME", "ACME-1", 3, 9, "U2", "", 7, 0, None, RejectReason.UNKNOWN_SYMBOL,
             "Symbol(55) alfa",
         )
     ]  # fmt: skip
-    assert partition.put(stream, cancel)[0][-2:] == (Refusal.DUPLICATE_CL_ORD_ID, "")
+    assert partition.put(stream, cancel)[0][-2:] == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     assert partition.book()[0] == [("A1", 990, 10)]
 
 
-def test_an_unknown_participant_is_refused_first_and_leaves_no_trace() -> None:
+def test_an_unknown_participant_is_rejected_first_and_leaves_no_trace() -> None:
     partition = SymbolPartition()
     state = whole(partition.matcher.snapshot())
     stream = "orders/NOBODY/N-1"
     requests = [
         new_order(1, 2, "N1", None, "ZZ", BUY, 9, 9, 0, None),
-        unacceptable_order(1, 3, "N1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, "ZZ"),
+        invalid_order(1, 3, "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
         cancel_order(1, 4, "N1", "N1", None, "ZZ", BUY),
-        unacceptable_cancel(1, 5, "N1", "N1", None, "ZZ", BUY, Refusal.UNKNOWN_SYMBOL, "ZZ"),
+        invalid_cancel(1, 5, "N1", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
     ]
     for request in requests:
-        assert partition.put(stream, request)[0][-2:] == (Refusal.UNKNOWN_PARTICIPANT, "")
+        assert partition.put(stream, request)[0][-2:] == (RejectReason.UNKNOWN_PARTICIPANT, "")
     assert whole(partition.matcher.snapshot()) == state
     partition.put("refdata", participant_added("NOBODY", "user-2"))
     assert outcomes(partition.put(stream, new_order(1, 2, "N1", None, "ALFA", BUY, LIMIT, DAY, 1, 5))) == [
@@ -502,17 +514,17 @@ def test_a_live_order_is_never_forgotten() -> None:
     partition.order("ACME-1", "LIVE", BUY, 1, 990)
     for number in range(20):
         partition.order("ACME-1", f"R{number}", BUY, 1, None)
-    assert partition.order("ACME-1", "LIVE", BUY, 1, 990)[0].refusal == Refusal.DUPLICATE_CL_ORD_ID
+    assert partition.order("ACME-1", "LIVE", BUY, 1, 990)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
     assert outcomes(partition.cancel("ACME-1", "C1", "LIVE", BUY)) == ["OrderCanceled"]
 
 
-def test_a_refused_duplicate_pushes_no_id_out_of_memory() -> None:
+def test_a_rejected_duplicate_pushes_no_id_out_of_memory() -> None:
     partition = SymbolPartition(remembered_orders=2)
     live = [f"LIVE{number}" for number in range(6)]
     for name in live:
         partition.order("ACME-1", name, BUY, 1, 990)
-    refusals = [partition.order("ACME-1", name, BUY, 1, None)[0].refusal for name in ("R1", *live, "R1")]
-    assert refusals == [Refusal.PRICE_MISSING] + [Refusal.DUPLICATE_CL_ORD_ID] * 7
+    rejections = [partition.order("ACME-1", name, BUY, 1, None)[0].reject_reason for name in ("R1", *live, "R1")]
+    assert rejections == [RejectReason.PRICE_MISSING] + [RejectReason.DUPLICATE_CL_ORD_ID] * 7
 
 
 def test_the_limit_is_what_was_set_last_and_100_000_before() -> None:
@@ -540,12 +552,12 @@ def test_the_limit_is_what_was_set_last_and_100_000_before() -> None:
         ("orders/ACME/ACME-1/2", b""),
     ],
 )
-def test_what_no_gateway_writes_is_refused_as_input(stream: str, payload: bytes) -> None:
+def test_what_no_gateway_writes_is_rejected_as_input(stream: str, payload: bytes) -> None:
     partition = SymbolPartition()
     (draft,) = partition.put_bytes(stream, payload)
     assert draft.partition == "sym-1"
-    assert tape_record(draft.payload) == InputRefused(
-        Kind.INPUT_REFUSED, 5, 0, time_of(5), stream, "not a record that a writer of this stream makes"
+    assert tape_record(draft.payload) == InputRejected(
+        Kind.INPUT_REJECTED, 5, 0, time_of(5), stream, "not a record that a writer of this stream makes"
     )
 
 
@@ -591,7 +603,7 @@ def test_the_matcher_reads_all_but_its_tape_the_stream_names_and_projections() -
     assert [stream for stream in streams if not matcher.reads(stream)] == ["tape", "streams", "projection/sym-1/alfa"]
 
 
-def test_a_snapshot_of_another_format_is_refused() -> None:
+def test_a_snapshot_of_another_format_is_rejected() -> None:
     with pytest.raises(ValueError, match="format 99"):
         Matcher("sym-1").restore({"state": b"\x91\x63"})
 

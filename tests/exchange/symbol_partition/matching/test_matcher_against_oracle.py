@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.trade_tape import OrderCanceled
 from exchange.symbol_partition.book import order_book
 from exchange.symbol_partition.matching import connection_tracker
@@ -29,7 +29,7 @@ PROGRAM = 400
 
 
 class Comparison:
-    """A matcher and its slow twin on one sequence."""
+    """A matcher and its slow replica on one sequence."""
 
     def __init__(self, choice: random.Random) -> None:
         self.choice = choice
@@ -97,8 +97,8 @@ def test_long_programs_say_what_the_oracle_says(monkeypatch: pytest.MonkeyPatch)
         kinds |= comparison.kinds
         reasons |= comparison.reasons
     everything = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED}
-    assert kinds == everything - {Kind.INPUT_REFUSED}
-    assert reasons == set(EndReason)
+    assert kinds == everything - {Kind.INPUT_REJECTED}
+    assert reasons == set(CancelReason)
 
 
 @given(st.randoms(use_true_random=False), st.integers(0, 50))

@@ -95,10 +95,10 @@ def test_an_answer_goes_the_way_of_its_request_and_not_of_the_order() -> None:
         (Kind.STATUS_UNKNOWN, FIRM)
     ]
     assert partition.ask("ACME-1", cancel_order, "C1", "X", None, "ALFA", BUY, route=FIRM) == [
-        (Kind.CANCEL_REFUSED, FIRM)
+        (Kind.CANCEL_REJECTED, FIRM)
     ]
-    assert partition.replace_it("ACME-1", "R1", "X", 5, FIRM) == [(Kind.REPLACE_REFUSED, FIRM)]
-    assert partition.enter("ACME-1", "A1", BUY, 10, FIRM) == [(Kind.ORDER_REFUSED, FIRM)]
+    assert partition.replace_it("ACME-1", "R1", "X", 5, FIRM) == [(Kind.REPLACE_REJECTED, FIRM)]
+    assert partition.enter("ACME-1", "A1", BUY, 10, FIRM) == [(Kind.ORDER_REJECTED, FIRM)]
     assert partition.ask("ACME-1", cancel_order, "C2", *about, route=FIRM) == [(Kind.ORDER_CANCELED, FIRM)]
 
 
@@ -117,10 +117,10 @@ def test_a_list_goes_the_way_of_its_request_and_orders_that_are_canceled_each_it
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
     partition.enter("ACME-1", "A2", BUY, 10)
     assert partition.ask("ACME-1", mass_status_request, "Q1", *ALL, route=FIRM) == [
-        (Kind.ORDER_LISTED, FIRM), (Kind.ORDER_LISTED, FIRM), (Kind.MASS_STATUS_TOLD, FIRM),
+        (Kind.ORDER_LISTED, FIRM), (Kind.ORDER_LISTED, FIRM), (Kind.MASS_STATUS_REPORTED, FIRM),
     ]  # fmt: skip
     assert partition.ask("ACME-1", mass_status_request, "Q2", *ALL) == [
-        (Kind.ORDER_LISTED, NONE), (Kind.ORDER_LISTED, NONE), (Kind.MASS_STATUS_TOLD, NONE),
+        (Kind.ORDER_LISTED, NONE), (Kind.ORDER_LISTED, NONE), (Kind.MASS_STATUS_REPORTED, NONE),
     ]  # fmt: skip
     assert partition.ask("ACME-1", mass_cancel, "M1", *ALL, route=FIRM) == [
         (Kind.ORDER_CANCELED, DESK), (Kind.ORDER_CANCELED, NONE), (Kind.MASS_CANCELED, FIRM),
@@ -145,8 +145,8 @@ def test_what_is_sent_again_and_what_is_quarantined_keep_their_way() -> None:
     payload = with_route(encode(sent_again(None, "ALFA", None, 2, 0, True, tuple(order))), DESK)
     (accepted,) = partition.put_bytes("orders/ACME/ACME-1", payload)
     assert _ways_of(decode(accepted.payload)) == (Kind.ORDER_ACCEPTED, DESK)
-    ((_, refusal),) = partition.matcher.refuse_unread(6, "orders/ACME/ACME-1", 1, 0, 0, payload)
-    assert _ways_of(decode(refusal)) == (Kind.ORDER_REFUSED, DESK)
+    ((_, reject_reason),) = partition.matcher.reject_quarantined(6, "orders/ACME/ACME-1", 1, 0, 0, payload)
+    assert _ways_of(decode(reject_reason)) == (Kind.ORDER_REJECTED, DESK)
 
 
 def test_a_matcher_forgets_the_ways_of_orders_that_have_ended() -> None:

@@ -2,7 +2,7 @@
 
 The member is ACME, who buys; BOLT sells. Inputs: D (new), F (cancel), G (replace) and H (status) with the ClOrdID, then
 the one it names; quantities; prices behind @. Reports: ExecType(150), OrdStatus(39), ClOrdID(11), OrigClOrdID(41),
-OrderQty(38), CumQty(14), LeavesQty(151), and for a trade LastQty(32) and LastPx(31). A refusal has the 39, 11 and 41 of
+OrderQty(38), CumQty(14), LeavesQty(151), and for a trade LastQty(32) and LastPx(31). A rejection has the 39, 11 and 41 of
 its answer and the reason.
 """
 
@@ -11,17 +11,17 @@ from typing import Any
 import pytest
 
 from exchange.records.trading.reference_data import day_end_set
-from exchange.records.trading.reject_reasons import Refusal
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
-    CancelRefused,
+    CancelRejected,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
-    OrderRefused,
+    OrderRejected,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
-    ReplaceRefused,
+    ReplaceRejected,
     StatusUnknown,
     Trade,
 )
@@ -52,17 +52,17 @@ MATRICES = {
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         F C1 A1               | 4 4 C1 A1 10 4 0
-        F C2 A1               | refused 4 C2 A1 ORDER_ENDED
+        F C2 A1               | rejected 4 C2 A1 ORDER_ENDED
     """,
     "a cancel that comes after the last fill": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 10 @100          | F 2 A1 - 10 10 0 10@100
-        F C1 A1               | refused 2 C1 A1 ORDER_ENDED
+        F C1 A1               | rejected 2 C1 A1 ORDER_ENDED
     """,
     "a cancel of what never was": """
-        F C1 A1               | refused - C1 A1 UNKNOWN_ORDER
+        F C1 A1               | rejected - C1 A1 UNKNOWN_ORDER
         D C1 10 @100          | 8 C1 DUPLICATE_CL_ORD_ID
-        F C2 C1               | refused - C2 C1 UNKNOWN_ORDER
+        F C2 C1               | rejected - C2 C1 UNKNOWN_ORDER
     """,
     "more, before any fill": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
@@ -78,7 +78,7 @@ MATRICES = {
     "more, after the last fill: an order is not opened again": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 10 @100          | F 2 A1 - 10 10 0 10@100
-        G A2 A1 12 @100       | refused 2 A2 A1 ORDER_ENDED
+        G A2 A1 12 @100       | rejected 2 A2 A1 ORDER_ENDED
         H A1                  | I 2 A1 - 10 10 0
     """,
     "less, after a part": """
@@ -91,7 +91,7 @@ MATRICES = {
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         G A2 A1 4 @100        | 5 2 A2 A1 4 4 0 kept
-        F C1 A2               | refused 2 C1 A2 ORDER_ENDED
+        F C1 A2               | rejected 2 C1 A2 ORDER_ENDED
         sell 1 @100           |
     """,
     "less than what has traded, which no fill is taken back for": """
@@ -118,22 +118,22 @@ MATRICES = {
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         G A2 A1 10 @101       | 5 1 A2 A1 10 4 6 lost
                               | F 2 A2 - 10 10 0 6@101
-        F C1 A1               | refused 2 C1 A1 ORDER_ENDED
+        F C1 A1               | rejected 2 C1 A1 ORDER_ENDED
     """,
     "two replacements under way: the second names an id that is no longer the order's": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         G A2 A1 12 @100       | 5 0 A2 A1 12 0 12 lost
-        G A3 A1 13 @100       | refused 0 A3 A1 SUPERSEDED_CL_ORD_ID
-        F C1 A1               | refused 0 C1 A1 SUPERSEDED_CL_ORD_ID
+        G A3 A1 13 @100       | rejected 0 A3 A1 SUPERSEDED_CL_ORD_ID
+        F C1 A1               | rejected 0 C1 A1 SUPERSEDED_CL_ORD_ID
         G A4 A2 13 @100       | 5 0 A4 A2 13 0 13 lost
         H A1                  | I 0 A4 - 13 0 13
         F C2 A4               | 4 4 C2 A4 13 0 0
     """,
-    "a refused replacement changes neither the terms nor the id": """
+    "a rejected replacement changes neither the terms nor the id": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
-        G A2 A1 12 @0         | refused 0 A2 A1 PRICE_MALFORMED
-        G A1 A1 12 @100       | refused 0 A1 A1 DUPLICATE_CL_ORD_ID
-        G A3 A1 12 @100 ioc   | refused 0 A3 A1 UNSUPPORTED_TIME_IN_FORCE
+        G A2 A1 12 @0         | rejected 0 A2 A1 PRICE_MALFORMED
+        G A1 A1 12 @100       | rejected 0 A1 A1 DUPLICATE_CL_ORD_ID
+        G A3 A1 12 @100 ioc   | rejected 0 A3 A1 UNSUPPORTED_TIME_IN_FORCE
         sell 1 @100           | F 1 A1 - 10 1 9 1@100
         G A4 A1 9 @100        | 5 1 A4 A1 9 1 8 kept
     """,
@@ -181,14 +181,14 @@ MATRICES = {
                               | C C A6 - 10 0 0
                               | D 0 A5 - 10 0 10
                               | D 0 A4 - 10 0 10
-        F C1 A1               | refused C C1 A1 ORDER_ENDED
+        F C1 A1               | rejected C C1 A1 ORDER_ENDED
         H A5                  | I 0 A5 - 10 0 10
     """,
     "a second use of an id, while the order lives and after": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         D A1 5 @101           | 8 A1 DUPLICATE_CL_ORD_ID
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
-        F A1 A1               | refused 1 A1 A1 DUPLICATE_CL_ORD_ID
+        F A1 A1               | rejected 1 A1 A1 DUPLICATE_CL_ORD_ID
         F C1 A1               | 4 4 C1 A1 10 4 0
         D A1 5 @101           | 8 A1 DUPLICATE_CL_ORD_ID
         D C1 5 @101           | 8 C1 DUPLICATE_CL_ORD_ID
@@ -200,8 +200,8 @@ MATRICES = {
         halt                  |
         D A3 10 @102          | 8 A3 INSTRUMENT_HALTED
         D A4 10 market        | 8 A4 INSTRUMENT_HALTED
-        G A5 A1 10 @102       | refused 0 A5 A1 INSTRUMENT_HALTED
-        G A6 A1 11 @100       | refused 0 A6 A1 INSTRUMENT_HALTED
+        G A5 A1 10 @102       | rejected 0 A5 A1 INSTRUMENT_HALTED
+        G A6 A1 11 @100       | rejected 0 A6 A1 INSTRUMENT_HALTED
         G A7 A1 9 @100        | 5 0 A7 A1 9 0 9 kept
         F C1 A7               | 4 4 C1 A7 9 0 0
         H A2                  | I 0 A2 - 10 0 10
@@ -281,15 +281,15 @@ def reports(record: Any) -> list[str]:
             state = int(record.cumulative > 0)
             return [f"D {state} {record.cl_ord_id} - {record.quantity} {record.cumulative} {record.leaves}"]
         case OrderStatus(participant="ACME"):
-            state = STATES[record.order_state]
+            state = STATES[record.ord_status]
             return [f"I {state} {record.cl_ord_id} - {record.quantity} {record.cumulative} {record.leaves}"]
         case StatusUnknown(participant="ACME"):
-            return [f"I 8 {record.cl_ord_id} {Refusal(record.refusal).name}"]
-        case OrderRefused(participant="ACME"):
-            return [f"8 {record.cl_ord_id} {Refusal(record.refusal).name}"]
-        case CancelRefused(participant="ACME") | ReplaceRefused(participant="ACME"):
+            return [f"I 8 {record.cl_ord_id} {RejectReason(record.reject_reason).name}"]
+        case OrderRejected(participant="ACME"):
+            return [f"8 {record.cl_ord_id} {RejectReason(record.reject_reason).name}"]
+        case CancelRejected(participant="ACME") | ReplaceRejected(participant="ACME"):
             names = f"{record.cl_ord_id} {record.orig_cl_ord_id}"
-            return [f"refused {STATES[record.order_state]} {names} {Refusal(record.refusal).name}"]
+            return [f"rejected {STATES[record.ord_status]} {names} {RejectReason(record.reject_reason).name}"]
     return []
 
 

@@ -4,16 +4,16 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.connection_state import disconnect_completed, session_gone, session_present
+from exchange.records.trading.connection_state import disconnect_completed, session_connected, session_disconnected
 from exchange.records.trading.order_entry import (
+    invalid_order,
+    invalid_replace,
     new_order,
     replace_order,
     sent_again,
-    unacceptable_order,
-    unacceptable_replace,
 )
-from exchange.records.trading.reject_reasons import REFUSED_AT_THE_GATE, Refusal
-from exchange.records.trading.trade_tape import OrderRefused, OrderStatus
+from exchange.records.trading.reject_reasons import REJECTED_AT_THE_GATE, RejectReason
+from exchange.records.trading.trade_tape import OrderRejected, OrderStatus
 from tests.exchange.symbol_partition.tape import BUY, DAY, EPOCH, LIMIT, SELL, SymbolPartition, outcomes
 
 SECOND = 1_000_000_000
@@ -47,14 +47,14 @@ class Resending(SymbolPartition):
         return replace_order(EPOCH, self.next_position, cl_ord_id, "A1", None, None, "ALFA", BUY, LIMIT, None, 10, 985)
 
 
-def refusals(records: list[Any]) -> list[Refusal]:
-    return [Refusal(record.refusal) for record in records]
+def rejections(records: list[Any]) -> list[RejectReason]:
+    return [RejectReason(record.reject_reason) for record in records]
 
 
-def test_a_request_that_comes_again_too_late_is_refused_and_a_younger_one_is_done() -> None:
+def test_a_request_that_comes_again_too_late_is_rejected_and_a_younger_one_is_done() -> None:
     partition = Resending()
     for make in (partition.an_order, partition.a_replacement):
-        assert refusals(partition.again(make("X1" + make.__name__), 30 * SECOND + 1)) == [Refusal.STALE_ORDER]
+        assert rejections(partition.again(make("X1" + make.__name__), 30 * SECOND + 1)) == [RejectReason.STALE_ORDER]
     assert partition.book() == ([("A1", 990, 10)], [])
     assert outcomes(partition.again(partition.an_order("A2"), 30 * SECOND)) == ["OrderAccepted"]
     assert outcomes(partition.again(partition.a_replacement("A3"), 30 * SECOND)) == ["OrderReplaced"]
@@ -64,18 +64,18 @@ def test_a_request_that_comes_again_too_late_is_refused_and_a_younger_one_is_don
 @pytest.mark.parametrize(("ahead", "behind"), [(0, 0), (5 * SECOND, 0), (0, 1)])
 def test_what_was_sent_before_a_cancel_on_disconnect_does_not_come_alive_behind_it(ahead: int, behind: int) -> None:
     partition = Resending()
-    partition.put("orders/ACME/ACME-1", session_present(EPOCH, 4, 1, "gateway-1", 1, True, 0))
-    partition.put("orders/ACME/ACME-1", session_gone(EPOCH, 4, 1, True))
+    partition.put("orders/ACME/ACME-1", session_connected(EPOCH, 4, 1, "gateway-1", 1, True, 0))
+    partition.put("orders/ACME/ACME-1", session_disconnected(EPOCH, 4, 1, True))
     canceled_at = partition.now
-    assert outcomes(partition.tick()) == ["OrderCanceled", "PresenceTold"]
+    assert outcomes(partition.tick()) == ["OrderCanceled", "ConnectionStateReported"]
     partition.restart()
     partition.passed += SECOND
 
     def since_cancel() -> int:
         return partition.now - canceled_at
 
-    assert refusals(partition.again(partition.an_order("X1"), since_cancel() + behind, ahead=ahead)) == [
-        Refusal.STALE_ORDER
+    assert rejections(partition.again(partition.an_order("X1"), since_cancel() + behind, ahead=ahead)) == [
+        RejectReason.STALE_ORDER
     ]
     later = partition.again(partition.an_order("A2"), since_cancel() - 1, ahead=ahead)
     other = partition.put("orders/ACME/ACME-2", sent_again(None, "ALFA", 1, 2, 0, False, partition.an_order("A3")))
@@ -85,15 +85,15 @@ def test_what_was_sent_before_a_cancel_on_disconnect_does_not_come_alive_behind_
 
 def test_a_cancel_that_reaches_a_partition_late_concerns_nothing_that_was_sent_since_it_was_asked_for() -> None:
     partition = Resending()
-    partition.put("orders/ACME/ACME-1", session_present(EPOCH, 4, 2, "gateway-1", 1, True, 0))
+    partition.put("orders/ACME/ACME-1", session_connected(EPOCH, 4, 2, "gateway-1", 1, True, 0))
     partition.delay = 60 * SECOND
     asked_for_at = partition.now - partition.delay
     completed = partition.put("orders/ACME/ACME-1", disconnect_completed(EPOCH, 4, 1, False))
-    assert outcomes(completed) == ["OrderCanceled", "PresenceTold"]
+    assert outcomes(completed) == ["OrderCanceled", "ConnectionStateReported"]
     partition.restart()
     later = partition.again(partition.an_order("A2"), partition.now - asked_for_at - 1, stale_after=0)
     before = partition.again(partition.an_order("A3"), partition.now - asked_for_at, stale_after=0)
-    assert (outcomes(later), refusals(before)) == (["OrderAccepted"], [Refusal.STALE_ORDER])
+    assert (outcomes(later), rejections(before)) == (["OrderAccepted"], [RejectReason.STALE_ORDER])
 
 
 def test_an_order_that_may_be_known_is_told_of_if_it_is_and_else_entered() -> None:
@@ -101,10 +101,10 @@ def test_an_order_that_may_be_known_is_told_of_if_it_is_and_else_entered() -> No
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     (status,) = partition.again(partition.an_order("A1", 990), 99 * SECOND, may_be_known=True)
     assert isinstance(status, OrderStatus)
-    assert (status.cl_ord_id, status.order_state, status.cumulative, status.leaves) == ("A1", 1, 4, 6)
+    assert (status.cl_ord_id, status.ord_status, status.cumulative, status.leaves) == ("A1", 1, 4, 6)
     assert (status.session_epoch, status.msg_seq_num, status.request_id) == (EPOCH, partition.next_position - 1, None)
     assert outcomes(partition.again(partition.an_order("A2"), None, may_be_known=True)) == ["OrderAccepted"]
-    assert refusals(partition.again(partition.an_order("A1"))) == [Refusal.DUPLICATE_CL_ORD_ID]
+    assert rejections(partition.again(partition.an_order("A1"))) == [RejectReason.DUPLICATE_CL_ORD_ID]
     assert partition.book()[0] == [("A1", 990, 6), ("A2", 980, 10)]
 
 
@@ -113,27 +113,27 @@ def test_an_id_that_was_used_for_no_order_is_a_duplicate_also_when_it_may_be_kno
     partition.order("ACME-1", "X1", BUY, 0, 990)
     partition.cancel("ACME-1", "X2", "ELSE", BUY)
     for cl_ord_id in ("X1", "X2"):
-        (refused,) = partition.again(partition.an_order(cl_ord_id), 99 * SECOND, may_be_known=True)
-        assert isinstance(refused, OrderRefused)
-        assert (refused.cl_ord_id, refused.refusal) == (cl_ord_id, Refusal.DUPLICATE_CL_ORD_ID)
+        (rejected,) = partition.again(partition.an_order(cl_ord_id), 99 * SECOND, may_be_known=True)
+        assert isinstance(rejected, OrderRejected)
+        assert (rejected.cl_ord_id, rejected.reject_reason) == (cl_ord_id, RejectReason.DUPLICATE_CL_ORD_ID)
     assert partition.book() == ([("A1", 990, 10)], [])
 
 
-@pytest.mark.parametrize("refusal", sorted(REFUSED_AT_THE_GATE))
-def test_what_is_not_let_through_is_told_of_if_it_is_known_and_else_uses_no_id(refusal: Refusal) -> None:
+@pytest.mark.parametrize("reject_reason", sorted(REJECTED_AT_THE_GATE))
+def test_what_is_not_let_through_is_told_of_if_it_is_known_and_else_uses_no_id(reject_reason: RejectReason) -> None:
     partition = Resending()
     partition.order("ACME-1", "X1", BUY, 0, 990)
 
     def held_back(cl_ord_id: str) -> Any:
-        return unacceptable_order(EPOCH, partition.next_position, cl_ord_id, None, "ALFA", BUY, refusal, "")
+        return invalid_order(EPOCH, partition.next_position, cl_ord_id, None, "ALFA", BUY, reject_reason, "")
 
     (status,) = partition.again(held_back("A1"), 99 * SECOND, may_be_known=True)
     assert isinstance(status, OrderStatus)
-    assert (status.cl_ord_id, status.order_state, status.leaves) == ("A1", 0, 10)
+    assert (status.cl_ord_id, status.ord_status, status.leaves) == ("A1", 0, 10)
     for cl_ord_id, may_be_known in (("A1", False), ("X1", True), ("A2", True), ("A2", False)):
-        assert refusals(partition.again(held_back(cl_ord_id), 99 * SECOND, may_be_known)) == [refusal]
-    replacement = unacceptable_replace(EPOCH, partition.next_position, "A2", "A1", None, "ALFA", BUY, refusal, "")
-    assert refusals(partition.again(replacement, 99 * SECOND)) == [refusal]
+        assert rejections(partition.again(held_back(cl_ord_id), 99 * SECOND, may_be_known)) == [reject_reason]
+    replacement = invalid_replace(EPOCH, partition.next_position, "A2", "A1", None, "ALFA", BUY, reject_reason, "")
+    assert rejections(partition.again(replacement, 99 * SECOND)) == [reject_reason]
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]
 
 
@@ -152,7 +152,7 @@ def test_what_is_not_let_through_is_told_of_if_it_is_known_and_else_uses_no_id(r
         {"request": (10, 1, 2, "A9", None, "ALFA", BUY, LIMIT, DAY, 10)},
     ],
 )
-def test_what_no_gateway_writes_is_refused_as_such(changes: dict[str, Any]) -> None:
+def test_what_no_gateway_writes_is_rejected_as_such(changes: dict[str, Any]) -> None:
     partition = Resending()
     record = sent_again(None, "ALFA", 1, 2, 0, False, tuple(partition.an_order("A9")))._replace(**changes)
-    assert outcomes(partition.put("orders/ACME/ACME-1", record)) == ["InputRefused"]
+    assert outcomes(partition.put("orders/ACME/ACME-1", record)) == ["InputRejected"]

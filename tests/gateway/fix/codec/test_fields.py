@@ -1,4 +1,4 @@
-"""Fields: what is ambiguous is refused by its reason, and numbers and times have one grammar."""
+"""Fields: what is ambiguous is rejected by its reason, and numbers and times have one grammar."""
 
 from fractions import Fraction
 
@@ -34,7 +34,7 @@ def fields(body: str) -> dict[str, str] | tuple[int | None, str, dict[str, str]]
 
 
 def reason_of(fault: FieldFault) -> int | None:
-    return None if fault.refusal is None else fault.refusal.reason
+    return None if fault.reject_reason is None else fault.reject_reason.reason
 
 
 def test_a_plain_message_is_its_fields_in_order() -> None:
@@ -69,7 +69,7 @@ def test_a_plain_message_is_its_fields_in_order() -> None:
         ("35=D|01234567890=1|34=2|", (0, "", {"35": "D", "34": "2"})),
     ],
 )
-def test_what_is_ambiguous_is_refused_and_reading_goes_on(
+def test_what_is_ambiguous_is_rejected_and_reading_goes_on(
     body: str, fault: tuple[int | None, str, dict[str, str]]
 ) -> None:
     assert fields(body) == fault
@@ -103,7 +103,7 @@ def test_data_fields_are_taken_by_length_and_never_looked_into() -> None:
         ("35=A|34=2|95=3|96=ab|35=8|", (6, "95", {"35": "A", "34": "2", "95": "3", "96": "ab"})),
     ],
 )
-def test_a_length_that_does_not_fit_its_data_is_refused(
+def test_a_length_that_does_not_fit_its_data_is_rejected(
     body: str, fault: tuple[int | None, str, dict[str, str]]
 ) -> None:
     assert fields(body) == fault
@@ -130,7 +130,7 @@ def test_the_entries_of_a_group_are_checked_by_count_and_order_and_stand_behind_
         ("35=D|453=1|448=A|802=1|38=10|", 16, "802"),
     ],
 )
-def test_a_group_that_differs_from_its_count_is_refused(body: str, reason: int, tag: str) -> None:
+def test_a_group_that_differs_from_its_count_is_rejected(body: str, reason: int, tag: str) -> None:
     parsed = split_fields(soh(body))
     assert isinstance(parsed, FieldFault)
     assert (reason_of(parsed), text(parsed.tag)) == (reason, tag)

@@ -189,7 +189,7 @@ def test_any_bytes_in_any_pieces_give_the_same_frames_and_never_an_exception(par
 
 
 class _SlowFraming(Framing):
-    """Without the quick path: the obvious twin."""
+    """Without the quick path: the obvious replica."""
 
     def next_frame(self) -> bytes | OtherBeginString | None:
         if self._later_bytes and not self._join():

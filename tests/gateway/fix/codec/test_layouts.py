@@ -1,6 +1,6 @@
 """Law: a learned layout changes how fast a message is read, never what it says.
 
-One session learns layouts, its twin never does; both get the same bytes, sound and spoilt.
+One session learns layouts, its replica never does; both get the same bytes, sound and spoilt.
 """
 
 import pytest

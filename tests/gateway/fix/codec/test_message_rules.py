@@ -13,7 +13,7 @@ LONGEST = 65_536
 
 
 @pytest.mark.parametrize("unit", [b"1", b"1 ", b"0", b"A ", b"A"])
-def test_a_value_that_is_wrong_at_its_end_is_refused_in_one_pass(unit: bytes) -> None:
+def test_a_value_that_is_wrong_at_its_end_is_rejected_in_one_pass(unit: bytes) -> None:
     text = unit * (LONGEST // len(unit)) + b"!"
     for tag in sorted(data_types().keys() | values().keys()):
         pattern = value_pattern(b"%d" % tag)

@@ -5,7 +5,7 @@ from importlib.resources import as_file, files
 import pytest
 import quickfix
 
-from gateway.fix.codec.messages import ApplicationMessage, UnusualOrder
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.codec.order_tags import TAG_NAMES, application_message, term_not_offered
 
 HARMLESS = "1=H|11=A1|15=EUR|18=5 1|21=1|38=10|40=2|43=N|44=9.90|47=A|58=x|60=now|81=0|97=N|100=XX|207=XX|423=2|453=1|"
@@ -33,7 +33,7 @@ def test_an_order_with_a_term_that_is_not_offered_is_told_from_others_by_it(body
     fields = fields_of(HARMLESS) | fields_of(body)
     assert term_not_offered(b"D", fields) == term
     for msg_type in (b"D", b"G"):
-        expected = ApplicationMessage if term is None else UnusualOrder
+        expected = ApplicationMessage if term is None else SlowPathRequest
         made = application_message(7, msg_type, fields, 2)
         assert (type(made), made) == (expected, (7, msg_type, fields, 2))
     assert type(application_message(7, b"F", fields, 2)) is ApplicationMessage, "a cancel is always taken"
@@ -41,7 +41,7 @@ def test_an_order_with_a_term_that_is_not_offered_is_told_from_others_by_it(body
 
 @pytest.mark.parametrize("flag", ["43=Y|", "97=Y|"])
 def test_so_is_one_that_comes_again(flag: str) -> None:
-    assert type(application_message(7, b"D", fields_of(HARMLESS) | fields_of(flag), 2)) is UnusualOrder
+    assert type(application_message(7, b"D", fields_of(HARMLESS) | fields_of(flag), 2)) is SlowPathRequest
 
 
 def test_ignored_tags_exempt_neither_instructions_nor_tags_that_the_venue_reads() -> None:
@@ -49,7 +49,7 @@ def test_ignored_tags_exempt_neither_instructions_nor_tags_that_the_venue_reads(
     fields = fields_of(HARMLESS + "200=202612|8000=x|")
     assert type(application_message(7, b"D", fields, 2, ignored)) is ApplicationMessage
     order = application_message(7, b"D", fields | {b"2362": b"K"}, 2, ignored)
-    assert (type(order), order.fields) == (UnusualOrder, fields_of(HARMLESS + "2362=K|"))
+    assert (type(order), order.fields) == (SlowPathRequest, fields_of(HARMLESS + "2362=K|"))
 
 
 def test_terms_have_the_names_of_the_standard() -> None:

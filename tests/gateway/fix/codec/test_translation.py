@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 import quickfix
 
-from exchange.records.trading.cancel_reasons import EndReason
+from exchange.records.trading.cancel_reasons import CancelReason
 from gateway.fix.codec.outbound_frames import FrameParts
 from gateway.fix.codec.translation import translation_to
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
-from gateway.fix.dictionary.wire_format import OURS, Rendering, rendering_of
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, rendering_of
 from gateway.messages.execution_report import render
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import soh, text
@@ -20,7 +20,7 @@ from tests.gateway.messages.test_execution_report import (
     CANCELED,
     FILL,
     LAST_FILL,
-    REFUSED,
+    REJECTED,
     REPLACED,
     REPORTS,
     RESTATED,
@@ -56,8 +56,8 @@ def check(version: Version, msg_type: bytes, body: bytes) -> None:
 
 
 def test_the_venue_s_own_messages_need_no_translation() -> None:
-    assert translation_to(OURS) is None
-    assert translation_to(Rendering("FIX.4.4", "strict", 3)) is not None
+    assert translation_to(CANONICAL) is None
+    assert translation_to(WireFormat("FIX.4.4", "strict", 3)) is not None
 
 
 @pytest.mark.parametrize("version", OTHERS)
@@ -78,9 +78,9 @@ OF_4_2 = [
     (LAST_FILL, f"17=sym-1-57-1|150=2|39=2|11=A1|{TERMS}32=6|31=9.90|151=0|14=10|6=9.9|{AT}20=0|"),
     (CANCELED, f"17=sym-1-60-0|150=4|39=4|11=C1|41=A1|{TERMS}151=0|14=4|6=9.8925|{AT}20=0|"),
     (REPLACED, f"17=sym-1-60-0|150=5|39=1|11=C1|41=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=0|"),
-    (REFUSED, f"17=sym-1-41-0|150=8|39=8|103=0|11=A1|55=ABC|54=1|151=0|14=0|6=0|{AT}"
+    (REJECTED, f"17=sym-1-41-0|150=8|39=8|103=0|11=A1|55=ABC|54=1|151=0|14=0|6=0|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|20=0|"),
-    (UNASKED._replace(reason=EndReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
+    (UNASKED._replace(reason=CancelReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
      "58=OPERATOR: canceled by the operator of the venue|20=0|"),
     (RESTATED, f"17=sym-1-60-4|150=D|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}378=1|20=0|"),
     (STATUS, f"17=0|150=1|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=3|"),
@@ -103,8 +103,8 @@ def test_the_extended_dialect_says_who_took_and_names_the_trade_as_fix_5_does() 
 
 def test_only_an_unsupported_type_is_answered_with_the_application_version() -> None:
     """As the public acceptance cases of FIX 5.0 SP2 want it."""
-    refused = soh("45=2|372=8|380=3|58=x|")
-    assert translated(Version.FIX_5_0_SP2, b"j", refused) == (b"j", refused)
+    rejected = soh("45=2|372=8|380=3|58=x|")
+    assert translated(Version.FIX_5_0_SP2, b"j", rejected) == (b"j", rejected)
     throttled = soh("45=2|372=D|379=A1|380=0|58=x|")
     assert translated(Version.FIX_5_0_SP2, b"j", throttled) == (b"j", throttled)
 

@@ -1,11 +1,11 @@
 """What came early, and one question about what is missing."""
 
 from gateway.fix.codec.fields import FieldFault
-from gateway.fix.session.inbound_gap import InboundGap, ParkedMessage
+from gateway.fix.session.inbound_gap import InboundGap, QueuedMessage
 
 
-def message(number: int) -> ParkedMessage:
-    return ParkedMessage({b"34": b"%d" % number}, served=False)
+def message(number: int) -> QueuedMessage:
+    return QueuedMessage({b"34": b"%d" % number}, served=False)
 
 
 def test_without_a_gap_there_is_nothing_to_ask() -> None:
@@ -73,6 +73,6 @@ def test_bytes_beyond_the_limit_are_dropped_until_others_have_been_taken() -> No
     assert (gap.take(4), gap.take(6)) == (message(4), None)
     gap.park(7, message(7))
     gap.jumped(6)
-    gap.park(8, ParkedMessage(FieldFault(None, b"", "", {b"34": b"8"}), served=False))
+    gap.park(8, QueuedMessage(FieldFault(None, b"", "", {b"34": b"8"}), served=False))
     gap.park(9, message(9))
     assert [gap.take(number) is None for number in (5, 7, 8, 9)] == [True, False, False, True]

@@ -7,7 +7,7 @@ from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES
 from gateway.fix.dictionary.version import Version
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRefusal
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import (
     ExpectedNumberMoved,
     LoggedOn,
@@ -19,7 +19,7 @@ from gateway.fix.session.events import (
 )
 from gateway.fix.session.memory_session import Reference
 from gateway.fix.session.session import Numbers, Session, UnidentifiedConnection
-from gateway.fix.session.transitions import IllegalOccurrenceError
+from gateway.fix.session.transitions import IllegalTriggerError
 from tests.gateway.fix.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text
 
 REPORT = soh("37=sym-1-7|17=sym-1-7-0|150=0|39=0|")
@@ -75,7 +75,7 @@ def test_a_session_without_a_history_begins_at_1_with_or_without_a_reset() -> No
         assert venue.numbers() == (2, 2)
 
 
-def test_a_logon_refused_for_its_password_changes_nothing_and_says_nothing_to_who_lacks_reports(venue: Venue) -> None:
+def test_a_logon_rejected_for_its_password_changes_nothing_and_says_nothing_to_who_lacks_reports(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in (2, 3, 4)))
     for position in range(8):
@@ -99,12 +99,12 @@ def test_a_logon_refused_for_its_password_changes_nothing_and_says_nothing_to_wh
     ]
 
 
-def test_a_refused_logon_takes_one_number_of_ours_and_none_of_the_member(venue: Venue) -> None:
+def test_a_rejected_logon_takes_one_number_of_ours_and_none_of_the_member(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     for number in (2, 3):
         assert venue.connect(from_client("A", 2, "98=0|108=30|554=WRONG|"), accept=False) == []
-        assert venue.take() == [sent("5", number, "58=LOGON_REFUSED|")]
+        assert venue.take() == [sent("5", number, "58=LOGON_REJECTED|")]
         venue.session.disconnected()
     assert venue.connect(from_client("A", 2, "98=0|108=30|")) == [LoggedOn(7, False, 30, 0)]
     assert venue.take() == [sent("A", 4, "98=0|108=30|")]
@@ -199,7 +199,7 @@ def test_a_logon_that_is_not_accepted_in_time_is_closed(venue: Venue) -> None:
     venue.on_time(5)
     assert (venue.take(), venue.session.close_reason) == ([], "Logon not completed in time")
     assert venue.session.accept_logon(at(6)) == []
-    venue.session.refuse_logon("late", at(6))
+    venue.session.reject_logon("late", at(6))
     assert venue.take() == []
 
 
@@ -226,7 +226,7 @@ def test_bytes_behind_a_logon_are_bounded() -> None:
 def test_a_session_has_one_connection_at_a_time(venue: Venue) -> None:
     venue.log_on()
     assert venue.session.connected
-    with pytest.raises(IllegalOccurrenceError):
+    with pytest.raises(IllegalTriggerError):
         venue.log_on()
     assert venue.session.established
 
@@ -574,7 +574,7 @@ def test_answers_are_not_answered(venue: Venue) -> None:
 
 def test_a_driver_may_reject(venue: Venue) -> None:
     venue.log_on()
-    venue.session.reject(2, {b"35": b"D"}, SessionRefusal.VALUE_INCORRECT, b"54", "a\x01b", at(0))
+    venue.session.reject(2, {b"35": b"D"}, SessionRejectReason.VALUE_INCORRECT, b"54", "a\x01b", at(0))
     wrong = "VALUE_INCORRECT: the tag does not take this value (a b)"
     assert venue.take() == [sent("3", 2, f"45=2|371=54|372=D|373=5|58={wrong}|")]
 
@@ -842,7 +842,7 @@ def test_a_logon_where_the_answer_to_our_logout_is_due_closes_under_a_code(venue
     assert venue.feed(from_client("A", 1, "98=0|108=30|141=Y|", 1), 1) == []
     assert venue.take() == [sent("5", 2, "", 1)]
     reason = "LOGON_AFTER_LOGOUT: a Logon where the answer to the venue's Logout was due"
-    assert (venue.session.close_reason, dict(venue.session.refusals)) == (reason, {"LOGON_AFTER_LOGOUT": 1})
+    assert (venue.session.close_reason, dict(venue.session.rejections)) == (reason, {"LOGON_AFTER_LOGOUT": 1})
 
 
 def test_nothing_is_read_after_the_peers_logout(venue: Venue) -> None:
@@ -991,7 +991,7 @@ def test_who_was_to_send_unasked_and_does_not_is_asked(venue: Venue) -> None:
     assert (venue.take(), venue.session.asked_until) == ([sent("2", 3, "7=2|16=0|", 1)], 4)
 
 
-def test_who_expects_more_than_was_ever_sent_is_refused(venue: Venue) -> None:
+def test_who_expects_more_than_was_ever_sent_is_rejected(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.connect(from_client("A", 2, "98=0|108=30|789=3|")) == []

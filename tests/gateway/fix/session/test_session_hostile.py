@@ -88,7 +88,7 @@ def run(venue: Venue, stream: list[bytes], wait: int) -> tuple[list[Event], byte
 
 
 class _NothingIsPlain(Venue):
-    """The slow, obvious twin: each message takes the general path."""
+    """The slow, obvious replica: each message takes the general path."""
 
     def __init__(self) -> None:
         super().__init__()

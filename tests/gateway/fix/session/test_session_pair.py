@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
-from gateway.fix.session.memory_session import Reference, RememberingSession, ResendItem
+from gateway.fix.session.memory_session import MemorySession, Reference, ResendItem
 from gateway.fix.session.session import Numbers, UnidentifiedConnection
 from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, soh, text
 
@@ -19,8 +19,8 @@ class Pair:
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         self.limits = limits
-        self.member = RememberingSession(b"CL1", b"XCHG", frozenset({b"8", b"9", b"j"}), Numbers(), limits)
-        self.venue = RememberingSession(b"XCHG", b"CL1", ORDER_ENTRY, Numbers(), limits)
+        self.member = MemorySession(b"CL1", b"XCHG", frozenset({b"8", b"9", b"j"}), Numbers(), limits)
+        self.venue = MemorySession(b"XCHG", b"CL1", ORDER_ENTRY, Numbers(), limits)
         self.at_member: list[Event] = []
         self.at_venue: list[Event] = []
         self.wire: list[str] = []
@@ -34,7 +34,7 @@ class Pair:
         if logon.password == b"demo":
             self.at_venue += self.venue.accept_logon(at(seconds)) + self.venue.receive(b"", at(seconds))
         else:
-            self.venue.refuse_logon("LOGON_REFUSED", at(seconds))
+            self.venue.reject_logon("LOGON_REJECTED", at(seconds))
         self.exchange(seconds)
 
     def log(self, data: bytes) -> bytes:
@@ -94,11 +94,11 @@ def test_logon_with_literal_bytes_messages_and_logout() -> None:
     assert (pair.member.next_in, pair.venue.next_in) == (pair.venue.next_out, pair.member.next_out) == (5, 5)
 
 
-def test_a_refused_logon_is_an_event_of_the_member() -> None:
+def test_a_rejected_logon_is_an_event_of_the_member() -> None:
     pair = Pair()
     pair.connect(reset=True, password=b"wrong")
-    assert (pair.at_member, pair.at_venue) == ([LoggedOut(b"LOGON_REFUSED")], [])
-    assert (pair.member.close_reason, pair.venue.close_reason) == ("logon refused", "LOGON_REFUSED")
+    assert (pair.at_member, pair.at_venue) == ([LoggedOut(b"LOGON_REJECTED")], [])
+    assert (pair.member.close_reason, pair.venue.close_reason) == ("logon rejected", "LOGON_REJECTED")
     assert (pair.venue.next_in, pair.venue.next_out) == (1, 2)
 
 
@@ -144,9 +144,9 @@ def test_rejects_come_back_as_events() -> None:
     assert (second.msg_type, second.fields[b"380"]) == (b"j", b"3")
 
 
-def answer(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event], RememberingSession]:
+def answer(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event], MemorySession]:
     """What a member that has just sent its Logon makes of these bytes."""
-    member = RememberingSession(b"CL1", b"XCHG", frozenset({b"8"}))
+    member = MemorySession(b"CL1", b"XCHG", frozenset({b"8"}))
     member.next_in = known
     member.start(at(0), 10, reset=reset)
     member.data_to_send()
@@ -222,7 +222,7 @@ def test_an_initiator_without_an_answer_gives_up_in_time() -> None:
 
 
 def test_an_initiator_keeps_what_it_sent_while_away() -> None:
-    member = RememberingSession(b"CL1", b"XCHG", frozenset({b"8"}))
+    member = MemorySession(b"CL1", b"XCHG", frozenset({b"8"}))
     member.start(at(0), 10, reset=True)
     member.disconnected()
     assert member.send_application(b"D", BODY, 0, 0, at(0)) == 2

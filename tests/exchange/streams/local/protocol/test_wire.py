@@ -17,7 +17,7 @@ def test_frames_are_the_same_in_whatever_pieces_they_arrive(step: int) -> None:
     assert frames == EXPECTED
 
 
-def test_a_frame_over_the_limit_is_refused_by_its_length_alone() -> None:
+def test_a_frame_over_the_limit_is_rejected_by_its_length_alone() -> None:
     with pytest.raises(ProtocolError, match="a frame of 1001 bytes is outside 1 to frame_bytes 1000"):
         FrameSplitter(1000).feed((1001).to_bytes(4, "little") + b"\x01")
     with pytest.raises(ProtocolError, match="a frame of 0 bytes is outside 1 to frame_bytes 1000"):

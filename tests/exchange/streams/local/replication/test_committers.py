@@ -126,16 +126,16 @@ async def test_what_a_committer_held_on_a_disk_that_was_replaced_counts_no_more(
             disk.free.clear()
             writer.stage(tape, [b"B"])
             await until(lambda: appender.end == 3)
-            await until(lambda: running.facts()["committers"]["two"]["position"] == running.log.end)
+            await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
         shutil.rmtree(tmp_path / "two")
         async with committer(data, "two", LateDisk(), limits):
-            await until(lambda: running.facts()["committers"]["two"]["position"] == 0)
+            await until(lambda: running.status()["committers"]["two"]["position"] == 0)
             disk.free.set()
             await until(lambda: appender.committed[0] == 3)
             assert appender.committed == [3, 2]
 
 
-async def test_a_lost_disk_at_level_1_is_refused_until_the_loss_is_accepted(tmp_path: Path) -> None:
+async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp_path: Path) -> None:
     data = tmp_path / "data"
     async with committer(data, "two"):
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
@@ -167,7 +167,7 @@ async def test_a_sequencer_whose_directory_is_taken_away_says_so_and_ends(tmp_pa
     async with sequencer(tmp_path, LIMITS) as running, client(tmp_path, "writer") as writer:
         tape = await publish(writer, *[bytes(200)] * 5)  # the next record needs a new segment
         shutil.rmtree(tmp_path / "log")
-        gone = running.facts()["log"]
+        gone = running.status()["log"]
         assert (gone["failed"], gone["free_bytes_low"]) == (f"No such file or directory ({tmp_path}/log)", False)
         writer.stage(tape, [b"A"])
         async with asyncio.timeout(30):
@@ -213,7 +213,7 @@ async def test_a_committer_that_cannot_cut_a_dead_tail_follows_nobody(tmp_path: 
         async with sequencer(data, committers=("two",)) as running:
             await until(copy.failed.done)
             assert str(copy.failed.exception()) == "[Errno 5] Input/output error"
-            await until(lambda: not running.facts()["committers"]["two"]["connected"])
+            await until(lambda: not running.status()["committers"]["two"]["connected"])
 
 
 async def test_a_copy_that_knows_more_than_the_log_is_never_cut(tmp_path: Path) -> None:
@@ -230,7 +230,7 @@ async def test_a_copy_that_knows_more_than_the_log_is_never_cut(tmp_path: Path) 
         backup.rename(data / "log")
         async with sequencer(data, committers=("two",)) as running:
             reason = "it holds what this log does not know: keep its directory, and give it an empty one"
-            await until(lambda: running.facts()["committers"]["two"]["reason"] == reason)
+            await until(lambda: running.status()["committers"]["two"]["reason"] == reason)
         assert copy.log.end > running.log.end
     assert tape_of(tmp_path / "two") == [b"A"]
 
@@ -242,14 +242,14 @@ async def test_a_committer_whose_disk_fails_is_left_and_says_nothing_more(tmp_pa
         sequencer(data, committers=("two",)) as running,
         client(data, "writer") as writer,
     ):
-        await until(lambda: running.facts()["committers"]["two"]["position"] == running.log.end)
+        await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
         disk.full = True
         await publish(writer, b"A")
         await until(copy.failed.done)
         assert str(copy.failed.exception()) == "[Errno 28] No space left on device"
         await publish(writer, b"B")
         assert running.appenders["sym-1"].committed == [3, 0]
-        await until(lambda: not running.facts()["committers"]["two"]["connected"])
+        await until(lambda: not running.status()["committers"]["two"]["connected"])
 
 
 async def test_a_start_says_whom_it_has_waited_for_in_vain(tmp_path: Path) -> None:
@@ -265,7 +265,7 @@ async def test_a_start_says_whom_it_has_waited_for_in_vain(tmp_path: Path) -> No
     assert not isinstance(caught.value, LogLostError)  # nothing is lost, and no loss can be accepted
 
 
-async def test_a_copy_of_another_venue_is_refused_with_what_to_do(tmp_path: Path) -> None:
+async def test_a_copy_of_another_venue_is_rejected_with_what_to_do(tmp_path: Path) -> None:
     data, other = tmp_path / "data", tmp_path / "other"
     async with sequencer(data):
         pass
@@ -294,7 +294,7 @@ async def test_damaged_history_stops_the_committer_that_lacks_it_and_nobody_else
         sequencer(data, LIMITS, committers=("two",)) as running,
         client(data, "writer") as writer,
     ):
-        await until(lambda: "segment-00000002.log: damaged at" in running.facts()["committers"]["two"]["reason"])
+        await until(lambda: "segment-00000002.log: damaged at" in running.status()["committers"]["two"]["reason"])
         tape = await publish(writer, b"still trading")
         assert tape.settled == 21
 

@@ -42,7 +42,7 @@ def test_what_was_not_kept_is_said_to_be_removed_and_the_rest_stays_where_it_was
 
 
 @pytest.mark.parametrize("place", [0, -20, -1])
-def test_a_damaged_archive_is_refused(source: Path, tmp_path: Path, place: int) -> None:
+def test_a_damaged_archive_is_rejected(source: Path, tmp_path: Path, place: int) -> None:
     path = tmp_path / "archive"
     write_archive(DISK, SegmentBytes(DISK, source), path, [(0, SIZE)])
     data = bytearray(path.read_bytes())

@@ -1,4 +1,4 @@
-"""The log: what was synced is there after any crash, what was torn is cut, damage is refused."""
+"""The log: what was synced is there after any crash, what was torn is cut, damage is rejected."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -163,7 +163,7 @@ def _last_block(whole: bytes) -> bytes:
     return whole[whole.rindex(b"ORDB") :]
 
 
-def test_damage_below_what_was_synced_is_refused_and_named(tmp_path: Path) -> None:
+def test_damage_below_what_was_synced_is_rejected_and_named(tmp_path: Path) -> None:
     write_two(tmp_path)
     scribe = Scribe(tmp_path)
     scribe.write(1, b"later")
@@ -177,7 +177,7 @@ def test_damage_below_what_was_synced_is_refused_and_named(tmp_path: Path) -> No
         Scribe(tmp_path)
 
 
-def test_an_unknown_segment_version_is_refused_in_one_line(tmp_path: Path) -> None:
+def test_an_unknown_segment_version_is_rejected_in_one_line(tmp_path: Path) -> None:
     write_two(tmp_path)
     (segment,) = list_segments(DISK, tmp_path / "log")
     whole = bytearray(segment.path.read_bytes())
@@ -311,7 +311,7 @@ def test_a_segment_is_damaged_when_a_block_in_the_middle_of_history_is(tmp_path:
 
 
 @pytest.mark.parametrize("missing", [1, 2])
-def test_a_log_that_lacks_a_segment_is_refused_the_first_one_too(tmp_path: Path, missing: int) -> None:
+def test_a_log_that_lacks_a_segment_is_rejected_the_first_one_too(tmp_path: Path, missing: int) -> None:
     sparse_log(tmp_path)
     (tmp_path / "log" / f"segment-{missing:08d}.log").unlink()
     with pytest.raises(LogError, match=f"segment-{missing + 1:08d}.log: segment {missing} is missing before it"):

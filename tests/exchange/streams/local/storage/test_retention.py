@@ -49,10 +49,10 @@ async def retain(data: Path, history: str, segments: int, checkpoints: tuple[str
     async with sequencer(data, LIMITS) as running:
         retainer = Retainer(running.log, retention, lambda: running.committed, lambda: 2**62, look_s=0.001)
         running_retainer = asyncio.ensure_future(retainer.run())
-        await until(lambda: retainer.facts()["segments"] == segments)
+        await until(lambda: retainer.status()["segments"] == segments)
         for _ in range(5):  # nor does it go further
             await asyncio.sleep(0.002)
-        assert retainer.facts()["segments"] == segments
+        assert retainer.status()["segments"] == segments
         running_retainer.cancel()
 
 
@@ -121,7 +121,7 @@ async def test_history_that_cannot_be_archived_is_tried_again_at_the_next_look(t
         disk.stumbles_over = "segment-00000002.index"
         retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62, look_s=0.001)
         running_retainer = asyncio.ensure_future(retainer.run())
-        await until(lambda: retainer.facts()["segments"] == SEALED)
+        await until(lambda: retainer.status()["segments"] == SEALED)
         running_retainer.cancel()
     assert disk.stumbles_over is None
     assert everything(tmp_path) == written
@@ -141,7 +141,7 @@ async def test_nothing_is_removed_before_the_ends_of_journals_are_durable(tmp_pa
         retainer = Retainer(running.log, Retention(REMOVE), look, lambda: 2**62, look_s=0.001)
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: looks > 5)
-        assert retainer.facts() == {"history": REMOVE, "free_point": committed, "segments": 0}
+        assert retainer.status() == {"history": REMOVE, "free_point": committed, "segments": 0}
         committed += 1
-        await until(lambda: retainer.facts()["segments"] == SEALED)
+        await until(lambda: retainer.status()["segments"] == SEALED)
         running_retainer.cancel()
