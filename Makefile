@@ -33,7 +33,7 @@ test-long: $(INSTALLED_TEST) system-packages bytecode
 soak: $(INSTALLED_TEST) system-packages bytecode
 	$(BIN)/pytest -m soak
 
-# Record the golden files of a new decoder version (docs/decoder-versions.md).
+# Record the golden files of a new decoder version (docs/internals/decoder-versions.md).
 golden: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.golden $(if $(NEW_INPUTS),--new-inputs)
 

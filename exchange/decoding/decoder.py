@@ -25,7 +25,7 @@ class Decoder(Protocol):
     def version(self) -> str:
         """The declared version number; a projection appends `+` and a digest of its filter.
 
-        Decoders of equal kind and version produce equal output and snapshot bytes (docs/decoder-versions.md).
+        Decoders of equal kind and version produce equal output and snapshot bytes (docs/internals/decoder-versions.md).
         """
 
     def reads(self, stream: str) -> bool:

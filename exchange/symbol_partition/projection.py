@@ -25,7 +25,7 @@ from exchange.records.trading import clock, order_entry, trade_tape, user_feed
 from exchange.symbol_partition.drop_copy_scope import Encoded, Scope
 
 VERSION = 1
-"""Increment when the output or snapshot bytes of any projection change (docs/decoder-versions.md)."""
+"""Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"
 

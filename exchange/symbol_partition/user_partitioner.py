@@ -21,7 +21,7 @@ from exchange.symbol_partition.order_rules import decode_input
 from exchange.symbol_partition.reference_data import decode_reference_data
 
 VERSION = 1
-"""Increment when the output or snapshot bytes of the partitioner change (docs/decoder-versions.md)."""
+"""Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 
 _TRADE = int(Kind.TRADE)

@@ -1,6 +1,6 @@
 """The order-entry port of an echo venue: sessions, journal and resends are those of any venue, and nothing is traded.
 
-Whoever tests a FIX engine needs no password there (docs/certification.md).
+Whoever tests a FIX engine needs no password there (docs/members/certification.md).
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence

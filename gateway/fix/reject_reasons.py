@@ -1,7 +1,7 @@
 """Every rejection that a member can get from the venue, in one table.
 
 The name of a rejection is its code. It stands at the front of Text(58) as `CODE: sentence`, sometimes with what the
-message itself said in brackets; it labels the metric, and docs/rejects.md is made of this file. It lies beside the FIX
+message itself said in brackets; it labels the metric, and docs/reference/rejects.md is made of this file. It lies beside the FIX
 session because the values of 102, 103, 373 and 380 are those of FIX 4.4, which no record and no decoder knows.
 """
 

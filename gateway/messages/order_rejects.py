@@ -150,7 +150,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None, None, "what is asked for is so already", "Only the operator's commands are rejected so."
     ),
 }
-"""In order of precedence: when several hold, the first is given (docs/rules.md)."""
+"""In order of precedence: when several hold, the first is given (docs/members/rules.md)."""
 
 
 def request_rejection_text(reject_reason: int, detail: str) -> str:

@@ -72,7 +72,7 @@ _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _ORDER_TYPES = {b"%d" % order_type: int(order_type) for order_type in OrderType}
 _TIMES_IN_FORCE = {b"%d" % time_in_force: int(time_in_force) for time_in_force in TimeInForce}
 _LIMIT = int(OrderType.LIMIT)
-# What is replaced rests: rejected here, another type or time comes before a fault of the price (docs/rules.md).
+# What is replaced rests: rejected here, another type or time comes before a fault of the price (docs/members/rules.md).
 _RESTING_ORDER_TYPES = {b"%d" % _LIMIT: _LIMIT}
 _RESTING_TIMES_IN_FORCE = {b"%d" % time: int(time) for time in (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)}
 _NEW_ORDER = int(Kind.NEW_ORDER)

@@ -1,4 +1,4 @@
-"""docs/messages.md, made of the table of messages: `python -m operations.fix_tools.messages_page > docs/messages.md`."""
+"""docs/reference/messages.md, made of the table of messages: `python -m operations.fix_tools.messages_page > docs/reference/messages.md`."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
@@ -23,19 +23,19 @@ _INTRODUCTION = """\
 # Messages
 
 Every message between a member and the venue, with its fields in the order in which the venue sends them. Members may
-send the fields of a body in any order. [fix.md](fix.md) says how a session goes, and [engines.md](engines.md) how to
+send the fields of a body in any order. [fix.md](../members/fix.md) says how a session goes, and [engines.md](../members/engines.md) how to
 set up an engine for it.
 
 A field with *yes* stands in each such message. When the venue sends one of the others is said in
-[fix.md](fix.md#what-the-venue-sends). *Only in* names the versions of FIX that have a field, and brackets those that
+[fix.md](../members/fix.md#what-the-venue-sends). *Only in* names the versions of FIX that have a field, and brackets those that
 have a value; without them it is in all. The extended dialect is for drop copies that
-[are agreed to have it](drop-copy.md#the-extended-dialect).
+[are agreed to have it](../members/drop-copy.md#the-extended-dialect).
 
-Other tags are accepted if they are informational, and rejected otherwise: see [rules.md](rules.md#other-tags).
+Other tags are accepted if they are informational, and rejected otherwise: see [rules.md](../members/rules.md#other-tags).
 `ordinal dictionary` prints this page as a data dictionary for QuickFIX.
 
-It is made of [`message_table.py`](../gateway/fix/dictionary/message_table.py) by
-`python -m operations.fix_tools.messages_page > docs/messages.md`.
+It is made of [`message_table.py`](../../gateway/fix/dictionary/message_table.py) by
+`python -m operations.fix_tools.messages_page > docs/reference/messages.md`.
 """
 _FRAME = """\
 ## Around each message

@@ -1,4 +1,4 @@
-"""docs/rejects.md, made of the rejection table: `python -m operations.fix_tools.rejects_page > docs/rejects.md`."""
+"""docs/reference/rejects.md, made of the rejection table: `python -m operations.fix_tools.rejects_page > docs/reference/rejects.md`."""
 
 from collections.abc import Iterable
 
@@ -16,8 +16,8 @@ what is allowed.
 Programs may rely on codes and numbers; sentences may change, but for that of `MSG_SEQ_NUM_TOO_LOW`, which stock engines
 read. `ordinal_rejects_total{gateway,code}` counts them.
 
-This page is made of [`rejection_table.py`](../gateway/fix/reject_reasons.py) by
-`python -m operations.fix_tools.rejects_page > docs/rejects.md`.
+This page is made of [`rejection_table.py`](../../gateway/fix/reject_reasons.py) by
+`python -m operations.fix_tools.rejects_page > docs/reference/rejects.md`.
 """
 
 _REQUESTS = """\
@@ -31,7 +31,7 @@ OrderMassCancelReport(r), 531=0 and MassCancelRejectReason(532): 0 for `UNSUPPOR
 `NOT_ENTITLED` or `GATE_CLOSED` are answered with BusinessMessageReject(j), 380=0 and the ClOrdID in 379.
 
 In order of precedence: when several hold, the first is given. A symbol partition knows its own orders and ids only,
-which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see [rules.md](rules.md#ids).
+which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see [rules.md](../members/rules.md#ids).
 """
 
 _SESSION = {

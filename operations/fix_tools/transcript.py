@@ -11,7 +11,7 @@ Ours are W35=0|112=HELLO|, a message that comes whatever comes before it, and iP
 
 `i2,CONNECT` and so on speak of the second of several connections. Fields end with `|` or SOH. A message that begins
 with 8= is sent as it stands, but for BodyLength(9) and CheckSum(10) where it has none. Any other begins with 35=, and
-the header fields that it leaves out are filled in; of an expected message they are checked. docs/certification.md lists
+the header fields that it leaves out are filled in; of an expected message they are checked. docs/members/certification.md lists
 the placeholders.
 """
 

@@ -268,7 +268,7 @@ def _log_damage(process: str, polled: Mapping[str, Polled]) -> Check | None:
     damage = (polled[process].status or {}).get("damage")
     if not damage:
         return None
-    remedy = "restore the file or accept the loss (docs/operations.md, Damaged segments)"
+    remedy = "restore the file or accept the loss (docs/operators/operations.md, Damaged segments)"
     return Check(f"{process} log", True, True, False, 0.0, _joined([*damage, remedy]))
 
 

@@ -442,5 +442,7 @@ def test_the_table_is_whole_and_its_codes_differ() -> None:
 
 
 def test_the_page_of_rejections_is_the_table() -> None:
-    page = Path(__file__).parents[2] / "docs" / "rejects.md"
-    assert page.read_text() == rejections_page(), "python -m operations.fix_tools.rejects_page > docs/rejects.md"
+    page = Path(__file__).parents[2] / "docs" / "reference" / "rejects.md"
+    assert page.read_text() == rejections_page(), (
+        "python -m operations.fix_tools.rejects_page > docs/reference/rejects.md"
+    )

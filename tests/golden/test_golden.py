@@ -1,4 +1,4 @@
-"""A decoder's output and snapshot bytes change only with its version (docs/decoder-versions.md)."""
+"""A decoder's output and snapshot bytes change only with its version (docs/internals/decoder-versions.md)."""
 
 import pytest
 

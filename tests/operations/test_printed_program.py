@@ -1,4 +1,4 @@
-"""What the README, docs/fix.md, docs/engines.md and docs/certification.md print trades as it is printed."""
+"""What the README, docs/members/fix.md, docs/members/engines.md and docs/members/certification.md print trades as it is printed."""
 
 import re
 import subprocess
@@ -15,7 +15,7 @@ ROOT = DEMO.parents[1]
 
 def test_a_pasted_quickfix_program_logs_on_and_prints_what_became_of_its_order(tmp_path: Path) -> None:
     (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
-    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "fix.md").read_text(), re.DOTALL)
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "members" / "fix.md").read_text(), re.DOTALL)
     with running_demo(tmp_path / "data") as venue:
         (tmp_path / "ordinal.cfg").write_text(settings.replace("=9001\n", f"={venue.port_base + 1}\n"))
         done = subprocess.run(
@@ -35,7 +35,9 @@ def test_a_pasted_quickfix_program_logs_on_and_prints_what_became_of_its_order(t
 
 
 def test_pasted_settings_trade_in_every_version_and_go_on_after_a_reset(tmp_path: Path) -> None:
-    printed = re.findall(r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "engines.md").read_text(), re.MULTILINE)
+    printed = re.findall(
+        r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "members" / "engines.md").read_text(), re.MULTILINE
+    )
     assert [ordinal(*command.split(), str(tmp_path)).returncode for command in printed] == [0, 0, 0]
     with running_demo(tmp_path / "data") as venue:
         for version, session in zip(Version, ("ACME-1", "ACME-2", "BOLT-1"), strict=True):
@@ -57,7 +59,7 @@ def test_pasted_settings_trade_in_every_version_and_go_on_after_a_reset(tmp_path
 
 def test_a_pasted_transcript_with_an_order_holds_as_often_as_it_is_played(tmp_path: Path) -> None:
     (transcript,) = re.findall(
-        r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "certification.md").read_text(), re.DOTALL
+        r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "members" / "certification.md").read_text(), re.DOTALL
     )
     (tmp_path / "order.fix").write_text(transcript)
     with running_demo(tmp_path / "data") as venue:

@@ -1,4 +1,4 @@
-"""A stock QuickFIX as a client, with the settings of docs/engines.md, validating all it receives."""
+"""A stock QuickFIX as a client, with the settings of docs/members/engines.md, validating all it receives."""
 
 import queue
 import re
@@ -12,7 +12,7 @@ import quickfix
 from gateway.fix.dictionary.version import Version
 
 DEADLINE_S = 20.0
-PAGE = (Path(__file__).parents[2] / "docs" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
+PAGE = (Path(__file__).parents[2] / "docs" / "members" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
 FOR_4_4, *OTHERS, TLS = re.findall(r"```\n(.*?)```", PAGE.partition("\n## ")[0], re.DOTALL)
 """What the page prints for QuickFIX: all that a session of FIX 4.4 needs, those of FIX 4.2 and 5.0 SP2, and TLS."""
 

@@ -52,12 +52,14 @@ def test_a_document_links_only_to_files_that_exist(document) -> None:  # type: i
 
 
 def test_every_limit_is_documented_with_its_default() -> None:
-    rows = re.findall(r"^\| `([a-z_]+)` \| ([0-9 ]+) \| \S", (ROOT / "docs" / "limits.md").read_text(), re.MULTILINE)
+    rows = re.findall(
+        r"^\| `([a-z_]+)` \| ([0-9 ]+) \| \S", (ROOT / "docs" / "reference" / "limits.md").read_text(), re.MULTILINE
+    )
     assert {name: int(default.replace(" ", "")) for name, default in rows} == DEFAULTS
 
 
 def test_every_key_of_the_config_is_documented() -> None:
-    text = (ROOT / "docs" / "config.md").read_text()
+    text = (ROOT / "docs" / "reference" / "config.md").read_text()
     tables = {
         "[venue]": VenueTable,
         "[durability]": DurabilityTable,
@@ -77,8 +79,10 @@ def test_every_key_of_the_config_is_documented() -> None:
 
 
 def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
-    headings = {line.strip("# ").lower() for line in (ROOT / "docs" / "architecture.md").read_text().splitlines()}
-    rules = re.findall(r"^(\d+)\. \*\*", (ROOT / "docs" / "architecture.md").read_text(), re.MULTILINE)
+    headings = {
+        line.strip("# ").lower() for line in (ROOT / "docs" / "internals" / "architecture.md").read_text().splitlines()
+    }
+    rules = re.findall(r"^(\d+)\. \*\*", (ROOT / "docs" / "internals" / "architecture.md").read_text(), re.MULTILINE)
     cited: set[str] = set()
     for path in sorted(ROOT.glob("exchange/**/*.py")) + sorted(ROOT.glob("gateway/**/*.py")):
         cited.update(re.findall(r"\(architecture, ([^):]+)", path.read_text()))
@@ -96,7 +100,7 @@ def test_limits_of_two_pieces_never_share_a_key() -> None:
 
 
 def test_the_architecture_says_where_things_are() -> None:
-    text = (ROOT / "docs" / "architecture.md").read_text()
+    text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     rows = re.findall(r"^\| `([a-z_/]+/)` \| .* \| (.*) \|$", text, re.MULTILINE)
     files = [ROOT / room / name for room, begin in rows for name in ("", *re.findall(r"`([a-z_]+\.py)`", begin))]
     assert [str(path) for path in files if not path.exists()] == []

@@ -1,7 +1,7 @@
 """Who is connected: what gateways write into symbol partitions, so that matchers can cancel on disconnect.
 
 A session's own records stand in its order stream and carry the last client number, which they never raise. A gateway's
-stand in a stream of its own and cover all sessions present at it. docs/rules.md says what a matcher does about them.
+stand in a stream of its own and cover all sessions present at it. docs/members/rules.md says what a matcher does about them.
 """
 
 from typing import NamedTuple

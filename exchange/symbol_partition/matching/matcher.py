@@ -2,7 +2,7 @@
 
 Orders match by price, then by arrival, and trade at the price of the order that rested. One input record's whole
 consequence is what one `apply` returns: the acceptance or replacement, then its trades, then the cancel of what may not
-rest. docs/rules.md says the rules in full.
+rest. docs/members/rules.md says the rules in full.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -79,7 +79,7 @@ from exchange.symbol_partition.order_rules import (
 from exchange.symbol_partition.reference_data import decode_reference_data
 
 VERSION = 1
-"""Increment when the output or snapshot bytes of the matcher change (docs/decoder-versions.md)."""
+"""Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 
 # Plain ints, and local names for what every order touches: the kinds are compared and encoded for each record.
@@ -258,7 +258,7 @@ class Matcher:
             return tape_payloads.command_rejected(cause, RejectReason.NOTHING_TO_DO, f"{symbol} {state}")
         instrument.halted = halted
         if not halted:
-            # One trade far off would otherwise keep everybody away from the true price (docs/rules.md, halts).
+            # One trade far off would otherwise keep everybody away from the true price (docs/members/rules.md, halts).
             instrument.lift_band()
         return tape_payloads.instrument_state_changed(cause, symbol, halted)
 
@@ -481,7 +481,7 @@ class Matcher:
         enters = _enters_again(target, quantity, price)
         if time_in_force is None:
             time_in_force = target.terms[TIME_IN_FORCE]
-        # What has traded cannot be taken back: a new total below it is what has traded (docs/rules.md, replacing).
+        # What has traded cannot be taken back: a new total below it is what has traded (docs/members/rules.md, replacing).
         terms = replaced(target.terms, cl_ord_id, side, time_in_force, max(quantity, target.cumulative), price)
         payload = tape_payloads.replaced(cause, source, fields, instrument.units, target, terms, not enters)
         outputs = [(self._to_tape, payload)]

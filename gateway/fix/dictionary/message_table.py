@@ -1,7 +1,7 @@
 """The messages that a session may exchange with the venue, with their tags and what these may say, as one table.
 
 It has what the venue reads and writes, and no more: the stock dictionary of each version has all of this too. The
-extended dialect adds tags and messages of FIX 5.0 SP2 to FIX 4.4 (docs/drop-copy.md).
+extended dialect adds tags and messages of FIX 5.0 SP2 to FIX 4.4 (docs/members/drop-copy.md).
 
 What is not in every version says in which it is: `~2` in FIX 4.2, `~4` in FIX 4.4, `~5` in FIX 5.0 SP2 with FIXT.1.1.
 """

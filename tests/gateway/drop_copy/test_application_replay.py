@@ -184,7 +184,7 @@ def test_a_group_that_is_none_is_the_session_s_to_reject(group: str) -> None:
 
 
 def test_the_page_on_drop_copies_has_every_reason_to_reject() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "drop-copy.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| [^\d]", page, re.M) == [
         reject_reason.name for reject_reason in ApplicationRequestRejection
     ]

@@ -146,7 +146,7 @@ def test_what_cannot_be_asked_is_rejected_and_says_why(asked: str, result: int, 
 
 
 def test_the_page_on_drop_copies_has_every_reason_to_reject() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "drop-copy.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M) == [
         (reject_reason.name, str(reject_reason.result)) for reject_reason in TradeRequestRejection
     ]

@@ -198,7 +198,7 @@ def test_the_whole_body_of_each_report(record: tuple[Any, ...], session: str, ms
 
 
 def test_the_tables_of_reports_are_what_is_sent() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "fix.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "members" / "fix.md").read_text()
     documented = {kind: tags.split() for kind, tags in re.findall(r"^\| `35=(.*?)` \| .* \| ([\d ]+) \|$", page, re.M)}
     sent: dict[str, set[str]] = {kind: set() for kind in documented}
     codes = set()

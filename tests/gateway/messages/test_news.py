@@ -108,7 +108,7 @@ def test_the_beacon_of_the_extended_dialect_is_a_report_that_the_application_liv
 
 
 def test_the_beacon_on_the_page_about_drop_copies_is_one() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "drop-copy.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
     midnight = TIME - TIME % (24 * HOUR)
     totals = RunningTotals(STREAM.name, TotalsState(48_213, midnight, 46_002, 1_207, 311, 0x5E0C2A91))
     assert f"\n{told(totals, TIME + 412_000_000)}\n" in page

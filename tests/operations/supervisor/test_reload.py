@@ -88,7 +88,7 @@ async def trade(seller: FixClient, buyer: FixClient, number: int, symbol: str) -
 
 
 def test_the_example_of_growth_fits_the_demo_venue(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "operations.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "operators" / "operations.md").read_text()
     example = page.partition("## Growing a running venue")[2].partition("```toml")[2].partition("```")[0]
     config = write_demo(tmp_path, append=example)
     with (tmp_path / "demo.credentials.toml").open("a") as credentials:

@@ -1,4 +1,4 @@
-"""The matcher as slow and as obvious as it can be written, from docs/rules.md: all orders ever in one list.
+"""The matcher as slow and as obvious as it can be written, from docs/members/rules.md: all orders ever in one list.
 
 Nothing is kept that can be found out by looking at every order again. It shares no code with the matcher but the record
 classes and the enumerations, and assumes well-formed input.
@@ -717,7 +717,7 @@ class SlowMatcher:
             *self.canceled_for.get((participant, session), (0, False)),
         )  # fmt: skip
 
-    # Rejections, each list in the order of docs/rules.md, "Which rejection"
+    # Rejections, each list in the order of docs/members/rules.md, "Which rejection"
 
     def rejections_of_any(self, participant: str, cl_ord_id: str) -> Iterator[RejectReason]:
         if participant not in self.used:
