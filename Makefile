@@ -1,12 +1,12 @@
 # The commands of this repository. `make run` and `make test` need a Debian 12 with git, make and python3-venv.
 
-# The system's interpreter where it will do: Debian builds it with profile-guided optimisation, which is worth a third.
+# Prefer the system interpreter: Debian builds it with profile-guided optimisation, which makes it a third faster.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 11); print(sys.executable)' \
 	2>/dev/null || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 CONFIG ?= config/demo.toml
-# A stamp per set of packages: nothing is installed again until pyproject.toml changes.
+# One stamp file per dependency set: packages are reinstalled only when pyproject.toml changes.
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_BENCH := $(VENV)/.installed-bench
@@ -22,7 +22,7 @@ check: $(INSTALLED_TEST)
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache --no-logo
 
-# In two lanes; tests/conftest.py says what may run beside each other.
+# Runs on two workers; tests/conftest.py groups the tests.
 test: check system-packages bytecode
 	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
 
@@ -37,35 +37,35 @@ soak: $(INSTALLED_TEST) system-packages bytecode
 golden: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.golden $(if $(NEW_INPUTS),--new-inputs)
 
-# The matcher against its slow replica for as long as one likes: make oracle STEPS=1000000 SEED=100
+# Compare the matcher with the reference implementation: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)
 	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/exchange/symbol_partition/matching/test_matcher_against_oracle.py
 
-# The whole venue in simulated time, on simulated machines that fail: make simulate SEEDS=2000 SEED_START=0
+# Run the venue in the deterministic simulator, with fault injection: make simulate SEEDS=2000 SEED_START=0
 simulate: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),1000) --start $(or $(SEED_START),0)
 
-# Frames that keep to no rule, through everything of a gateway that reads them: make fuzz FRAMES=1000000 SEED=0
+# Fuzz the gateway's FIX parsing and session handling: make fuzz FRAMES=1000000 SEED=0
 fuzz: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.fuzzing --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
 
-# Some of it: make bench ONLY=codec,venue
+# Run selected benchmarks: make bench ONLY=codec,venue
 # Compare with another commit in alternating runs: make bench BASELINE=HEAD~1
 bench: $(INSTALLED_BENCH) bytecode
 	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE))
 
-# A venue starts a dozen processes at once: none of them should compile what the others compile too.
+# Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip
 	@$(BIN)/python -m compileall -q exchange gateway operations
 
 clean:
 	rm -rf $(VENV) build ./*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-# What an installation that was cut short has left counts as installed for pip, though half of it is missing.
+# Recreate the venv after an interrupted install: pip treats partly installed packages as complete.
 define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
-	@echo 'installing packages into $(VENV): this takes about half a minute, and not again until pyproject.toml changes'
+	@echo 'installing packages into $(VENV): this takes about 30 seconds and is repeated only when pyproject.toml changes'
 	$(BIN)/pip install --quiet --disable-pip-version-check --editable '$(1)'
 	@rm $(VENV)/.installing
 	@touch $@ $(INSTALLED)
@@ -88,8 +88,8 @@ $(BIN)/pip:
 		|| { echo 'missing: the venv module (Debian: apt-get install python3-venv)' >&2; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
-# docker-compose checks docker-compose.yml, and needs no container engine for that. Where it cannot be installed the
-# tests say what they leave out.
+# The tests validate docker-compose.yml with docker-compose, which needs no container engine for that. They report a
+# skip if it cannot be installed.
 .PHONY: system-packages
 system-packages:
 	@command -v docker-compose >/dev/null || test "$$(id -u)" != 0 || ! command -v apt-get >/dev/null \

@@ -1,5 +1,5 @@
 # The demo venue with one container for each process. They share the volume that holds the log and the Unix sockets.
-# Ports are published on loopback alone: inside the containers they speak plain TCP.
+# Ports are published on loopback only, because the containers use plain TCP without TLS.
 #   docker-compose up --build
 
 x-process: &process
@@ -52,7 +52,7 @@ services:
     ports: ["127.0.0.1:9080:9080"]
     command: ["process", "config/demo.toml", "monitor", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
 
-  # Publishes the reference data that the config has and the venue lacks, and ends.
+  # Publishes any reference data in the config that the venue does not have yet, then exits.
   operator:
     <<: *process
     restart: on-failure

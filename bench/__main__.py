@@ -24,7 +24,7 @@ BUSY_LOAD = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A module with `measure` and `tables`; `arguments` makes measure's from (orders, scratch directory)."""
+    """A benchmark module with `measure` and `tables`. `arguments` maps (orders, scratch) to `measure`'s arguments."""
 
     module: str
     arguments: Callable[[int, Path], tuple[Any, ...]]
@@ -49,23 +49,23 @@ DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
 
 
 def run(
-    only: Annotated[str, typer.Option(help=f"Parts to measure, of {', '.join(PARTS)}.")] = DEFAULT,
-    orders: Annotated[int, typer.Option(min=1_000, help="Orders of the end-to-end run.")] = ORDERS,
-    out: Annotated[Path, typer.Option(help="Directory of latest.json and, while they run, of the venues' data.")] = OUT,
+    only: Annotated[str, typer.Option(help=f"Parts to measure: {', '.join(PARTS)}.")] = DEFAULT,
+    orders: Annotated[int, typer.Option(min=1_000, help="Number of orders in the end-to-end run.")] = ORDERS,
+    out: Annotated[Path, typer.Option(help="Directory for latest.json and temporary venue data.")] = OUT,
     baseline: Annotated[str, typer.Option(help="Compare with this commit instead of measuring parts.")] = "",
 ) -> None:
-    """Measure the venue and its peers on this machine, all in this run."""
+    """Benchmark the venue and comparable implementations on this machine."""
     names = only.split(",")
     unknown = [name for name in names if name not in PARTS]
     if unknown:
-        raise typer.BadParameter(f"no part {unknown[0]}; allowed: {', '.join(PARTS)}")
+        raise typer.BadParameter(f"unknown part {unknown[0]}; choose from {', '.join(PARTS)}")
     parts = {name: PARTS[name] for name in names}
     if baseline:
         parts = {"baseline": Part("bench.baseline", lambda orders, scratch: (baseline, orders // 4, scratch))}
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     console = Console()
     if LOAD_AT_START > BUSY_LOAD:
-        console.print(f"others are busy here (load {LOAD_AT_START}): figures will be too low", style="yellow")
+        console.print(f"the machine is busy (load {LOAD_AT_START}): results will be degraded", style="yellow")
     results: dict[str, Any] = {}
     for name, part in parts.items():
         console.print(f"measuring {name} ...", style="dim")
@@ -77,19 +77,19 @@ def run(
             console.print(f"{error.name} is not installed; `make bench ONLY={name}` installs what it needs")
             raise typer.Exit(1) from error
         results[name] = module.measure(*part.arguments(orders, out))
-        for made in module.tables(results[name]):
-            console.print(made)
+        for result_table in module.tables(results[name]):
+            console.print(result_table)
         _write(out, results)
-    decisive = summary(results)
-    if decisive.row_count:
-        reasons = [f"others were busy here (load {LOAD_AT_START})"] if LOAD_AT_START > BUSY_LOAD else []
-        reasons += [f"{orders:,} orders are fewer than the {ORDERS:,} it is meant for"] if orders < ORDERS else []
-        decisive.caption = f"not what the venue can do: {', and '.join(reasons)}" if reasons else None
-        console.print(decisive)
+    summary_table = summary(results)
+    if summary_table.row_count:
+        reasons = [f"the machine was busy (load {LOAD_AT_START})"] if LOAD_AT_START > BUSY_LOAD else []
+        reasons += [f"{orders:,} orders are fewer than the standard {ORDERS:,}"] if orders < ORDERS else []
+        summary_table.caption = f"not representative: {', and '.join(reasons)}" if reasons else None
+        console.print(summary_table)
 
 
 def _write(out: Path, results: dict[str, Any]) -> None:
-    """Whole or not at all, after each part: a run that is broken off keeps what it has."""
+    """Write the results atomically. Called after each part, so that an interrupted run keeps them."""
     machine = {
         "cpus": os.cpu_count(),
         "load_average_at_start": LOAD_AT_START,
@@ -98,9 +98,9 @@ def _write(out: Path, results: dict[str, Any]) -> None:
     }
     document = {"time": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()), "machine": machine, "parts": results}
     out.mkdir(parents=True, exist_ok=True)
-    fresh = out / "latest.json.new"
-    fresh.write_text(json.dumps(document, indent=1) + "\n")
-    fresh.replace(out / "latest.json")
+    temporary = out / "latest.json.new"
+    temporary.write_text(json.dumps(document, indent=1) + "\n")
+    temporary.replace(out / "latest.json")
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ SINGLE_ORDERS = 500
 
 @contextmanager
 def quickfix_acceptor(port: int) -> Iterator[int]:
-    """The acceptor in its own process while inside; its process id."""
+    """Run the acceptor in a subprocess and yield its pid."""
     command = [sys.executable, "-m", "bench.quickfix_acceptor", str(port), *COMP_IDS]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as process:
         assert process.stdin is not None
@@ -41,7 +41,7 @@ def quickfix_acceptor(port: int) -> Iterator[int]:
 
 
 def measure(orders: int) -> dict[str, Any]:
-    """Orders/s and CPU per order, as many of the `orders` as fit in the time."""
+    """Measure orders/s and CPU per order, with as many of `orders` as fit in TARGET_SECONDS."""
     port = free_port_base((1,)) + 1
     with quickfix_acceptor(port) as pid:
         return uvloop.run(_measure(port, pid, orders))
@@ -65,7 +65,7 @@ async def _measure(port: int, pid: int, orders: int) -> dict[str, Any]:
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Speed and CPU of the acceptor."""
+    """Tabulate the acceptor's throughput, latency and CPU."""
     run, single = result["throughput"], result["one_at_a_time_us"]
     rows = [
         [f"orders/s, window {WINDOW}", run["orders_per_second"]],
@@ -73,6 +73,6 @@ def tables(result: dict[str, Any]) -> list[Table]:
         ["order to report one at a time, µs, p50 / p99", f"{single['p50']:.0f} / {single['p99']:.0f}"],
     ]
     return [
-        table("QuickFIX acceptor that only acknowledges, same client", ["what", "figure"], rows),
+        table("QuickFIX acceptor that only acknowledges, same client", ["metric", "value"], rows),
         cpu_table("QuickFIX, by process", run["cpu_us_per_order"]),
     ]

@@ -1,7 +1,7 @@
-"""Part `book`: the order book against peers on one seeded program, and against its own size.
+"""Part `book`: the order book compared with other engines on one seeded workload, and at several book sizes.
 
-Every engine runs in a fresh process with garbage collection off, as matchers do; the times are CPU times. All
-that report fills must report the same.
+Each engine runs in a fresh process with garbage collection off, as matchers do. Times are CPU times. All engines that
+report fills must agree on them.
 """
 
 import gc
@@ -42,7 +42,7 @@ Program = list[Event]
 
 @dataclass(slots=True)
 class Outcome:
-    """How long, and what traded: proof that engines did the same work. None when an engine does not say."""
+    """CPU time, and trade totals that show that the engines did the same work (None if not reported)."""
 
     seconds: float
     fills: int | None
@@ -50,40 +50,40 @@ class Outcome:
 
 
 def book_program(events: int, depth: int = DEPTH, seed: int = SEED) -> Program:
-    """60 % adds that rest, 30 % cancels of a resting order, 10 % orders that sweep what keeps the book's size."""
-    choice = random.Random(seed)
+    """Generate 60% passive orders, 30% cancels and 10% aggressive orders, sized to keep the book's size stable."""
+    rng = random.Random(seed)
     program: Program = []
     model = _BookModel()
     number = 0
     for _ in range(events):
-        draw = choice.random()
+        draw = rng.random()
         if ADD_SHARE <= draw < ADD_SHARE + CANCEL_SHARE and model.live:
-            program.append(Event(model.cancel_random(choice), 0, 0, 0))
+            program.append(Event(model.cancel_random(rng), 0, 0, 0))
             continue
         number += 1
-        side = choice.choice((BUY, SELL))
+        side = rng.choice((BUY, SELL))
         sign = 1 if side == BUY else -1
         if draw < ADD_SHARE + CANCEL_SHARE:
-            event = Event(number, side, MIDDLE - sign * choice.randint(1, depth), choice.randint(1, 100))
+            event = Event(number, side, MIDDLE - sign * rng.randint(1, depth), rng.randint(1, 100))
         else:
-            event = Event(number, side, MIDDLE + sign * depth, choice.randint(50, 250))
+            event = Event(number, side, MIDDLE + sign * depth, rng.randint(50, 250))
         model.enter(event)
         program.append(event)
     return program
 
 
 class _BookModel:
-    """Price-time priority by two heaps: slow, and written apart from every engine measured here."""
+    """A slow two-heap model of price-time priority, independent of the measured engines."""
 
     def __init__(self) -> None:
         self.live: list[int] = []
-        self._places: dict[int, int] = {}
+        self._indices: dict[int, int] = {}
         self._left: dict[int, int] = {}
         self._heaps: dict[int, list[tuple[int, int]]] = {BUY: [], SELL: []}
 
-    def cancel_random(self, choice: random.Random) -> int:
-        number = choice.choice(self.live)
-        self._end(number)
+    def cancel_random(self, rng: random.Random) -> int:
+        number = rng.choice(self.live)
+        self._remove(number)
         return number
 
     def enter(self, event: Event) -> None:
@@ -99,24 +99,24 @@ class _BookModel:
             if not self._left.get(maker):
                 heapq.heappop(opposite)
                 if lots:
-                    self._end(maker)
+                    self._remove(maker)
         if left:
             self._left[event.number] = left
-            self._places[event.number] = len(self.live)
+            self._indices[event.number] = len(self.live)
             self.live.append(event.number)
             heapq.heappush(self._heaps[event.side], (-sign * event.limit, event.number))
 
-    def _end(self, number: int) -> None:
+    def _remove(self, number: int) -> None:
         del self._left[number]
-        place = self._places.pop(number)
+        index = self._indices.pop(number)
         last = self.live.pop()
         if last != number:
-            self.live[place] = last
-            self._places[last] = place
+            self.live[index] = last
+            self._indices[last] = index
 
 
 def measure() -> dict[str, Any]:
-    """Thousand operations per second by engine, and nanoseconds per operation by resting orders."""
+    """Measure thousands of operations per second by engine, and microseconds per operation by book size."""
     outcomes = {name: _in_fresh_process(name, EVENTS) for name in RUNNERS}
     traded = {outcome.traded for outcome in outcomes.values() if outcome.traded is not None}
     fills = {outcome.fills for outcome in outcomes.values() if outcome.fills is not None}
@@ -148,7 +148,7 @@ def _fresh_size_run(size: int) -> float:
 
 
 def run_engine(name: str, events: int) -> Outcome:
-    """One engine through the program, in this process."""
+    """Run the workload through one engine in this process."""
     program = book_program(events)
     run = RUNNERS[name]
     gc.collect()
@@ -158,42 +158,42 @@ def run_engine(name: str, events: int) -> Outcome:
 
 
 def run_size(size: int) -> float:
-    """Microseconds per operation (cancel, add, add, trade) of our book with so many orders resting."""
+    """Return our book's microseconds per operation (cancel, add, add, trade) with `size` resting orders."""
     from exchange.symbol_partition.book.order_book import Book, Order
 
     book = Book("BNCH")
-    choice = random.Random(SEED)
+    rng = random.Random(SEED)
     resting = []
     for number in range(size):
-        order = Order(_resting_price(choice, number), 10)
+        order = Order(_resting_price(rng, number), 10)
         (book.bids if number % 2 else book.asks).add(order)
         resting.append(order)
-    places = [choice.randrange(size) for _ in range(SIZE_EVENTS)]
-    prices = [_resting_price(choice, place) for place in places]
+    indices = [rng.randrange(size) for _ in range(SIZE_EVENTS)]
+    prices = [_resting_price(rng, index) for index in indices]
     gc.collect()
     gc.freeze()
     gc.disable()
     start = time.process_time()
-    for place, price in zip(places, prices, strict=True):
-        canceled = resting[place]
+    for index, price in zip(indices, prices, strict=True):
+        canceled = resting[index]
         side = canceled.level.side
         side.remove(canceled)
-        order = resting[place] = Order(price, 10)
+        order = resting[index] = Order(price, 10)
         side.add(order)
-    for place, price in zip(places, prices, strict=True):
-        side = book.bids if place % 2 else book.asks
+    for index, price in zip(indices, prices, strict=True):
+        side = book.bids if index % 2 else book.asks
         side.add(Order(price, 10))
-        side.take(None, 10)
+        side.match(None, 10)
     return round((time.process_time() - start) / SIZE_EVENTS / 4 * 1e6, 3)
 
 
-def _resting_price(choice: random.Random, number: int) -> int:
-    """A bid for odd numbers, an ask for even ones."""
-    return MIDDLE - (1 if number % 2 else -1) * choice.randint(1, SIZE_DEPTH)
+def _resting_price(rng: random.Random, number: int) -> int:
+    """Draw a bid price for odd numbers and an ask price for even ones."""
+    return MIDDLE - (1 if number % 2 else -1) * rng.randint(1, SIZE_DEPTH)
 
 
 def run_ordinal(program: Program) -> Outcome:
-    """`exchange.symbol_partition.book.order_book`, the order numbers mapped to orders as a matcher does."""
+    """Run our order book, with a map from order number to order as in the matcher."""
     from exchange.symbol_partition.book.order_book import Book, Order
 
     book = Book("BNCH")
@@ -212,7 +212,7 @@ def run_ordinal(program: Program) -> Outcome:
         else:
             own, opposite = asks, bids
         left = quantity
-        for maker, lots in opposite.take(limit, quantity):
+        for maker, lots in opposite.match(limit, quantity):
             fills += 1
             left -= lots
             if not maker.leaves:
@@ -225,7 +225,7 @@ def run_ordinal(program: Program) -> Outcome:
 
 
 def run_lightmatchingengine(program: Program) -> Outcome:
-    """`lightmatchingengine` as published; it leaves filled orders in its map, so a late cancel is kept from it."""
+    """Run unmodified `lightmatchingengine`. It keeps filled orders in its map, so late cancels are skipped."""
     from lightmatchingengine.lightmatchingengine import LightMatchingEngine
 
     engine = LightMatchingEngine()
@@ -249,12 +249,12 @@ def run_lightmatchingengine(program: Program) -> Outcome:
 
 
 def run_liquibook(program: Program) -> Outcome:
-    """`liquibook` without a listener: nobody learns of a fill, which flatters it."""
+    """Run `liquibook` without a listener. Fills are not reported, which favours it."""
     return _run_liquibook(program, listen=False)
 
 
 def run_liquibook_listening(program: Program) -> Outcome:
-    """`liquibook` with a Python listener that is told each fill, as a venue must be."""
+    """Run `liquibook` with a Python fill listener, as a venue would need."""
     return _run_liquibook(program, listen=True)
 
 
@@ -289,9 +289,9 @@ def _fill_listener(liquibook: Any) -> Any:
             self.fills += 1
             self.traded += quantity
 
-        def _nothing(self, *details: Any) -> None: ...
+        def _ignore(self, *details: Any) -> None: ...
 
-        on_accept = on_reject = on_cancel = on_cancel_reject = on_replace = on_replace_reject = _nothing
+        on_accept = on_reject = on_cancel = on_cancel_reject = on_replace = on_replace_reject = _ignore
 
     return FillListener()
 
@@ -305,7 +305,7 @@ RUNNERS: dict[str, Callable[[Program], Outcome]] = {
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Speed by engine, and cost by size."""
+    """Tabulate speed by engine and cost by book size."""
     speeds = result["thousand_operations_per_second"]
     sizes = result["us_per_operation_by_resting_orders"]
     title = f"Order book, {result['events']:,} events, {result['fills']:,} fills"

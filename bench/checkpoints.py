@@ -1,6 +1,6 @@
-"""Part `checkpoints`: what they cost at full load, and for how long one holds up a matcher.
+"""Part `checkpoints`: their cost at full load, and how long one pauses a matcher.
 
-Two venues stand open, one with checkpoints as they are by default and one without; they are loaded in turns.
+Two venues run, one with default checkpoints and one with none, and are loaded alternately.
 """
 
 from contextlib import ExitStack
@@ -20,14 +20,14 @@ from bench.venue_config import COMP_IDS, WINDOW, config_with
 from bench.venue_process import VenueProcess, running_venue
 
 ROUNDS, ROUND_ORDERS = 4, 87_500
-"""Together they end just behind a cut, so that no more is written than belongs to what was entered."""
+"""The total ends just after a cut, so the checkpoints written are in proportion to the orders entered."""
 WARM_UP_ORDERS = 4_000
 NEVER = 1_000_000_000
 WITH, WITHOUT = "with", "without"
 
 
 def measure(scratch: Path) -> dict[str, Any]:
-    """Orders/s and CPU per order of either venue, the difference in percent, and the times of `checkpoint_hold`."""
+    """Measure each venue's time and CPU per order, the difference in percent, and the checkpoint pauses."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(TemporaryDirectory()))
         without = config_with(directory, checkpoint_records=NEVER, checkpoint_s=NEVER)
@@ -53,13 +53,13 @@ async def _measure(venues: dict[str, VenueProcess]) -> dict[str, Any]:
     finally:
         for client in clients.values():
             await client.close()
-    figures = {name: _figures(of_venue) for name, of_venue in runs.items()}
+    figures = {name: _figures(per_venue) for name, per_venue in runs.items()}
     costs = {figure: _percent_more(figures[WITH][figure], figures[WITHOUT][figure]) for figure in figures[WITH]}
     return {"venues": figures, "cost_percent": costs}
 
 
 def _figures(runs: list[MeasuredRun]) -> dict[str, float]:
-    """Per order over all rounds: time, and CPU of the venue's processes."""
+    """Return elapsed time and venue CPU per order, over all rounds."""
     orders = sum(run.reports.requests for run in runs)
     cpu = sum(used for run in runs for name, used in run.cpu.items() if name != "load client")
     return {
@@ -73,7 +73,7 @@ def _percent_more(value: float, other: float) -> float:
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Cost per order, and times a matcher stood still."""
+    """Tabulate the cost per order and the matcher's pauses."""
     names = {"us_per_order": "time per order, µs", "cpu_us_per_order": "CPU per order, venue's processes, µs"}
     rows = [
         [text, result["venues"][WITH][name], result["venues"][WITHOUT][name], f"{result['cost_percent'][name]:+}"]
@@ -81,10 +81,10 @@ def tables(result: dict[str, Any]) -> list[Table]:
     ]
     hold = result["hold_ms"]
     return [
-        table("Checkpoints at full load", ["what", "with", "without", "%"], rows),
+        table("Checkpoints at full load", ["metric", "with", "without", "%"], rows),
         table(
             f"A matcher with {checkpoint_hold.RESTING:,} resting orders, longest, ms",
-            ["fork", f"{2 * checkpoint_hold.BATCH_ORDERS} requests behind it", "as many without a fork"],
+            ["fork", f"{2 * checkpoint_hold.BATCH_ORDERS} requests after the fork", "the same without a fork"],
             [[hold["fork"], hold["batch"], hold["usual_batch"]]],
         ),
     ]

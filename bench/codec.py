@@ -1,4 +1,4 @@
-"""Part `codec`: FIX bytes to fields and ExecutionReports to bytes, ours and the peers', microseconds per message."""
+"""Part `codec`: microseconds to parse an order and to encode an ExecutionReport, for each FIX engine."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,18 +12,18 @@ from bench import report_encoders
 from bench.fix_text import VENUE, frame, new_order_body
 from bench.tables import table
 from bench.timing import microseconds_per_call
-from gateway.fix.codec.fields import FieldFault, split_fields
+from gateway.fix.codec.fields import FieldViolation, split_fields
 from gateway.fix.codec.framing import Framing
 from gateway.fix.codec.layouts import Layout, Layouts
 
 ORDER_BYTES = 171
 MESSAGE_BYTES_LIMIT = 4096
 READ_TAGS = (1, 11, 38, 40, 44, 54, 55, 59)
-"""What a venue needs of an order: read out of every parsed message."""
+"""The order fields that a venue needs. They are read from every parsed message."""
 
 
 def order_message() -> bytes:
-    """A NewOrderSingle(D) of ORDER_BYTES bytes."""
+    """Build a NewOrderSingle(D) of ORDER_BYTES bytes."""
     sending_time = "20260102-03:04:05.678"
     for length in range(1, 20):
         cl_ord_id = "o" * length
@@ -35,7 +35,7 @@ def order_message() -> bytes:
 
 
 def measure() -> dict[str, Any]:
-    """Both tables, and how many times faster than simplefix ours is."""
+    """Measure parsing and encoding, and our speed relative to simplefix."""
     parsing = microseconds_per_call(parsers(order_message()))
     encoders = report_encoders.encoders()
     report = encoders["fixcore-engine"]()
@@ -52,7 +52,7 @@ def measure() -> dict[str, Any]:
 
 
 def parsers(message: bytes) -> dict[str, Callable[[], Any]]:
-    """Each takes the bytes of one message and reads READ_TAGS; proved before anything is timed."""
+    """Return, for each engine, a verified callable that parses `message` and reads READ_TAGS."""
     framing = Framing(b"FIX.4.4", MESSAGE_BYTES_LIMIT, 10)
     layouts = _learned_layouts(message)
     simplefix_parser = simplefix.FixParser()
@@ -93,7 +93,7 @@ def parsers(message: bytes) -> dict[str, Callable[[], Any]]:
 
 
 def _learned_layouts(message: bytes) -> list[Layout]:
-    """What a session has learned of a member that has sent a few such orders."""
+    """Return the layouts that a session learns from a few such orders."""
     framing = Framing(b"FIX.4.4", MESSAGE_BYTES_LIMIT, 10)
     layouts = Layouts(b"FIX.4.4", {b"49": b"ACME-1", b"56": VENUE.encode()})
     while not layouts.learned:
@@ -101,13 +101,13 @@ def _learned_layouts(message: bytes) -> list[Layout]:
         body = framing.next_frame()
         assert isinstance(body, bytes)
         fields = split_fields(body)
-        assert not isinstance(fields, FieldFault)
-        layouts.seen(fields, b"60")
+        assert not isinstance(fields, FieldViolation)
+        layouts.observe(fields, b"60")
     return layouts.learned
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Microseconds by engine."""
+    """Tabulate microseconds per message by engine."""
     rows = [[name, result["parse_us"][name], result["encode_us"][name]] for name in result["parse_us"]]
     title = f"FIX codec, µs per message (order {result['order_bytes']} B, report {result['report_bytes']} B)"
     columns = ["engine", "parse and read an order", f"encode a report (ours {report_encoders.REPORTS_AT_ONCE} at once)"]

@@ -1,7 +1,7 @@
-"""Part `compiled`: the same code with its hot modules compiled by mypyc, against the code as it is.
+"""Part `compiled`: the hot modules compiled with mypyc, compared with the interpreted code.
 
-Compiling takes a minute and needs gcc and the headers of Python, so this runs only when asked for. What it decided
-is in docs/decisions/0011-the-code-is-not-compiled.md.
+Compiling takes a minute and needs gcc and the Python headers, so this part runs only on request. See
+docs/decisions/0011-the-code-is-not-compiled.md for the conclusion.
 """
 
 import os
@@ -31,7 +31,7 @@ PACKAGES = ("exchange", "gateway", "operations")
 ROUNDS = 3
 WARM_UP_ORDERS = 4_000
 
-# Cores only: a class of asyncio's stays as it is, and so does an enumeration that has a constructor.
+# Sans-I/O modules only: asyncio subclasses and enums with a constructor stay interpreted.
 HOT_MODULES = {
     "exchange/records": ("codec",),
     "exchange/streams": ("access", "local/appender", "positional_rule"),
@@ -51,18 +51,18 @@ _BOOK_RUN = f"from bench.book import run_engine; print(run_engine('ordinal', {EV
 
 
 def measure(orders: int, scratch: Path) -> dict[str, Any]:
-    """Orders/s, CPU per order and book speed of either, medians of ROUNDS that take turns."""
+    """Measure orders/s, CPU per order and book speed of both builds, as medians of ROUNDS alternating runs."""
     # Not below `scratch`, which may lie in a package: mypyc names modules by the packages around them.
     with tempfile.TemporaryDirectory() as directory:
         tree = Path(directory)
         _compile(tree)
         rounds = [(_round(ROOT, orders, scratch), _round(tree, orders, scratch)) for _ in range(ROUNDS)]
-    plain, compiled = zip(*rounds, strict=True)
-    return {"as it is": _medians(plain), "compiled": _medians(compiled)}
+    interpreted, compiled = zip(*rounds, strict=True)
+    return {"interpreted": _medians(interpreted), "compiled": _medians(compiled)}
 
 
 def _compile(tree: Path) -> None:
-    """Copy the packages and compile HOT_MODULES in the copy. RuntimeError with the compiler's words when it fails."""
+    """Copy the packages to `tree` and compile HOT_MODULES. Raise RuntimeError with mypyc's output on failure."""
     for package in PACKAGES:
         shutil.copytree(ROOT / package, tree / package, ignore=shutil.ignore_patterns("__pycache__"))
     (tree / "mypy.ini").write_text(_MYPY_CONFIG)
@@ -87,7 +87,7 @@ def _round(tree: Path, orders: int, scratch: Path) -> dict[str, float]:
 
 @contextmanager
 def _imported_from(tree: Path) -> Iterator[None]:
-    """Processes that are started inside import the packages of `tree`, and everything else as ever."""
+    """Make subprocesses started in this context import the product's packages from `tree`."""
     before = os.environ.get("PYTHONPATH")
     os.environ["PYTHONPATH"] = f"{tree.resolve()}:{ROOT}"
     try:
@@ -115,17 +115,17 @@ def _medians(runs: tuple[dict[str, float], ...]) -> dict[str, float]:
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Either, and how many times faster the compiled one is."""
-    plain, compiled = result["as it is"], result["compiled"]
+    """Tabulate both builds and the speedup."""
+    interpreted, compiled = result["interpreted"], result["compiled"]
     rows = [
-        ["orders/s, end to end", plain["orders_per_second"], compiled["orders_per_second"]],
-        ["CPU µs per order, all processes", plain["cpu_us_per_order"], compiled["cpu_us_per_order"]],
+        ["orders/s, end to end", interpreted["orders_per_second"], compiled["orders_per_second"]],
+        ["CPU µs per order, all processes", interpreted["cpu_us_per_order"], compiled["cpu_us_per_order"]],
         [
             "book, thousand operations/s",
-            plain["thousand_book_operations_per_second"],
+            interpreted["thousand_book_operations_per_second"],
             compiled["thousand_book_operations_per_second"],
         ],
     ]
     for row, inverse in zip(rows, (False, True, False), strict=True):
         row.append(round(row[1] / row[2] if inverse else row[2] / row[1], 2))
-    return [table("Hot modules compiled by mypyc", ["what", "as it is", "compiled", "times"], rows)]
+    return [table("Hot modules compiled by mypyc", ["metric", "interpreted", "compiled", "speedup"], rows)]

@@ -1,4 +1,4 @@
-"""A drop copy, or a member that is far behind: reads and counts."""
+"""A session that only counts reports, for drop copies and members with a backlog."""
 
 import asyncio
 from typing import TypeVar
@@ -9,7 +9,7 @@ _Session = TypeVar("_Session", bound=LoadSession)
 
 
 class CountingSession(LoadSession):
-    """Reads as fast as it can and keeps nothing but how many reports it `received`."""
+    """Reads as fast as possible and keeps only the number of reports `received`."""
 
     def __init__(self, comp_id: str) -> None:
         super().__init__(comp_id)
@@ -17,21 +17,21 @@ class CountingSession(LoadSession):
 
     def data_received(self, data: bytes) -> None:
         """See LoadSession."""
-        data = self._whole_messages(data)
+        data = self._complete_messages(data)
         reports = data.count(b"\x0135=8\x01")
         self.received += reports
-        if reports != data.count(b"8=FIX.4.4\x01"):  # found in less than half the time of a trailer
-            self._look_for_administrative(data)
+        if reports != data.count(b"8=FIX.4.4\x01"):  # over twice as fast as counting trailers
+            self._handle_administrative(data)
 
-    def read(self, does: bool) -> None:
-        """Whether it reads from here on."""
-        if does:
+    def set_reading(self, enabled: bool) -> None:
+        """Resume or pause reading."""
+        if enabled:
             self._transport.resume_reading()
         else:
             self._transport.pause_reading()
 
 
 async def connect(session: _Session, host: str, port: int) -> _Session:
-    """The session, with a connection on which it has asked to log on."""
+    """Connect a session and return it, without waiting for the Logon reply."""
     await asyncio.get_running_loop().create_connection(lambda: session, host, port)
     return session

@@ -1,4 +1,4 @@
-"""What one group commit costs on this disk now: append a kilobyte, fdatasync."""
+"""Measures the cost of one group commit on this disk: a 1 KiB append and an fdatasync."""
 
 import os
 import tempfile
@@ -11,7 +11,7 @@ DEADLINE_S = 5.0
 
 
 def fdatasync_delays(directory: Path) -> list[int]:
-    """Nanoseconds of each append and fdatasync on the disk of `directory`."""
+    """Return the nanoseconds taken by each append and fdatasync on the disk of `directory`."""
     directory.mkdir(parents=True, exist_ok=True)
     block = b"\x5a" * APPEND_BYTES
     delays: list[int] = []

@@ -22,9 +22,9 @@ RATE_SECONDS = 5
 
 
 def measure(orders: int, scratch: Path) -> dict[str, Any]:
-    """Throughput with and without drop copies, CPU by process, latency one at a time and at a rate, memory.
+    """Measure throughput with and without drop copies, CPU, memory, and latency singly and at a fixed rate.
 
-    The disk's fdatasync is measured beside it.
+    The disk's fdatasync latency is sampled between the runs.
     """
     with running_venue(scratch) as venue:
         return uvloop.run(_measure(venue, orders, scratch))
@@ -53,7 +53,7 @@ async def _measure(venue: VenueProcess, orders: int, scratch: Path) -> dict[str,
         await client.close()
     return {
         "throughput": throughput.figures(),
-        "copied": copied.figures(),
+        "with_drop_copies": copied.figures(),
         "one_at_a_time_us": delays(single.reports),
         "at_rate_us": delays(at_rate.reports),
         "rate": RATE,
@@ -63,11 +63,11 @@ async def _measure(venue: VenueProcess, orders: int, scratch: Path) -> dict[str,
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """Throughput, delays, and CPU and memory by process."""
+    """Tabulate throughput, latency, and CPU and memory by process."""
     run = result["throughput"]
     rows = [
         ["orders/s, window " + str(WINDOW), run["orders_per_second"]],
-        ["the same, each participant with a drop copy", result["copied"]["orders_per_second"]],
+        ["the same, each participant with a drop copy", result["with_drop_copies"]["orders_per_second"]],
         ["orders, reports, trades", f"{run['orders']:,}, {run['reports']:,}, {run['trades']:,}"],
         ["order to report under that load, ms, p50 / p99", _pair(run["answer_us"], 1000)],
         ["order to report one at a time, µs, p50 / p99", _pair(result["one_at_a_time_us"])],
@@ -75,9 +75,9 @@ def tables(result: dict[str, Any]) -> list[Table]:
         ["append and fdatasync on this disk, µs, p50 / p99", _pair(result["fdatasync_us"])],
     ]
     return [
-        table("Venue, end to end over loopback FIX", ["what", "figure"], rows),
+        table("Venue, end to end over loopback FIX", ["metric", "value"], rows),
         cpu_table("Venue, by process", run["cpu_us_per_order"], result["resident_mib"]),
-        cpu_table("The same, each participant with a drop copy", result["copied"]["cpu_us_per_order"]),
+        cpu_table("The same, each participant with a drop copy", result["with_drop_copies"]["cpu_us_per_order"]),
     ]
 
 

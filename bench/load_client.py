@@ -1,7 +1,7 @@
-"""The load client: FIX sessions as raw Protocols in one process, as cheap as it can be and still see everything.
+"""The load client: minimal FIX sessions, implemented as raw asyncio Protocols in one process.
 
-During a run it only counts answers and keeps every chunk with its arrival time; `report_check` reads them after the
-clock has stopped, and proves that each request was answered exactly once.
+During a run it only counts responses and stores each chunk with its arrival time. After timing stops, `report_check`
+parses the chunks and verifies that each request was answered exactly once.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ CHECKSUM_LENGTH = len(b"\x0110=000\x01")
 
 
 class LoadError(RuntimeError):
-    """The counterparty did what a load run can't go on with."""
+    """A load run cannot continue because of a disconnect, an unexpected message or a timeout."""
 
 
 class LoadSession(asyncio.Protocol):
@@ -55,7 +55,7 @@ class LoadSession(asyncio.Protocol):
     # -- connection ---------------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are no subclasses of asyncio's
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not subclass asyncio's
         self._write_administrative("A", "")
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -63,14 +63,14 @@ class LoadSession(asyncio.Protocol):
             self._fail(f"connection lost: {exc}")
 
     def close(self) -> None:
-        """Leave without waiting for the answering Logout."""
+        """Send a Logout and close without waiting for the reply."""
         self._closing = True
         if not self._transport.is_closing():
             self._write_administrative("5", "")
             self._transport.close()
 
     def keep_alive(self) -> None:
-        """Heartbeat when the session has sent nothing for most of the interval."""
+        """Send a Heartbeat if the session has been idle for most of the interval."""
         now = time.monotonic()
         seen, since = self._seen_out
         if self.next_out != seen:
@@ -86,7 +86,7 @@ class LoadSession(asyncio.Protocol):
         self._refill = max(1, window // REFILL_PARTS)
         self.unanswered = 0
         self.arrivals, self.sends = [], []
-        self._render_rest()
+        self._encode_unsent()
 
     @property
     def unsent(self) -> int:
@@ -106,8 +106,8 @@ class LoadSession(asyncio.Protocol):
         self.sends.append((at, first, count))
         self._transport.write(batch[0] if count == 1 else b"".join(batch))
 
-    def _render_rest(self) -> None:
-        """(Re-)number what is not sent: needed once per run, and again when an administrative message goes between."""
+    def _encode_unsent(self) -> None:
+        """Encode the unsent requests. Repeated whenever an administrative message takes a MsgSeqNum."""
         now = utc_timestamp()
         base = self.next_out - self._sent
         del self._messages[self._sent :]
@@ -126,26 +126,26 @@ class LoadSession(asyncio.Protocol):
         self.next_out += 1
         self._transport.write(message)
         if self.unsent:
-            self._render_rest()
+            self._encode_unsent()
 
     # -- receiving ----------------------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
         now = time.perf_counter_ns()
-        data = self._whole_messages(data)
+        data = self._complete_messages(data)
         if not data:
             return
         count = data.count
         if count(b"\x0135=8\x01") != count(b"\x0110="):
-            self._look_for_administrative(data)
+            self._handle_administrative(data)
         self.arrivals.append((now, data))
         self.unanswered -= count(b"\x01150=0\x01") + count(b"\x01150=8\x01") + count(b"\x0141=")
         room = self.window - self.unanswered
         if room >= self._refill and self._sent < len(self._messages):
             self.send_some(room, now)
 
-    def _whole_messages(self, data: bytes) -> bytes:
-        """Those that are complete with `data`; what is behind them waits for its other half."""
+    def _complete_messages(self, data: bytes) -> bytes:
+        """Return the messages that `data` completes, and buffer any trailing partial message."""
         if self._tail:
             data = self._tail + data
             self._tail = b""
@@ -158,7 +158,7 @@ class LoadSession(asyncio.Protocol):
         self._tail = data[end:]
         return data[:end]
 
-    def _look_for_administrative(self, data: bytes) -> None:
+    def _handle_administrative(self, data: bytes) -> None:
         for match in ADMINISTRATIVE.finditer(data):
             kind = match[1]
             if kind == b"A":
@@ -188,14 +188,14 @@ class LoadClient:
 
     @classmethod
     async def connect(cls, host: str, port: int, comp_ids: Sequence[str]) -> "LoadClient":
-        """Log all sessions on; LoadError when one is rejected."""
+        """Log on all sessions. Raise LoadError if a Logon is rejected or times out."""
         loop = asyncio.get_running_loop()
         sessions: list[LoadSession] = []
         try:
             async with asyncio.timeout(LOGON_DEADLINE_S):
                 for comp_id in comp_ids:
                     session = LoadSession(comp_id)
-                    await loop.create_connection(partial(_same, session), host, port)
+                    await loop.create_connection(partial(_identity, session), host, port)
                     sessions.append(session)
                     await session.logged_on
         except TimeoutError as error:
@@ -203,7 +203,7 @@ class LoadClient:
         return cls(sessions, asyncio.create_task(_keep_alive(sessions)))
 
     async def close(self) -> None:
-        """Log off and leave."""
+        """Log out and close all sessions."""
         self._keep_alive.cancel()
         for session in self.sessions:
             session.close()
@@ -215,14 +215,14 @@ class LoadClient:
             session.load(bodies, kinds, window)
 
     async def run_window(self, deadline_s: float) -> None:
-        """Send what is loaded as fast as the window of unanswered requests allows; back after the last report."""
+        """Send the loaded requests as fast as the window allows, and return after the last report."""
         now = time.perf_counter_ns()
         for session in self.sessions:
             session.send_some(session.window, now)
         await self._until_answered(deadline_s)
 
     async def run_rate(self, turns_of_sessions: Iterable[int], rate: float, deadline_s: float) -> None:
-        """Open loop: request n is due n / rate seconds after the start, whatever is unanswered."""
+        """Send in an open loop: request n is due n / rate seconds after the start, regardless of responses."""
         turns = deque(turns_of_sessions)
         start = time.perf_counter_ns()
         step = 1e9 / rate
@@ -238,7 +238,7 @@ class LoadClient:
         await self._until_answered(deadline_s)
 
     async def _until_answered(self, deadline_s: float) -> None:
-        """Wait for the last answer, then for silence: the other halves of trades come after the answers."""
+        """Wait for the last response and then for silence, because fills can follow the responses."""
         end = time.monotonic() + deadline_s
         arrived = -1
         while True:
@@ -261,7 +261,7 @@ class LoadClient:
                 raise LoadError(session.failure)
 
 
-def _same(session: LoadSession) -> LoadSession:
+def _identity(session: LoadSession) -> LoadSession:
     return session
 
 

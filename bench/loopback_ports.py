@@ -7,12 +7,12 @@ from collections import deque
 
 HOST = "127.0.0.1"
 FIRST_BASE, LAST_BASE, STEP = 20_000, 32_000, 100
-_HELD = 10
-_held: deque[int] = deque()
+_MAX_RESERVED = 10
+_reserved: deque[int] = deque()
 
 
 def is_free(port: int) -> bool:
-    """Whether a listener could bind the port now."""
+    """Return whether a listener could bind the port now."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -23,22 +23,22 @@ def is_free(port: int) -> bool:
 
 
 def free_port_base(offsets: tuple[int, ...]) -> int:
-    """A port base whose `offsets` are all free; OSError when there is none.
+    """Return a port base whose `offsets` are all free, or raise OSError.
 
-    Nobody else is given it before its venue listens, even if they ask at the same moment.
+    The base is reserved, so a concurrent caller cannot get it before the venue listens.
     """
     bases = list(range(FIRST_BASE, LAST_BASE, STEP))
     random.shuffle(bases)
     for base in bases:
-        if all(is_free(base + offset) for offset in offsets) and _hold(base + STEP - 1):
+        if all(is_free(base + offset) for offset in offsets) and _reserve(base + STEP - 1):
             return base
     raise OSError(f"no free ports between {FIRST_BASE} and {LAST_BASE}")
 
 
-def _hold(port: int) -> bool:
-    """Bind a port that no venue uses, for the sake of its base; False when another process holds it.
+def _reserve(port: int) -> bool:
+    """Reserve a base by binding one of its unused ports. Return False if another process has reserved it.
 
-    It is given up for the tenth base after it: by then the venue has its ports, or is gone.
+    The port is released ten reservations later, when its venue has bound its ports or exited.
     """
     holder = socket.socket()
     try:
@@ -46,7 +46,7 @@ def _hold(port: int) -> bool:
     except OSError:
         holder.close()
         return False
-    _held.append(holder.detach())  # the last ones are held until this process ends
-    if len(_held) > _HELD:
-        os.close(_held.popleft())
+    _reserved.append(holder.detach())  # the last ones are held until this process ends
+    if len(_reserved) > _MAX_RESERVED:
+        os.close(_reserved.popleft())
     return True

@@ -1,4 +1,4 @@
-"""One load run with what it cost: CPU by process over exactly the run, memory after it."""
+"""Runs a load and measures each process's CPU during the run and its memory afterwards."""
 
 import asyncio
 import gc
@@ -18,20 +18,20 @@ GRACE_S, SLOWEST_ORDERS_PER_SECOND = 60.0, 500.0
 
 @dataclass(slots=True)
 class MeasuredRun:
-    """Reports, checked, and CPU microseconds by process name, the load client's included."""
+    """The verified reports, and CPU microseconds by process name, including the load client."""
 
     reports: RunReports
     cpu: dict[str, int]
     resident: dict[str, float]
 
     def cpu_per_order(self) -> dict[str, float]:
-        """CPU microseconds per request by process, and their `total`."""
+        """Return CPU microseconds per request by process, and their `total`."""
         share = {name: round(used / self.reports.requests, 2) for name, used in self.cpu.items()}
         share["total"] = round(sum(self.cpu.values()) / self.reports.requests, 2)
         return share
 
     def figures(self) -> dict[str, Any]:
-        """The run as numbers for the tables."""
+        """Return the run's results for the tables."""
         reports = self.reports
         return {
             "orders": reports.requests,
@@ -46,12 +46,12 @@ class MeasuredRun:
 
 
 def delays(reports: RunReports) -> dict[str, float]:
-    """p50 and p99 from NewOrderSingle(D) to its first report, microseconds."""
+    """Return p50 and p99 latency from a NewOrderSingle(D) to its first report, in microseconds."""
     return percentiles_us(reports.answer_delays)
 
 
 def percentiles_us(nanoseconds: list[int]) -> dict[str, float]:
-    """p50 and p99, microseconds."""
+    """Return p50 and p99 in microseconds."""
     return {
         "p50": round(percentile(nanoseconds, 0.5) / 1000, 1),
         "p99": round(percentile(nanoseconds, 0.99) / 1000, 1),
@@ -65,7 +65,7 @@ async def run_window(
     processes: Mapping[str, int],
     trades: bool = True,
 ) -> MeasuredRun:
-    """A run against a window of unanswered requests, measured."""
+    """Measure a closed-loop run with up to `window` outstanding requests per session."""
     client.load(program, window)
     return await _measured(client, program, processes, trades, client.run_window(_deadline_s(program)))
 
@@ -77,7 +77,7 @@ async def run_rate(
     processes: Mapping[str, int],
     trades: bool = True,
 ) -> MeasuredRun:
-    """An open-loop run, measured."""
+    """Measure an open-loop run at `rate` requests per second."""
     client.load(program, 0)
     return await _measured(
         client, program, processes, trades, client.run_rate(program.turns, rate, _deadline_s(program))
@@ -95,18 +95,18 @@ async def _measured(
     trades: bool,
     run: Coroutine[Any, Any, None],
 ) -> MeasuredRun:
-    everyone = dict(processes) | {"load client": os.getpid()}
+    pids = dict(processes) | {"load client": os.getpid()}
     gc.collect()
     gc.freeze()
     gc.disable()
     try:
-        before = cpu_of(everyone)
+        before = cpu_of(pids)
         await run
-        after = cpu_of(everyone)
+        after = cpu_of(pids)
     finally:
         gc.enable()
         gc.unfreeze()
-    resident = resident_mib(everyone)
+    resident = resident_mib(pids)
     reports = await asyncio.to_thread(check_run, client, program, trades)
-    used = {name: after[name] - before[name] for name in everyone}
+    used = {name: after[name] - before[name] for name in pids}
     return MeasuredRun(reports, used, resident)

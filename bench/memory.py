@@ -1,4 +1,4 @@
-"""Part `memory`: resident memory after many orders that have all ended. Long, so it runs only when asked for."""
+"""Part `memory`: resident memory after many orders, all filled or canceled. Slow, so it runs only on request."""
 
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ Live = list[tuple[int, str, str, int, int]]
 
 
 def measure(scratch: Path) -> dict[str, Any]:
-    """RSS by process at both marks, MiB, and its growth from the first to the last in percent."""
+    """Measure each process's RSS in MiB at two order counts, and the growth in percent."""
     with running_venue(scratch) as venue:
         return uvloop.run(_measure(venue))
 
@@ -29,24 +29,24 @@ async def _measure(venue: VenueProcess) -> dict[str, Any]:
     await venue.wait_until_open()
     processes = await venue.processes()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
-    marks: dict[str, dict[str, float]] = {}
+    samples: dict[str, dict[str, float]] = {}
     entered = batch = 0
     try:
         while entered < LAST_ORDERS:
-            run = await _batch_that_ends(client, processes, batch)
+            run = await _run_batch_and_cancel(client, processes, batch)
             entered += run.reports.new_orders
             batch += 1
-            if (entered >= FIRST_ORDERS and not marks) or entered >= LAST_ORDERS:
-                marks[str(entered)] = resident_mib(processes)
+            if (entered >= FIRST_ORDERS and not samples) or entered >= LAST_ORDERS:
+                samples[str(entered)] = resident_mib(processes)
     finally:
         await client.close()
-    first, last = marks.values()
+    first, last = samples.values()
     growth = {name: round((last[name] / first[name] - 1) * 100, 1) for name in first if first[name]}
-    return {"resident_mib_by_orders": marks, "growth_percent": growth}
+    return {"resident_mib_by_orders": samples, "growth_percent": growth}
 
 
-async def _batch_that_ends(client: LoadClient, processes: dict[str, int], batch: int) -> MeasuredRun:
-    """A batch of orders, then cancels for those that its interleaving left in the book."""
+async def _run_batch_and_cancel(client: LoadClient, processes: dict[str, int], batch: int) -> MeasuredRun:
+    """Send a batch of orders, then cancel those left in the book."""
     sessions = len(COMP_IDS)
     run = await run_window(client, seeded_program(BATCH_ORDERS, sessions, batch + 1, f"b{batch}."), WINDOW, processes)
     if run.reports.live:
@@ -62,12 +62,10 @@ def _cancels(live: Live, prefix: str) -> OrderProgram:
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """RSS by process at both marks."""
-    marks = result["resident_mib_by_orders"]
+    """Tabulate RSS by process at both order counts."""
+    samples = result["resident_mib_by_orders"]
     rows = [
-        [name, *(mark[name] for mark in marks.values()), f"{growth:+}"]
+        [name, *(sample[name] for sample in samples.values()), f"{growth:+}"]
         for name, growth in result["growth_percent"].items()
     ]
-    return [
-        table("Memory after orders that all ended, MiB", ["process", *(f"{int(n):,} orders" for n in marks), "%"], rows)
-    ]
+    return [table("Memory with no open orders, MiB", ["process", *(f"{int(n):,} orders" for n in samples), "%"], rows)]

@@ -1,4 +1,4 @@
-"""Configs of venues as wide as a measurement or a test needs: partitions, gateways that share a port, many members."""
+"""Generates venue configs with any number of members, gateways and partitions, for benchmarks and tests."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -15,13 +15,13 @@ HTTP_OFFSET, UNUSED_OFFSET = 80, 3
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
-    """A venue by its numbers, with one to four symbol partitions. Sessions are `P001-1`, the drop copy is `P001-C`.
+class VenueLayout:
+    """The size of a venue, with one to four symbol partitions. Sessions are named `P001-1`, drop copies `P001-C`.
 
-    `copies` says how many participants have a drop copy; those are served by `copy_gateways` of their own, or with 0 by
-    the gateways of order entry, as in the demo. `hash_memory`
-    is argon2's, KiB: checking a password takes tens of milliseconds with its default, and nearly none with 8.
-    `canceled_after_s` is the grace of every participant's last session, whose orders go when it is disconnected.
+    `drop_copy_count` participants have a drop copy. These use `drop_copy_gateways` dedicated gateways or, if that is 0,
+    the order-entry gateways, as in the demo. `hash_memory` is argon2's memory cost in KiB: a password check takes tens
+    of milliseconds at argon2's default and almost no time at 8. `disconnect_grace_s`, if set, enables cancel on
+    disconnect for each participant's last session.
     """
 
     symbol_partitions: int = 4
@@ -29,17 +29,17 @@ class Network:
     participants: int = 4
     sessions_each: int = 2
     gateways: int = 2
-    copies: int = 0
-    copy_gateways: int = 2
+    drop_copy_count: int = 0
+    drop_copy_gateways: int = 2
     hash_memory: int = 8
-    canceled_after_s: int | None = None
+    disconnect_grace_s: int | None = None
     limits: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def symbols(self) -> dict[str, str]:
-        """Every symbol and its partition: those of an OrderProgram, spread."""
+        """The partition of each OrderProgram symbol, spread evenly."""
         return {
-            symbol: f"sym-{1 + place * self.symbol_partitions // len(SYMBOLS)}" for place, symbol in enumerate(SYMBOLS)
+            symbol: f"sym-{1 + index * self.symbol_partitions // len(SYMBOLS)}" for index, symbol in enumerate(SYMBOLS)
         }
 
     @property
@@ -55,10 +55,10 @@ class Network:
     @property
     def drop_copies(self) -> list[str]:
         """SenderCompIDs of the drop-copy sessions."""
-        return [f"{member}-C" for member in self.members[: self.copies]]
+        return [f"{member}-C" for member in self.members[: self.drop_copy_count]]
 
     def write(self, directory: Path) -> Path:
-        """The config in `directory`, with its credentials beside it."""
+        """Write the config and credentials to `directory` and return the config's path."""
         hashed = PasswordHasher(time_cost=2, memory_cost=self.hash_memory, parallelism=1).hash(PASSWORD)
         passwords = "".join(f'{name} = "{hashed}"\n' for name in self.order_entry + self.drop_copies)
         (directory / "credentials.toml").write_text(f"[passwords]\n{passwords}")
@@ -85,7 +85,7 @@ class Network:
         for number, member in enumerate(self.members):
             user_partition = user_partitions[number % len(user_partitions)]
             yield f'[[participant]]\nname = "{member}"\nuser_partition = "{user_partition}"\n'
-        grace = self.canceled_after_s
+        grace = self.disconnect_grace_s
         cancels = "" if grace is None else f"cancel_on_disconnect = true\ndisconnect_grace_s = {grace}\n"
         for number, session in enumerate(self.order_entry + self.drop_copies):
             purpose = "drop_copy" if session.endswith("-C") else "order_entry"
@@ -103,12 +103,12 @@ class Network:
             for tag in "ab":
                 roles = ", ".join(f'"{kind}:{partition}:{tag}"' for partition in symbol_partitions)
                 yield f"[process.{kind}-{tag}]\nruns = [{roles}]\n"
-        copies = f"drop_copy_port = {PORT_BASE + DROP_COPY_OFFSET}\n" if self.copies else ""
+        drop_copy_port = f"drop_copy_port = {PORT_BASE + DROP_COPY_OFFSET}\n" if self.drop_copy_count else ""
         for number in range(1, self.gateways + 1):
             ports = f"order_entry_port = {PORT_BASE + ORDER_ENTRY_OFFSET}\n"
-            yield _gateway(f"gateway-{number}", ports if self.copy_gateways else ports + copies)
-        for number in range(1, self.copy_gateways + 1) if copies else ():
-            yield _gateway(f"copies-{number}", f"order_entry_port = {PORT_BASE + UNUSED_OFFSET}\n{copies}")
+            yield _gateway(f"gateway-{number}", ports if self.drop_copy_gateways else ports + drop_copy_port)
+        for number in range(1, self.drop_copy_gateways + 1) if drop_copy_port else ():
+            yield _gateway(f"copies-{number}", f"order_entry_port = {PORT_BASE + UNUSED_OFFSET}\n{drop_copy_port}")
         yield f'[process.monitor]\nruns = ["monitor"]\nhttp_port = {PORT_BASE + HTTP_OFFSET}\n'
 
 

@@ -1,9 +1,9 @@
-"""The orders of a run, from a seed: 50 % rest, 35 % trade, 15 % cancel.
+"""Generates a seeded workload: 50% passive orders, 35% aggressive orders and 15% cancels.
 
-A trade is an immediate-or-cancel order for what the best modelled order opposite has left, so that about every
-resting order ends by a trade or a cancel and the book keeps its size. Nine of ten are one round lot, the others up to
-five, so a trading order mostly meets one other. The model knows one interleaving only and the venue sees another, so
-partial fills, missed trades and late cancels occur.
+An aggressive order is an IOC for the quantity of the best opposite order in a model book, so nearly every resting order
+is filled or canceled and the book's size is stable. Nine orders in ten are one round lot and the rest up to five, so
+most match a single order. The venue interleaves sessions differently from the model, so partial fills, missed trades
+and late cancels also occur.
 """
 
 import heapq
@@ -22,7 +22,7 @@ DAY, IMMEDIATE_OR_CANCEL = 0, 3
 
 @dataclass(slots=True)
 class RestingOrder:
-    """What the model remembers of an order in the book."""
+    """An order in the model book."""
 
     session: int
     cl_ord_id: str
@@ -54,11 +54,11 @@ class OrderProgram:
         return len(self.turns)
 
     def next_id(self, session: int) -> str:
-        """ClOrdID of the session's next request."""
+        """Return the ClOrdID of the session's next request."""
         return f"{self.prefix}{session}-{len(self.bodies[session]):06}"
 
     def add_order(self, session: int, symbol: str, side: int, quantity: int, ticks: int, time_in_force: int) -> str:
-        """Append a limit order; its ClOrdID."""
+        """Append a limit order and return its ClOrdID."""
         cl_ord_id = self.next_id(session)
         price = f"{ticks // 100}.{ticks % 100:02}"
         self._append(
@@ -93,7 +93,7 @@ class _ModelBook:
         heapq.heappush(self.sides[order.symbol, order.side], (rank, self._arrivals, order))
         self.all.append(order)
 
-    def take_best(self, symbol: str, side: int) -> RestingOrder | None:
+    def pop_best(self, symbol: str, side: int) -> RestingOrder | None:
         queue = self.sides[symbol, side]
         while queue:
             order = heapq.heappop(queue)[2]
@@ -102,11 +102,11 @@ class _ModelBook:
                 return order
         return None
 
-    def take_random(self, choice: random.Random) -> RestingOrder | None:
+    def pop_random(self, rng: random.Random) -> RestingOrder | None:
         while self.all:
-            place = choice.randrange(len(self.all))
-            order = self.all[place]
-            self.all[place] = self.all[-1]
+            index = rng.randrange(len(self.all))
+            order = self.all[index]
+            self.all[index] = self.all[-1]
             self.all.pop()
             if order.live:
                 order.live = False
@@ -115,49 +115,49 @@ class _ModelBook:
 
 
 def seeded_program(orders: int, sessions: int, seed: int = 1, prefix: str = "a") -> OrderProgram:
-    """The program of a load run."""
-    choice = random.Random(seed)
+    """Generate the requests of a load run."""
+    rng = random.Random(seed)
     program = OrderProgram(prefix, sessions)
     book = _ModelBook()
     while len(program) < orders:
-        draw = choice.random()
-        if draw < 0.15 and (target := book.take_random(choice)) is not None:
+        draw = rng.random()
+        if draw < 0.15 and (target := book.pop_random(rng)) is not None:
             program.add_cancel(target.session, target.cl_ord_id, target.symbol, target.side, target.quantity)
-        elif 0.15 <= draw < 0.5 and _add_taker(program, book, choice):
+        elif 0.15 <= draw < 0.5 and _add_taker(program, book, rng):
             pass
         else:
-            _add_maker(program, book, choice)
+            _add_maker(program, book, rng)
     return program
 
 
-def _add_maker(program: OrderProgram, book: _ModelBook, choice: random.Random) -> None:
-    session = choice.randrange(program.sessions)
-    symbol = choice.choice(SYMBOLS)
-    side = choice.choice((BUY, SELL))
-    quantity = ROUND_LOT if choice.random() < ROUND_LOT_SHARE else choice.randint(2, 5) * ROUND_LOT
-    away = choice.randint(1, DEPTH_TICKS)
-    ticks = MIDDLE_TICKS - away if side == BUY else MIDDLE_TICKS + away
+def _add_maker(program: OrderProgram, book: _ModelBook, rng: random.Random) -> None:
+    session = rng.randrange(program.sessions)
+    symbol = rng.choice(SYMBOLS)
+    side = rng.choice((BUY, SELL))
+    quantity = ROUND_LOT if rng.random() < ROUND_LOT_SHARE else rng.randint(2, 5) * ROUND_LOT
+    distance = rng.randint(1, DEPTH_TICKS)
+    ticks = MIDDLE_TICKS - distance if side == BUY else MIDDLE_TICKS + distance
     cl_ord_id = program.add_order(session, symbol, side, quantity, ticks, DAY)
     book.add(RestingOrder(session, cl_ord_id, symbol, side, quantity), ticks)
 
 
-def _add_taker(program: OrderProgram, book: _ModelBook, choice: random.Random) -> bool:
-    """An order that trades with the best of a side that has orders; False when the whole book is empty."""
+def _add_taker(program: OrderProgram, book: _ModelBook, rng: random.Random) -> bool:
+    """Append an order that matches the best order of a random non-empty side. Return False if there is none."""
     pairs = list(book.sides)
-    start = choice.randrange(len(pairs))
+    start = rng.randrange(len(pairs))
     for symbol, side in pairs[start:] + pairs[:start]:
-        target = book.take_best(symbol, side)
+        target = book.pop_best(symbol, side)
         if target is not None:
             taker_side = SELL if side == BUY else BUY
             ticks = MIDDLE_TICKS + (DEPTH_TICKS if taker_side == BUY else -DEPTH_TICKS)
-            session = choice.randrange(program.sessions)
+            session = rng.randrange(program.sessions)
             program.add_order(session, symbol, taker_side, target.quantity, ticks, IMMEDIATE_OR_CANCEL)
             return True
     return False
 
 
 def alternating_program(orders: int, session: int, sessions: int, prefix: str) -> OrderProgram:
-    """One session's orders, each followed by its cancel: the book stays empty."""
+    """Generate one session's orders, each followed by its cancel, so that the book stays empty."""
     program = OrderProgram(prefix, sessions)
     for number in range(orders):
         symbol = SYMBOLS[number % len(SYMBOLS)]

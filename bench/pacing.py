@@ -1,4 +1,4 @@
-"""Ticks finer than the event loop's milliseconds: a Linux timerfd that the loop reads."""
+"""A sub-millisecond interval timer for the event loop, based on Linux timerfd."""
 
 import asyncio
 import ctypes
@@ -20,26 +20,26 @@ class _IntervalSpec(ctypes.Structure):
 
 
 class IntervalTicks:
-    """Wakes a waiter at each tick; ticks that nobody waited for are one."""
+    """Wakes a waiter at each timer tick. Missed ticks are coalesced."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._event = asyncio.Event()
 
     async def wait(self) -> None:
-        """Until the next tick."""
+        """Wait for the next tick."""
         await self._event.wait()
         self._event.clear()
 
     def on_readable(self) -> None:
-        """The timer fired."""
+        """Handle a timer expiry."""
         os.read(self._descriptor, 8)
         self._event.set()
 
 
 @asynccontextmanager
 async def interval_timer(seconds: float) -> AsyncIterator[IntervalTicks]:
-    """Ticks every `seconds` while inside."""
+    """Yield a timer that fires every `seconds`."""
     descriptor = _libc.timerfd_create(CLOCK_MONOTONIC, NON_BLOCKING)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), "timerfd_create")

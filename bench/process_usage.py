@@ -9,7 +9,7 @@ _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 def cpu_microseconds(pid: int) -> int:
-    """User and system time of a process and of its children that have ended; 0 when it is gone."""
+    """Return the user and system time of a process and its exited children, or 0 if it does not exist."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
@@ -18,7 +18,7 @@ def cpu_microseconds(pid: int) -> int:
 
 
 def resident_bytes(pid: int) -> int:
-    """RSS of a process; 0 when it is gone."""
+    """Return the RSS of a process, or 0 if it does not exist."""
     try:
         return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * _PAGE_BYTES
     except OSError:
@@ -26,10 +26,10 @@ def resident_bytes(pid: int) -> int:
 
 
 def cpu_of(processes: Mapping[str, int]) -> dict[str, int]:
-    """CPU so far by process name."""
+    """Return cumulative CPU microseconds by process name."""
     return {name: cpu_microseconds(pid) for name, pid in processes.items()}
 
 
 def resident_mib(processes: Mapping[str, int]) -> dict[str, float]:
-    """RSS by process name, MiB."""
+    """Return RSS in MiB by process name."""
     return {name: round(resident_bytes(pid) / 2**20, 1) for name, pid in processes.items()}

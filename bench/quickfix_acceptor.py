@@ -1,7 +1,7 @@
-"""The peer: a QuickFIX acceptor (C++ engine, Python callback) that answers each order with one report.
+"""A QuickFIX acceptor (C++ engine, Python callback) that answers each order with one report, for comparison.
 
-`python -m bench.quickfix_acceptor PORT COMP_ID...`: memory store, no dictionary, no log, no matching, no copies.
-Prints `ready` when it listens; ends with its standard input.
+Usage: `python -m bench.quickfix_acceptor PORT COMP_ID...`. It uses a memory store and has no dictionary, log, matching
+or drop copy. It prints `ready` once it listens, and exits when standard input closes.
 """
 
 import sys
@@ -40,7 +40,7 @@ class Acknowledger(fix.Application):
         """Nothing to do."""
 
     def fromApp(self, message: fix.Message, session: fix.SessionID) -> None:  # noqa: N802
-        """One report per request."""
+        """Send one report for each request."""
         kind = message.getHeader().getField(35)
         self._reports += 1
         number = str(self._reports)

@@ -1,4 +1,4 @@
-"""A CountingSession in a process of its own: what it has to read must not hold up those whose delays are measured."""
+"""Runs a CountingSession in a subprocess, so that its reads do not delay the sessions being measured."""
 
 import asyncio
 import sys
@@ -14,22 +14,22 @@ READ, PAUSE = b"read\n", b"pause\n"
 
 
 class ReaderProcess:
-    """The end of the one who measures."""
+    """The parent's handle on the subprocess."""
 
     def __init__(self, process: Process) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
         self._commands, self._answers = process.stdin, process.stdout
 
-    async def read(self, does: bool) -> int:
-        """Have it read from here on, or not; how many reports it has received so far."""
-        self._commands.write(READ if does else PAUSE)
+    async def set_reading(self, enabled: bool) -> int:
+        """Resume or pause reading, and return the number of reports received so far."""
+        self._commands.write(READ if enabled else PAUSE)
         return int(await self._answers.readline())
 
 
 @asynccontextmanager
 async def reader_process(comp_id: str, host: str, port: int) -> AsyncIterator[ReaderProcess]:
-    """A session that has logged on, and is closed at the end."""
+    """Start a subprocess that logs on, and stop it on exit."""
     arguments = ("-m", "bench.reader_process", comp_id, host, str(port))
     process = await asyncio.create_subprocess_exec(sys.executable, *arguments, stdin=PIPE, stdout=PIPE)
     try:
@@ -44,7 +44,7 @@ async def _main(comp_id: str, host: str, port: int) -> None:
     session = await connect(CountingSession(comp_id), host, port)
     await session.logged_on
     while command := await asyncio.to_thread(sys.stdin.buffer.readline):
-        session.read(command == READ)
+        session.set_reading(command == READ)
         print(session.received, flush=True)
     session.close()
 

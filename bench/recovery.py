@@ -1,6 +1,6 @@
-"""Part `recovery`: kill -9 under load, and how long anybody notices.
+"""Part `recovery`: the interruption that members see when a process is killed under load.
 
-Orders go on at a rate through all kills, and in the end each has been answered exactly once.
+Orders are sent at a fixed rate throughout, and each must be answered exactly once.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ RESTARTED = ("matcher-a", "partitioner-a")
 HISTORY_ORDERS = 50_000
 RESTART_DEADLINE_S = 60.0
 BEFORE_S = 1.0
-"""How long before a kill the pauses are measured that it is compared with; the last kill is over by then."""
+"""Length of the baseline interval before each kill. The venue has recovered from the previous kill by then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Kill:
 
 
 def measure(scratch: Path) -> dict[str, Any]:
-    """Times to trade again, longest pauses, restart times of decoders."""
+    """Measure the time until trading resumes, the longest pauses, and decoder restart times."""
     with running_venue(scratch) as venue:
         return uvloop.run(_measure(venue))
 
@@ -70,7 +70,7 @@ async def _measure(venue: VenueProcess) -> dict[str, Any]:
 async def kill_under_load(
     client: LoadClient, venue: VenueProcess, victims: tuple[str, ...], prefix: str
 ) -> list[dict[str, Any]]:
-    """Kill -9 one process after another while orders come at RATE, and tell what members saw of each."""
+    """Kill each of `victims` in turn while orders arrive at RATE. Return each kill's impact on members."""
     seconds = SPACING_S * (len(victims) + 1)
     program = seeded_program(int(RATE * seconds), len(COMP_IDS), prefix=prefix)
     kills: list[Kill] = []
@@ -81,7 +81,7 @@ async def kill_under_load(
     finally:
         killing.cancel()
     await venue.wait_until_open()
-    return [_consequence(kill, run.reports) for kill in kills]
+    return [_impact(kill, run.reports) for kill in kills]
 
 
 async def _kill_in_turn(venue: VenueProcess, victims: tuple[str, ...], kills: list[Kill]) -> None:
@@ -93,8 +93,8 @@ async def _kill_in_turn(venue: VenueProcess, victims: tuple[str, ...], kills: li
         venue.kill(pid)
 
 
-def _consequence(kill: Kill, reports: RunReports) -> dict[str, Any]:
-    """What members saw from the kill to the next one."""
+def _impact(kill: Kill, reports: RunReports) -> dict[str, Any]:
+    """Return the impact on members between this kill and the next."""
     until = kill.at + int(SPACING_S * 1e9)
     after = [answered for sent, answered in reports.answers if sent >= kill.at]
     return {
@@ -106,16 +106,13 @@ def _consequence(kill: Kill, reports: RunReports) -> dict[str, Any]:
 
 
 def _longest_pause_ms(reports: RunReports, begin: int, end: int) -> float:
-    """The longest time without any report inside the interval."""
+    """Return the longest time without a report in the interval."""
     inside = [arrived for arrived in sorted(reports.arrivals) if begin < arrived < end]
     return round(max(later - earlier for earlier, later in pairwise([begin, *inside, end])) / 1e6, 1)
 
 
 async def restart_seconds(venue: VenueProcess, name: str) -> float:
-    """From kill -9 of an idle decoder to its successor having applied all that is sequenced.
-
-    The supervisor's delay is in it.
-    """
+    """Kill an idle decoder and return the seconds until it has caught up, including the supervisor's delay."""
     killed = (await venue.processes())[name]
     venue.kill(killed)
     start = time.monotonic()
@@ -128,13 +125,15 @@ async def restart_seconds(venue: VenueProcess, name: str) -> float:
             status = await venue.status(name)
         except (OSError, TimeoutError, ValueError):
             continue
-        if status["pid"] != killed and all(copy["position"] >= edges[copy["partition"]] for copy in status["decoders"]):
+        if status["pid"] != killed and all(
+            replica["position"] >= edges[replica["partition"]] for replica in status["decoders"]
+        ):
             return round(time.monotonic() - start, 3)
     raise VenueError(f"{name} is still behind {RESTART_DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
 
 
 def tables(result: dict[str, Any]) -> list[Table]:
-    """What each kill did, and restart times."""
+    """Tabulate the impact of each kill and the restart times."""
     kills = [
         [
             kill["killed"],

@@ -1,6 +1,6 @@
-"""What a run's reports say, read after the clock has stopped: every request answered once, both halves of trades.
+"""Verifies a run's reports after timing stops: each request is answered once and both sides of each trade match.
 
-Also the times: when each request was sent (or due) and when its answer came.
+Also records when each request was sent (or due) and when its response arrived.
 """
 
 from collections import Counter, defaultdict
@@ -15,12 +15,12 @@ NEW, REJECTED, CANCELED, TRADED = b"0", b"8", b"4", b"F"
 
 
 class ReportError(AssertionError):
-    """The reports do not add up."""
+    """The reports are incomplete or inconsistent."""
 
 
 @dataclass(slots=True)
-class OrdStatus:
-    """An order as its reports tell it."""
+class TrackedOrder:
+    """An order's state according to its reports."""
 
     symbol: bytes
     side: bytes
@@ -43,7 +43,7 @@ class RunReports:
     """(sent or due, answered) of every request, in no order."""
     arrivals: list[int] = field(default_factory=list)
     live: list[tuple[int, str, str, int, int]] = field(default_factory=list)
-    """(session, ClOrdID, symbol, side, leaves) of each order that did not end."""
+    """(session, ClOrdID, symbol, side, leaves) of each order still open."""
 
     @property
     def new_orders(self) -> int:
@@ -52,46 +52,46 @@ class RunReports:
 
     @property
     def seconds(self) -> float:
-        """From the first request to the last report."""
+        """Time from the first request to the last report."""
         return (self.last_report - self.first_send) / 1e9
 
     @property
     def orders_per_second(self) -> float:
-        """Requests over that time."""
+        """Requests per second over the whole run."""
         return self.requests / self.seconds
 
 
 class _Ledger:
-    """Fills by symbol and side, and the halves of each trade."""
+    """Filled quantity by symbol and side, and the two sides of each trade."""
 
     def __init__(self) -> None:
         self.filled: Counter[tuple[bytes, bytes]] = Counter()
-        self.halves: dict[bytes, list[tuple[bytes, bytes, bytes]]] = defaultdict(list)
+        self.sides: dict[bytes, list[tuple[bytes, bytes, bytes]]] = defaultdict(list)
 
     def add(self, fields: Fields) -> None:
         self.filled[fields[b"55"], fields[b"54"]] += int(fields[b"32"])
         if b"527" in fields:
-            self.halves[fields[b"55"] + fields[b"527"]].append((fields[b"54"], fields[b"31"], fields[b"32"]))
+            self.sides[fields[b"55"] + fields[b"527"]].append((fields[b"54"], fields[b"31"], fields[b"32"]))
 
     def check(self) -> None:
-        """Bought is sold in every symbol, and each trade id has a buyer and a seller at one price and quantity."""
+        """Check that bought equals sold per symbol, and that each trade's sides agree on price and quantity."""
         for symbol in {symbol for symbol, _ in self.filled}:
             bought, sold = self.filled[symbol, b"1"], self.filled[symbol, b"2"]
             if bought != sold:
                 raise ReportError(f"{symbol.decode()}: bought {bought}, sold {sold}")
-        for trade, halves in self.halves.items():
-            if len(halves) != 2 or {half[0] for half in halves} != {b"1", b"2"} or halves[0][1:] != halves[1][1:]:
-                raise ReportError(f"trade {trade.decode()}: halves {halves}")
+        for trade, sides in self.sides.items():
+            if len(sides) != 2 or {fill[0] for fill in sides} != {b"1", b"2"} or sides[0][1:] != sides[1][1:]:
+                raise ReportError(f"trade {trade.decode()}: sides {sides}")
 
 
 def check_run(client: LoadClient, program: OrderProgram, trades: bool = True) -> RunReports:
-    """Read all reports of the last run; ReportError when a request has no answer or two, or fills do not add up.
+    """Verify the last run. Raise ReportError unless each request has one response and the fills balance.
 
-    With `trades` false the counterparty only acknowledges.
+    Pass `trades=False` to skip the balance check, for example if the counterparty only acknowledges.
     """
     result = RunReports(requests=len(program))
     ledger = _Ledger()
-    orders: dict[bytes, tuple[int, OrdStatus]] = {}
+    orders: dict[bytes, tuple[int, TrackedOrder]] = {}
     for number, session in enumerate(client.sessions):
         _read_session(number, session, program, result, orders, ledger)
     result.first_send = min(session.sends[0][0] for session in client.sessions if session.sends)
@@ -111,7 +111,7 @@ def _read_session(
     session: LoadSession,
     program: OrderProgram,
     result: RunReports,
-    orders: dict[bytes, tuple[int, OrdStatus]],
+    orders: dict[bytes, tuple[int, TrackedOrder]],
     ledger: _Ledger,
 ) -> None:
     kinds = program.kinds[number]
@@ -131,7 +131,7 @@ def _read_session(
         if exec_type == REJECTED:
             result.rejected += 1
         elif exec_type == NEW:
-            state = OrdStatus(fields.get(b"55", b""), fields[b"54"], leaves=int(fields[b"151"]))
+            state = TrackedOrder(fields.get(b"55", b""), fields[b"54"], leaves=int(fields[b"151"]))
             orders[fields[b"11"]] = (number, state)
         elif exec_type:
             _follow_order(fields, orders, ledger, result)
@@ -142,7 +142,7 @@ def _read_session(
 
 
 def _follow_order(
-    fields: Fields, orders: dict[bytes, tuple[int, OrdStatus]], ledger: _Ledger, result: RunReports
+    fields: Fields, orders: dict[bytes, tuple[int, TrackedOrder]], ledger: _Ledger, result: RunReports
 ) -> None:
     traded = fields[b"150"] == TRADED
     if traded:
@@ -160,7 +160,7 @@ def _follow_order(
 
 
 def _reports(session: LoadSession) -> Iterator[tuple[int, Fields]]:
-    """Each ExecutionReport(8) and OrderCancelReject(9) with its arrival time."""
+    """Yield each ExecutionReport(8) and OrderCancelReject(9) with its arrival time."""
     for arrived, chunk in session.arrivals:
         for message in chunk.split(b"\x018=FIX"):
             fields: Fields = dict(part.split(b"=", 1) for part in message.split(b"\x01") if b"=" in part)
@@ -169,6 +169,6 @@ def _reports(session: LoadSession) -> Iterator[tuple[int, Fields]]:
 
 
 def percentile(values: list[int], share: float) -> int:
-    """The value below which `share` of them lie."""
+    """Return the `share` quantile of `values`."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(len(ordered) * share))]

@@ -1,4 +1,4 @@
-"""ExecutionReport(8) to bytes, for part `codec`: ours from records through the FIX session, peers from ready texts."""
+"""ExecutionReport(8) encoders for part `codec`. Ours starts from records, the others from preformatted strings."""
 
 import random
 import time
@@ -25,21 +25,21 @@ UNITS = (1, 2, 1, 0)
 TRANSACT_TIME = 1_767_323_045_678_000_000
 SEED = 1
 ORDERS = 20_000
-"""Orders of 200 prices and 1,000 quantities: the terms of most are rendered cold at their first report."""
+"""With 200 prices and 1,000 quantities, most orders miss the rendering cache on their first report."""
 REPORTS_AT_ONCE = 32
-"""The gateway renders and frames together what one block brings for a session; the peers have no such call."""
+"""The gateway encodes a session's reports from one block as a batch. The other engines have no batch API."""
 HEADER_TAGS = (8, 9, 35, 34, 49, 52, 56)
 Pairs = list[tuple[int, str]]
 
 
 def field_pairs(message: bytes) -> Pairs:
-    """Tags and values in order, CheckSum left out."""
+    """Return a message's tags and values in order, without CheckSum."""
     pairs = [part.split(b"=", 1) for part in message.split(b"\x01")[:-2]]
     return [(int(tag), value.decode()) for tag, value in pairs]
 
 
 def peers(pairs: Pairs) -> dict[str, Callable[[], bytes | str]]:
-    """Each builds the message anew and serialises it, BodyLength and CheckSum computed."""
+    """Return, for each other engine, a callable that builds and serialises the message with BodyLength and CheckSum."""
 
     def with_simplefix() -> bytes:
         message = simplefix.FixMessage()
@@ -69,10 +69,10 @@ def peers(pairs: Pairs) -> dict[str, Callable[[], bytes | str]]:
 
 
 def ordinal() -> Callable[[], bytes]:
-    """Ours: REPORTS_AT_ONCE acceptances and fills of one order after the other, rendered, numbered and framed."""
+    """Return a callable that renders, numbers and frames REPORTS_AT_ONCE alternating acknowledgements and fills."""
     session = _established_session()
-    chance = random.Random(SEED)
-    records = cycle([record for number in range(ORDERS) for record in _reports_of_order(number, chance)])
+    rng = random.Random(SEED)
+    records = cycle([record for number in range(ORDERS) for record in _reports_of_order(number, rng)])
     now = Instant(time.monotonic_ns(), time.time_ns())
     partition, positions = SYMBOL_PARTITION.encode(), range(REPORTS_AT_ONCE)
 
@@ -85,7 +85,7 @@ def ordinal() -> Callable[[], bytes]:
 
 
 def encoders() -> dict[str, Callable[[], bytes | str]]:
-    """All of them; the peers build the fields of one of our fill reports."""
+    """Return all encoders. The other engines encode the fields of one of our fill reports."""
     ours = ordinal()
     return {"ordinal": ours, **peers(field_pairs(_last_frame(ours())))}
 
@@ -106,11 +106,11 @@ def _established_session() -> Session:
     return session
 
 
-def _reports_of_order(number: int, chance: random.Random) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
-    """What a participant is told of an order that rests and is then filled."""
+def _reports_of_order(number: int, rng: random.Random) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
+    """Build the acknowledgement and fill records of one passive order."""
     position = 1_000_000 + number
     cl_ord_id = f"t3-{number:06}"
-    price, quantity = chance.randint(9_900, 10_100), chance.randint(1, 1_000)
+    price, quantity = rng.randint(9_900, 10_100), rng.randint(1, 1_000)
     side, order_type, time_in_force = int(Side.BUY), int(OrderType.LIMIT), int(TimeInForce.DAY)
     accepted = OrderAccepted(
         Kind.ORDER_ACCEPTED, position, 1, TRANSACT_TIME, "ACME", MEMBER, 1, number + 2, position, cl_ord_id, "HOUSE",

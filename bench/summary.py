@@ -1,4 +1,4 @@
-"""The figures that decide, against the floors that the project holds itself to."""
+"""Compares the key results with the project's performance targets."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -9,18 +9,18 @@ from bench.tables import table
 
 ORDERS_PER_SECOND_FLOOR = 25_000
 TIMES_QUICKFIX_FLOOR = 2.0
-CPU_US_CEILING, COPIES_US_CEILING = 40.0, 8.0
+CPU_US_CEILING, DROP_COPY_US_CEILING = 40.0, 8.0
 SINGLE_US_CEILING = 700.0
 SINGLE_FDATASYNC_TIMES = 3.0
-TRADING_AGAIN_MS_CEILING = 2_000.0
+RECOVERY_MS_CEILING = 2_000.0
 RESTART_S_CEILING = 2.0
 PARSE_TIMES_FLOOR, ENCODE_TIMES_FLOOR = 8.0, 12.0
 CHECKPOINT_COST_PERCENT_CEILING = 5.0
 CHECKPOINT_HOLD_MS_CEILING = 10.0
 SLOWER_WITH_HISTORY_TIMES = 1.5
-"""Figures of one kill each: they differ by as much when nothing has changed."""
+"""Each figure comes from a single kill, and varies by this factor between identical runs."""
 MEMORY_GROWTH_PERCENT_CEILING = 10.0
-LOST_BY_MANY_PERCENT_CEILING = 15.0
+THROUGHPUT_LOSS_PERCENT_CEILING = 15.0
 CATCH_UP_FLOOR = 2 * ORDERS_PER_SECOND_FLOOR
 """An acknowledgement and a fill for each order: a slower replay would fall further behind."""
 CATCH_UP_GROWTH_MIB_CEILING = 50.0
@@ -29,7 +29,7 @@ Row = list[str | int | float]
 
 
 def summary(parts: Mapping[str, Any]) -> Table:
-    """One row per figure whose part was measured in this run."""
+    """Tabulate the targets whose parts were measured in this run."""
     rows: list[Row] = []
     if "codec" in parts:
         rows.append(_floor("parse, times simplefix", parts["codec"]["parse_times_simplefix"], PARSE_TIMES_FLOOR))
@@ -39,12 +39,12 @@ def summary(parts: Mapping[str, Any]) -> Table:
     if "recovery" in parts:
         rows += _recovery_rows(parts["recovery"])
     if "history" in parts:
-        rows += _history_rows(parts["history"]["marks"])
+        rows += _history_rows(parts["history"]["samples"])
     if "checkpoints" in parts:
         rows += _checkpoint_rows(parts["checkpoints"])
     if "copies" in parts:
-        added = parts["copies"]["together_us_per_order"]["median"]
-        rows.append(_ceiling("drop copies, CPU µs per order", added, COPIES_US_CEILING))
+        added = parts["copies"]["shared_us_per_order"]["median"]
+        rows.append(_ceiling("drop copies, CPU µs per order", added, DROP_COPY_US_CEILING))
     if "sessions" in parts:
         rows += _session_rows(parts["sessions"])
     if "catch_up" in parts:
@@ -52,7 +52,7 @@ def summary(parts: Mapping[str, Any]) -> Table:
     if "memory" in parts:
         growth = max(parts["memory"]["growth_percent"].values())
         rows.append(_ceiling("largest growth of a process, %", growth, MEMORY_GROWTH_PERCENT_CEILING))
-    return table("Summary", ["figure", "measured", "must be", "met"], rows)
+    return table("Summary", ["metric", "measured", "target", "met"], rows)
 
 
 def _venue_rows(venue: Mapping[str, Any], quickfix: Mapping[str, Any] | None) -> list[Row]:
@@ -60,7 +60,9 @@ def _venue_rows(venue: Mapping[str, Any], quickfix: Mapping[str, Any] | None) ->
     single_ceiling = max(SINGLE_US_CEILING, SINGLE_FDATASYNC_TIMES * venue["fdatasync_us"]["p50"])
     rows = [
         _floor(
-            "orders/s, each participant with a drop copy", venue["copied"]["orders_per_second"], ORDERS_PER_SECOND_FLOOR
+            "orders/s, each participant with a drop copy",
+            venue["with_drop_copies"]["orders_per_second"],
+            ORDERS_PER_SECOND_FLOOR,
         ),
         _ceiling("CPU µs per order, all processes", run["cpu_us_per_order"]["total"], CPU_US_CEILING),
         _ceiling("order to report one at a time, µs p50", venue["one_at_a_time_us"]["p50"], round(single_ceiling)),
@@ -72,22 +74,26 @@ def _venue_rows(venue: Mapping[str, Any], quickfix: Mapping[str, Any] | None) ->
 
 
 def _recovery_rows(recovery: Mapping[str, Any]) -> list[Row]:
-    again = max(kill["first_report_of_a_later_order_ms"] for kill in recovery["sequencer_kills"])
+    recovery_ms = max(kill["first_report_of_a_later_order_ms"] for kill in recovery["sequencer_kills"])
     restart = max(recovery["restart_s"].values())
     return [
-        _ceiling("trading again after kill -9 of the sequencer, ms", again, TRADING_AGAIN_MS_CEILING),
+        _ceiling("trading resumed after kill -9 of the sequencer, ms", recovery_ms, RECOVERY_MS_CEILING),
         _ceiling("restart of a decoder, s", restart, RESTART_S_CEILING),
     ]
 
 
-def _history_rows(marks: Sequence[Mapping[str, Any]]) -> list[Row]:
-    again = [mark["sequencer_kill"]["first_report_of_a_later_order_ms"] for mark in marks]
-    restarts = [max(mark["restart_s"].values()) for mark in marks]
-    after = f"after {marks[-1]['orders']:,} orders"
+def _history_rows(samples: Sequence[Mapping[str, Any]]) -> list[Row]:
+    recovery_ms = [sample["sequencer_kill"]["first_report_of_a_later_order_ms"] for sample in samples]
+    restarts = [max(sample["restart_s"].values()) for sample in samples]
+    after = f"after {samples[-1]['orders']:,} orders"
     return [
-        _ceiling(f"trading again {after}, ms", max(again), TRADING_AGAIN_MS_CEILING),
+        _ceiling(f"trading resumed {after}, ms", max(recovery_ms), RECOVERY_MS_CEILING),
         _ceiling(f"restart of a decoder {after}, s", max(restarts), RESTART_S_CEILING),
-        _ceiling("the same, times the first mark's", round(restarts[-1] / restarts[0], 2), SLOWER_WITH_HISTORY_TIMES),
+        _ceiling(
+            "restart time, long history / short history",
+            round(restarts[-1] / restarts[0], 2),
+            SLOWER_WITH_HISTORY_TIMES,
+        ),
     ]
 
 
@@ -96,23 +102,26 @@ def _checkpoint_rows(checkpoints: Mapping[str, Any]) -> list[Row]:
     return [
         _ceiling("orders/s lost to checkpoints, %", cost["us_per_order"], CHECKPOINT_COST_PERCENT_CEILING),
         _ceiling("CPU added by checkpoints, %", cost["cpu_us_per_order"], CHECKPOINT_COST_PERCENT_CEILING),
-        _ceiling("a checkpoint holds up a matcher, ms", max(hold["fork"], hold["batch"]), CHECKPOINT_HOLD_MS_CEILING),
+        _ceiling("matcher pause per checkpoint, ms", max(hold["fork"], hold["batch"]), CHECKPOINT_HOLD_MS_CEILING),
     ]
 
 
 def _session_rows(sessions: Mapping[str, Any]) -> list[Row]:
-    lost = sessions["participants"]["window"]["lost_by_many_percent"]["median"]
-    return [_ceiling("orders/s lost by many participants, %", lost, LOST_BY_MANY_PERCENT_CEILING)]
+    lost = sessions["participants"]["window"]["throughput_loss_percent"]["median"]
+    return [_ceiling("orders/s lost with many participants, %", lost, THROUGHPUT_LOSS_PERCENT_CEILING)]
 
 
 def _catch_up_rows(catch_up: Mapping[str, Any]) -> list[Row]:
-    behind = catch_up.values()
-    slower = max(one["live_beside_us"]["p99"] / one["live_alone_us"]["p99"] for one in behind)
-    speed, growth = min(one["reports_per_second"] for one in behind), max(one["gateway_growth_mib"] for one in behind)
+    results = catch_up.values()
+    slower = max(result["live_during_us"]["p99"] / result["live_alone_us"]["p99"] for result in results)
+    speed, growth = (
+        min(result["reports_per_second"] for result in results),
+        max(result["gateway_growth_mib"] for result in results),
+    )
     return [
         _floor("catch-up, reports/s", speed, CATCH_UP_FLOOR),
-        _ceiling("growth of its gateway, MiB", growth, CATCH_UP_GROWTH_MIB_CEILING),
-        ["p99 of live sessions meanwhile, times that without", round(slower, 2), "no target", ""],
+        _ceiling("gateway memory growth, MiB", growth, CATCH_UP_GROWTH_MIB_CEILING),
+        ["p99 of live sessions, during catch-up / before", round(slower, 2), "no target", ""],
     ]
 
 

@@ -9,13 +9,13 @@ Cell = str | int | float
 
 
 def table(title: str, columns: Sequence[str], rows: Iterable[Sequence[Cell]]) -> Table:
-    """A titled table; every column but the first is set to the right."""
-    made = Table(title=title, title_justify="left")
+    """Build a titled table with every column but the first right-aligned."""
+    result = Table(title=title, title_justify="left")
     for number, column in enumerate(columns):
-        made.add_column(column, justify="right" if number else "left")
+        result.add_column(column, justify="right" if number else "left")
     for row in rows:
-        made.add_row(*(_text(cell) for cell in row))
-    return made
+        result.add_row(*(_text(cell) for cell in row))
+    return result
 
 
 def _text(cell: Cell) -> str:
@@ -23,7 +23,7 @@ def _text(cell: Cell) -> str:
 
 
 def cpu_table(title: str, cpu: Mapping[str, float], resident: Mapping[str, float] | None = None) -> Table:
-    """CPU per order, and memory when known, by process."""
+    """Tabulate CPU per order and, if given, memory by process."""
     memory = resident or {}
     columns = ["process", "CPU µs per order", "RSS MiB"] if memory else ["process", "CPU µs per order"]
     rows = [[name, used, *([memory.get(name, "")] if memory else [])] for name, used in cpu.items()]
@@ -31,10 +31,10 @@ def cpu_table(title: str, cpu: Mapping[str, float], resident: Mapping[str, float
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:
-    """The median, and how far apart the rounds are."""
-    return {"median": round(median(values), 1), "least": round(min(values), 1), "most": round(max(values), 1)}
+    """Return the median, minimum and maximum."""
+    return {"median": round(median(values), 1), "min": round(min(values), 1), "max": round(max(values), 1)}
 
 
 def as_range(values: dict[str, float]) -> str:
-    """What `spread` gave, for a table."""
-    return f"{values['median']} ({values['least']} to {values['most']})"
+    """Format the result of `spread` for a table."""
+    return f"{values['median']} ({values['min']} to {values['max']})"

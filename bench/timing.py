@@ -1,6 +1,6 @@
-"""CPU time per call, in rounds that take turns, so that a machine that gets slower does so for all.
+"""Measures CPU time per call in interleaved rounds, so that drift in machine speed affects all callables equally.
 
-CPU time of this process, not the wall's: what others run meanwhile is not charged to anybody.
+Process CPU time is used instead of wall time, to exclude other load on the machine.
 """
 
 import gc
@@ -14,7 +14,7 @@ PROBE_CALLS = 200
 
 
 def microseconds_per_call(calls: Mapping[str, Callable[[], object]]) -> dict[str, float]:
-    """The median round's microseconds per call by name, garbage collection off."""
+    """Return each callable's median microseconds per call, with garbage collection off."""
     counts = {name: max(1, int(ROUND_NS / _round(call, PROBE_CALLS))) for name, call in calls.items()}
     rounds: dict[str, list[float]] = {name: [] for name in calls}
     for _ in range(ROUNDS):
@@ -24,7 +24,7 @@ def microseconds_per_call(calls: Mapping[str, Callable[[], object]]) -> dict[str
 
 
 def _round(call: Callable[[], object], calls: int) -> float:
-    """Nanoseconds per call."""
+    """Time one round and return nanoseconds per call."""
     numbers = range(calls)
     gc.collect()
     gc.disable()

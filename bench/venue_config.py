@@ -1,4 +1,4 @@
-"""What the bench knows of `bench/bench.toml`: who logs on, and how many may be unanswered."""
+"""The sessions and ports of `bench/bench.toml`, and the default load parameters."""
 
 from pathlib import Path
 
@@ -14,7 +14,7 @@ PORT_OFFSETS = (1, 2, 3, 80)
 
 
 def config_with(directory: Path, **limits: int) -> Path:
-    """A copy of the bench's config in `directory` with more `[limits]`, which is its last table."""
+    """Copy the bench config to `directory`, appending `limits` to its last table, `[limits]`."""
     config = directory / CONFIG.name
     added = "".join(f"{name} = {value}\n" for name, value in limits.items())
     config.write_text(CONFIG.read_text().replace('credentials = "', f'credentials = "{CONFIG.parent}/') + added)

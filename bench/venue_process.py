@@ -1,4 +1,4 @@
-"""A venue of our own for a part of the bench: `ordinal run bench/bench.toml` in a fresh data directory."""
+"""Starts and controls a venue for a benchmark: `ordinal run bench/bench.toml` in a fresh data directory."""
 
 import asyncio
 import os
@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from bench.loopback_ports import HOST, free_port_base
-from bench.network_config import Network
+from bench.network_config import VenueLayout
 from bench.venue_config import CONFIG, DROP_COPY_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS
 from exchange.telemetry.status import ProcessStatus, fetch_status
 
@@ -27,11 +27,11 @@ LOG_TAIL_BYTES = 3_000
 
 
 class VenueError(RuntimeError):
-    """The venue did not start, or lost a process for good."""
+    """The venue did not start, or one of its processes did not recover."""
 
 
 class VenueProcess:
-    """A running venue: its ports, its processes, their facts."""
+    """A running venue: its ports, its processes and their status."""
 
     def __init__(self, supervisor: subprocess.Popen[bytes], data: Path, port_base: int, log: Path) -> None:
         self._supervisor = supervisor
@@ -43,11 +43,11 @@ class VenueProcess:
         self.drop_copy_port = port_base + DROP_COPY_OFFSET
 
     async def status(self, process: str) -> ProcessStatus:
-        """What a process tells of itself; OSError, TimeoutError or ValueError when it does not answer."""
+        """Fetch a process's status. Raise OSError, TimeoutError or ValueError if it does not respond."""
         return await fetch_status(self.data / "run" / f"{process}.sock")
 
     async def processes(self) -> dict[str, int]:
-        """Process ids by name, the supervisor `node` included."""
+        """Return pids by process name, including the supervisor as `node`."""
         found = {entry["name"]: entry["pid"] for entry in await self._supervised() if entry["pid"] is not None}
         return found | {"node": self._supervisor.pid}
 
@@ -56,7 +56,7 @@ class VenueProcess:
         return entries
 
     async def wait_until_open(self, without: str = "") -> None:
-        """Until every process is ready, or every other; VenueError with the end of the venue's log if it never is."""
+        """Wait until every process except `without` is running. Raise VenueError with the log tail on failure."""
         end = time.monotonic() + OPEN_DEADLINE_S
         while time.monotonic() < end and self._supervisor.poll() is None:
             await asyncio.sleep(POLL_S)
@@ -69,15 +69,15 @@ class VenueProcess:
         raise VenueError(f"the venue is not open:\n{self.log_tail()}")
 
     def log_tail(self) -> str:
-        """The end of what the venue printed."""
+        """Return the end of the venue's output."""
         return self._log.read_bytes()[-LOG_TAIL_BYTES:].decode(errors="replace")
 
     def kill(self, pid: int) -> None:
-        """kill -9 a process of the venue, as a crash would."""
+        """Send SIGKILL to a process to simulate a crash."""
         os.kill(pid, signal.SIGKILL)
 
     def stop(self) -> None:
-        """SIGTERM, and SIGKILL to the whole group when it does not end."""
+        """Send SIGTERM, then SIGKILL to the process group if the venue does not exit in time."""
         self._supervisor.terminate()
         try:
             self._supervisor.wait(STOP_DEADLINE_S)
@@ -119,8 +119,8 @@ def venue_on(data: Path, log: Path, config: Path = CONFIG, tree: Path | None = N
 
 
 @asynccontextmanager
-async def network_venue(scratch: Path, network: Network) -> AsyncIterator[VenueProcess]:
-    """A venue of that shape, open."""
-    with TemporaryDirectory(dir=scratch) as place, running_venue(scratch, network.write(Path(place))) as venue:
+async def generated_venue(scratch: Path, layout: VenueLayout) -> AsyncIterator[VenueProcess]:
+    """Start a venue with the given layout and wait until it is open."""
+    with TemporaryDirectory(dir=scratch) as directory, running_venue(scratch, layout.write(Path(directory))) as venue:
         await venue.wait_until_open()
         yield venue

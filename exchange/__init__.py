@@ -1,1 +1,1 @@
-"""The exchange: records, streams, decoders and the symbol partition's rules. Knows nothing of FIX."""
+"""The exchange core: records, streams, decoders and trading rules. Independent of FIX."""

@@ -6,5 +6,5 @@ from gateway.fix.instant import Instant
 
 
 def instant() -> Instant:
-    """Now, on both clocks."""
+    """Return the current monotonic and wall-clock time."""
     return Instant(time.monotonic_ns(), time.time_ns())

@@ -1,4 +1,4 @@
-"""What the operator tells the gateway, followed for ever: reference data and commands."""
+"""Follows the reference data and operator commands of a symbol partition."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -29,16 +29,16 @@ from gateway.sessions.journal import SCHEDULE, Resets
 from gateway.sessions.reset_schedule import ScheduledResets
 
 OnSession = Callable[[str], None]
-"""Told the session's name."""
+"""A callback that receives a session name."""
 
 log = logger()
 
 
 class OperatorReader:
-    """Reads one partition's `refdata` and `operator` streams once they are settled, from the beginning.
+    """Reads the settled records of one partition's `refdata` and `operator` streams from the beginning.
 
-    Keeps the partition's instruments, participants and added sessions, and the resets of each session. Says when a
-    session was added or removed, and when one is reset from now on.
+    Tracks instruments, participants, added sessions and sequence resets. Calls `on_changed` when a session is added,
+    removed or given a new scope, and `on_reset` for each new reset command.
     """
 
     def __init__(
@@ -54,46 +54,46 @@ class OperatorReader:
         self.participants: dict[str, str] = {}
         self.sessions: dict[str, SessionAdded] = {}
         """By name, the sessions that were added with this partition as their home, and not removed since."""
-        self.copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
+        self.drop_copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
         """By drop-copy session with this partition as its home: its scopes, each with its sequencing time."""
         self.stall_timeout_ms: int | None = None
         self.end = 0
         self.commands_end: int | None = None
-        """Up to here commands have been obeyed, or were given before this gateway began; None: not known yet."""
-        self._commanded: dict[str, int] = {}
-        """By session: the place of the last command that resets it."""
+        """Commands below this position have been applied or predate this gateway. None until subscribed."""
+        self._reset_commands: dict[str, int] = {}
+        """By session: the stream position of its last reset command."""
         self._scheduled = ScheduledResets()
         self.changed = asyncio.Event()
-        self._told_end: int | None = None
+        self._initial_end: int | None = None
         self._commands_read = 0
         client.subscribe(self)
 
     @property
     def caught_up(self) -> bool:
-        """Whether all has been read that was there when reading began or went on."""
-        if self._told_end is None or self.commands_end is None:
+        """Whether both streams have been read up to their ends as of the subscription."""
+        if self._initial_end is None or self.commands_end is None:
             return False
-        return self.end >= self._told_end and self._commands_read >= self.commands_end
+        return self.end >= self._initial_end and self._commands_read >= self.commands_end
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Reading begins or goes on. A command that was not settled is gone with its epoch; another takes its place."""
-        self._told_end = ends.get(reference_data.STREAM, 0)
-        present = ends.get(operator_commands.STREAM, 0)
-        self.commands_end = present if self.commands_end is None else min(self.commands_end, present)
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Record the stream ends. A new epoch may have dropped an unsettled command, whose position is then reused."""
+        self._initial_end = ends.get(reference_data.STREAM, 0)
+        current_end = ends.get(operator_commands.STREAM, 0)
+        self.commands_end = current_end if self.commands_end is None else min(self.commands_end, current_end)
         self.changed.set()
 
-    def cut(self, cut: Position) -> None:
-        """Settled input survives: nothing that was read is ever cut."""
+    def on_truncated(self, cut: Position) -> None:
+        """Fail, because settled records are never truncated."""
         raise AssertionError(f"{self._partition}: settled records cut at {cut}")
 
-    def received(self, run: ReadRun) -> None:
-        """Records of both streams, in order; records of the binding stream come along and are none of ours."""
+    def on_records(self, run: ReadRun) -> None:
+        """Apply records of the two streams in order, and ignore stream bindings."""
         if run.stream == operator_commands.STREAM:
-            self._obey(run)
+            self._apply_commands(run)
         elif run.stream == reference_data.STREAM:
-            self._learn(run)
+            self._apply_reference_data(run)
 
-    def _learn(self, run: ReadRun) -> None:
+    def _apply_reference_data(self, run: ReadRun) -> None:
         if run.first != self.end:
             raise ReadGapError(f"{self._partition} {run.stream}: {run.first} follows {self.end}")
         for added in map(decode_reference_data, run.payloads):
@@ -109,7 +109,7 @@ class OperatorReader:
                 self._on_changed(added.session)
             elif isinstance(added, DropCopyScopeSet):
                 scope = Scope.of(added.participants, added.accounts, added.sessions, added.projections)
-                self.copy_scopes.setdefault(added.session, []).append((run.sequencing_time, scope))
+                self.drop_copy_scopes.setdefault(added.session, []).append((run.sequencing_time, scope))
                 self._on_changed(added.session)
             elif isinstance(added, LimitSet) and added.name == reference_data.STALL_TIMEOUT_MS:
                 self.stall_timeout_ms = added.value
@@ -121,13 +121,16 @@ class OperatorReader:
     def _schedule(self, schedule: str, now: int) -> None:
         try:
             self._scheduled.set(schedule, now)
-        except ValueError as error:  # systems lose time zones, and what was published long ago is read all the same
+        except ValueError as error:  # an old record may name a time zone that the system no longer has
             log.error(
-                "schedule of resets not kept", partition=self._partition, schedule=schedule, reason=reason_of(error)
+                "invalid reset schedule; scheduled resets are disabled",
+                partition=self._partition,
+                schedule=schedule,
+                reason=reason_of(error),
             )
             self._scheduled.set("", now)
 
-    def _obey(self, run: ReadRun) -> None:
+    def _apply_commands(self, run: ReadRun) -> None:
         assert self.commands_end is not None
         for stream_position, payload in enumerate(run.payloads, run.first):
             is_new = stream_position >= self.commands_end
@@ -135,27 +138,30 @@ class OperatorReader:
             self._commands_read = stream_position + 1
             fields = decode_fields(payload)
             if fields[0] == Kind.SESSION_RESET:
-                self._commanded[fields[1]] = stream_position
+                self._reset_commands[fields[1]] = stream_position
                 if is_new:
                     self._on_reset()
         self.changed.set()
 
     def resets_of(self, session: str, now: Instant) -> Resets:
-        """The last ones of a session whose home this partition is. Whoever had it may have died before."""
-        commanded, scheduled = self._commanded.get(session), self._scheduled.last(now.wall // NANOSECONDS_PER_SECOND)
+        """Return the latest resets of a session homed in this partition, whether or not they were applied."""
+        commanded, scheduled = (
+            self._reset_commands.get(session),
+            self._scheduled.last(now.wall // NANOSECONDS_PER_SECOND),
+        )
         resets = {} if commanded is None else {self._partition: commanded}
         return resets | {SCHEDULE: scheduled} if scheduled else resets
 
     def next_reset(self, now: Instant) -> int:
-        """When the numbers of all sessions begin again next, in seconds UTC; 0: never by themselves."""
+        """Return the time of the next scheduled reset in seconds UTC, or 0 if there is no schedule."""
         return self._scheduled.following(now.wall // NANOSECONDS_PER_SECOND)
 
-    def level_passed(self, end: End) -> None:
-        """How far the partition has come does not matter here."""
+    def on_level(self, end: End) -> None:
+        """Do nothing: this reader tracks stream positions only."""
 
 
-async def reference_data_known(readers: Mapping[str, OperatorReader], participants: frozenset[str]) -> None:
-    """Wait until all reference data is read and names the participants: before that no port opens."""
+async def wait_for_reference_data(readers: Mapping[str, OperatorReader], participants: frozenset[str]) -> None:
+    """Wait until all reference data is read and includes `participants`. Ports open only after that."""
     for partition, reader in readers.items():
         while not (reader.caught_up and participants <= reader.participants.keys()):
             missing = sorted(participants - reader.participants.keys())

@@ -23,14 +23,14 @@ from exchange.streams.tls import server_context
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
 from gateway.clock import instant
-from gateway.drop_copy.acceptor import TAKEN_TYPES, DropCopyAcceptor, DropCopySessionAcquirer
+from gateway.drop_copy.acceptor import RECEIVED_TYPES, DropCopyAcceptor, DropCopySessionAcquirer
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.echo.acceptor import EchoAcceptor, EchoSessionAcquirer
 from gateway.echo.replies import ECHOED_TYPES
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.operator_reader import OperatorReader, reference_data_known
+from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
 from gateway.reports.dispatcher import ReportDispatcher
@@ -47,13 +47,13 @@ from gateway.transport.fix_connection import STALL_CHECK_MS
 
 _LOGOUT_S = 2.0
 _FIRST_HEARTBEAT_POLL_S = 0.01
-_TAKEN = APPLICATION_TYPES | MASS_REQUEST_TYPES
+_ORDER_ENTRY_TYPES = APPLICATION_TYPES | MASS_REQUEST_TYPES
 _Kind = TypeVar("_Kind", Limits, LogonLimits)
 log = logger()
 
 
 class Gateway:
-    """What a gateway process is made of: it reads reference data and user partitions, writes order streams."""
+    """The components of a gateway, which reads reference data and user partitions and writes order streams."""
 
     def __init__(self, config: ProcessConfig, entry: GatewayEntry) -> None:
         self._config = config
@@ -69,41 +69,45 @@ class Gateway:
         self.sessions = self._sessions("order_entry")
         self._feed_names: list[str] = []
         self._stalled_partitions: list[str] = []
-        self._deliveries = {name: self._delivery(name) for name in sorted(set(entry.user_partitions.values()))}
+        self._dispatchers = {
+            name: self._create_dispatcher(name) for name in sorted(set(entry.user_partitions.values()))
+        }
         order_entry = OrderEntry(self._references, self._limits.identifier_bytes)
-        presences = CancelOnDisconnect(config.name, self._clients, self._limits.presence_answer_s)
-        taken = ECHOED_TYPES if entry.echoes else _TAKEN
-        taking = entry.comp_id, self._clients, entry.symbol_partitions, self._limits, taken
-        taker = (
-            EchoSessionAcquirer(*taking, reset_on_logon=entry.reset_on_logon)
+        cancel_on_disconnect = CancelOnDisconnect(config.name, self._clients, self._limits.presence_answer_s)
+        accepted_types = ECHOED_TYPES if entry.echoes else _ORDER_ENTRY_TYPES
+        acquirer_args = entry.comp_id, self._clients, entry.symbol_partitions, self._limits, accepted_types
+        acquirer = (
+            EchoSessionAcquirer(*acquirer_args, reset_on_logon=entry.reset_on_logon)
             if entry.echoes
-            else SessionAcquirer(*taking)
+            else SessionAcquirer(*acquirer_args)
         )
         pacer = ReplayPacer(self._limits.replay_loop_percent, lambda: instant().monotonic)
         self.acceptor = (EchoAcceptor if entry.echoes else Acceptor)(
             entry.comp_id,
             self.sessions,
-            self._deliveries,
+            self._dispatchers,
             self._feed_names,
             self._clients,
-            taker,
+            acquirer,
             order_entry,
-            presences,
+            cancel_on_disconnect,
             self._limits,
             _limits(config, LogonLimits),
             config.limits["in_flight_orders"],
             self._resets_of,
             pacer,
         )
-        self.copies = DropCopyAcceptor(
+        self.drop_copy_acceptor = DropCopyAcceptor(
             entry.comp_id,
             self._sessions("drop_copy"),
-            self._deliveries,
+            self._dispatchers,
             self._feed_names,
             self._clients,
-            DropCopySessionAcquirer(entry.comp_id, self._clients, entry.symbol_partitions, self._limits, TAKEN_TYPES),
+            DropCopySessionAcquirer(
+                entry.comp_id, self._clients, entry.symbol_partitions, self._limits, RECEIVED_TYPES
+            ),
             order_entry,
-            presences,
+            cancel_on_disconnect,
             self._limits,
             _limits(config, LogonLimits),
             config.limits["in_flight_orders"],
@@ -112,42 +116,42 @@ class Gateway:
             scopes_of=self._scopes_of,
             dispatcher_of=self._dispatcher_of,
         )
-        self._acceptors = {"order_entry": self.acceptor, "drop_copy": self.copies}
-        """By purpose of their sessions."""
+        self._acceptors = {"order_entry": self.acceptor, "drop_copy": self.drop_copy_acceptor}
+        """Keyed by session purpose."""
 
     def _sessions(self, purpose: str) -> dict[str, SessionContext]:
         return {
-            session.comp_id: self._served(session, self._entry.user_partitions[session.participant])
+            session.comp_id: self._create_context(session, self._entry.user_partitions[session.participant])
             for session in self._entry.sessions
             if session.purpose == purpose
         }
 
     def _scopes_of(self, session: SessionEntry) -> ScopeHistory:
-        return ScopeHistory(self._references[session.home_partition].copy_scopes.get(session.comp_id, ()))
+        return ScopeHistory(self._references[session.home_partition].drop_copy_scopes.get(session.comp_id, ()))
 
     def _dispatcher_of(self, participant: str) -> ReportDispatcher | None:
-        """What reads a participant's streams, or those that a projection has of it, `ACME/desk`."""
+        """Return the dispatcher for a participant or for one of its projections, such as `ACME/desk`."""
         owner = participant.partition("/")[0]
         partitions = (reader.participants.get(owner, "") for reader in self._references.values())
-        dispatchers = (self._deliveries[name] for name in partitions if name in self._deliveries)
+        dispatchers = (self._dispatchers[name] for name in partitions if name in self._dispatchers)
         return next((dispatcher for dispatcher in dispatchers if dispatcher.ready.is_set()), None)
 
-    def _delivery(self, user_partition: str) -> ReportDispatcher:
+    def _create_dispatcher(self, user_partition: str) -> ReportDispatcher:
         return ReportDispatcher(
             user_partition, self._clients[user_partition], self._feed_names, StallDetector(self._references)
         )
 
-    def _served(self, entry: SessionEntry, user_partition: str) -> SessionContext:
+    def _create_context(self, entry: SessionEntry, user_partition: str) -> SessionContext:
         throttle = Throttle(self._limits) if entry.options.throttle else None
         committed = entry.options.committed
         level = committed if committed is not None and committed > self._config.settle_level else None
         return SessionContext(entry, user_partition, throttle=throttle, level=level)
 
-    # --- what the operator does at run time
+    # --- run-time changes
 
     def _session_changed(self, name: str) -> None:
-        """Serve a session as reference data has it by now, or no more. What the config says of one holds."""
-        self.copies.scopes_changed()
+        """Add, replace or remove a session to match reference data. Sessions in the config take precedence."""
+        self.drop_copy_acceptor.scopes_changed()
         if name in self._configured:
             return
         entry, user_partition = self._added_session(name) or (None, "")
@@ -164,7 +168,7 @@ class Gateway:
             opening.add_done_callback(lambda opening: self._session_opened(name, opening))
 
     def _added_session(self, name: str) -> tuple[SessionEntry, str] | None:
-        """What reference data says of a session, and the user partition of its participant."""
+        """Return a session's entry and user partition from reference data, or None."""
         for partition, reader in self._references.items():
             added = reader.sessions.get(name)
             if added is not None:
@@ -175,12 +179,12 @@ class Gateway:
         return None
 
     async def _open_session(self, entry: SessionEntry, user_partition: str) -> None:
-        """Let a session log on once its reports are read."""
-        if user_partition not in self._deliveries:
-            self._deliveries[user_partition] = self._delivery(user_partition)
-        await self._deliveries[user_partition].ready.wait()
-        self.copies.scopes_changed()
-        self._acceptors[entry.purpose].sessions[entry.comp_id] = self._served(entry, user_partition)
+        """Enable logons for a session once its user partition is subscribed."""
+        if user_partition not in self._dispatchers:
+            self._dispatchers[user_partition] = self._create_dispatcher(user_partition)
+        await self._dispatchers[user_partition].ready.wait()
+        self.drop_copy_acceptor.scopes_changed()
+        self._acceptors[entry.purpose].sessions[entry.comp_id] = self._create_context(entry, user_partition)
         log.info("session added", session=entry.comp_id)
 
     def _session_opened(self, name: str, opening: asyncio.Task[None]) -> None:
@@ -194,18 +198,18 @@ class Gateway:
         return self._references[session.home_partition].resets_of(session.comp_id, instant())
 
     def announce_resets(self) -> None:
-        """Tell clients that want to know beforehand."""
+        """Send advance notices of scheduled resets."""
         now = instant()
         for acceptor in self._acceptors.values():
             acceptor.announce_resets(lambda session: self._references[session.home_partition].next_reset(now), now)
 
     def reset_sessions(self) -> None:
-        """Log out the clients of those whose numbers are to begin again by now."""
+        """Log out the clients whose sequence reset is due."""
         for acceptor in self._acceptors.values():
             acceptor.reset_sessions()
 
-    async def keep_schedule(self) -> None:
-        """Reset sessions when it is time, for ever: schedules have whole minutes, and change, and clocks are set."""
+    async def run_reset_schedule(self) -> None:
+        """Apply and announce resets until cancelled. Polls every second, because schedules and clocks can change."""
         while True:
             self.reset_sessions()
             self.announce_resets()
@@ -218,7 +222,7 @@ class Gateway:
             if not self.acceptor.listening:
                 continue
             now = instant()
-            detectors = [dispatcher.stalls for dispatcher in self._deliveries.values()]
+            detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values()]
             stalled = sorted({name for each in detectors for name in each.stalled_partitions(now.monotonic)})
             if stalled and stalled != self._stalled_partitions:
                 log.error("gate closed", stalled_partitions=stalled, limit="stall_timeout_ms")
@@ -228,19 +232,19 @@ class Gateway:
             for connection in list(self.acceptor.connections):
                 connection.check_stalls(self._config.limits[STALL_TIMEOUT_MS], now)
 
-    async def grow(self, config: ProcessConfig) -> None:
-        """Serve what the config has gained: symbol partitions, then sessions. Passwords are the config's of now.
+    async def reload(self, config: ProcessConfig) -> None:
+        """Apply a new config: add symbol partitions, then add sessions and update passwords.
 
-        Who is logged on notices nothing.
+        Connected clients are not affected.
         """
         assert config.gateway is not None
         add_partitions(self._clients, config)
         self._entry = entry = config.gateway
-        gained = {name: self._reader(name) for name in entry.symbol_partitions if name not in self._references}
-        await reference_data_known({**self._references, **gained}, frozenset(entry.user_partitions))
+        new_readers = {name: self._reader(name) for name in entry.symbol_partitions if name not in self._references}
+        await wait_for_reference_data({**self._references, **new_readers}, frozenset(entry.user_partitions))
         for acceptor in self._acceptors.values():
-            await acceptor.grow(entry.symbol_partitions)
-        self._references |= gained  # orders are routed there from now on
+            await acceptor.add_partitions(entry.symbol_partitions)
+        self._references |= new_readers  # orders are routed there from now on
         self._configured = frozenset(session.comp_id for session in entry.sessions)
         for session in entry.sessions:
             sessions = self._acceptors[session.purpose].sessions
@@ -253,36 +257,35 @@ class Gateway:
         return OperatorReader(partition, self._clients[partition], self._session_changed, self.reset_sessions)
 
     def start(self) -> None:
-        """Connect to the sequencers, for as long as the process lives."""
+        """Connect to the sequencers. The clients reconnect automatically."""
         for client in self._distinct:
             client.start()
 
     async def open(self) -> int:
-        """Listen once the reference data is known and user partitions are read.
-
-        The port that is open then.
-        """
+        """Open the ports once reference data and user partitions are ready. Return the order entry port."""
         entry = self._entry
-        await reference_data_known(self._references, frozenset(session.participant for session in entry.sessions))
-        for dispatcher in self._deliveries.values():
+        await wait_for_reference_data(self._references, frozenset(session.participant for session in entry.sessions))
+        for dispatcher in self._dispatchers.values():
             await dispatcher.ready.wait()
         if self._opening:
             await asyncio.wait(self._opening.values())
         # A gateway that starts during a stall must not accept orders.
         # A detector's timeout starts at its first check, so this test must not short-circuit.
-        while False in [each.stalls.is_initialized(instant().monotonic) for each in self._deliveries.values()]:  # noqa: ASYNC110
+        while False in [each.stalls.is_initialized(instant().monotonic) for each in self._dispatchers.values()]:  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         port = await self.acceptor.listen(entry.host, entry.port, _tls(entry))
         if entry.echoes:
-            log.warning("orders are echoed, not entered, and nobody is asked for a password")
+            log.warning("echo mode: orders are not matched and passwords are not checked")
         log.info("order entry open", host=entry.host, port=port, tls=entry.tls is not None, sessions=len(self.sessions))
         if entry.drop_copy_port is not None:
-            copy_port = await self.copies.listen(entry.host, entry.drop_copy_port, _tls(entry))
-            log.info("drop copy open", host=entry.host, port=copy_port, sessions=len(self.copies.sessions))
+            drop_copy_port = await self.drop_copy_acceptor.listen(entry.host, entry.drop_copy_port, _tls(entry))
+            log.info(
+                "drop copy open", host=entry.host, port=drop_copy_port, sessions=len(self.drop_copy_acceptor.sessions)
+            )
         return port
 
     async def stop(self) -> None:
-        """Accept nobody, say Logout to all, and hand over what they sent until then."""
+        """Close the ports, log out all clients and wait for their orders to settle."""
         acceptors = self._acceptors.values()
         for acceptor in acceptors:
             acceptor.close_port()
@@ -291,10 +294,10 @@ class Gateway:
         )
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOGOUT_S):
-                await asyncio.gather(*(acceptor.left() for acceptor in acceptors))
+                await asyncio.gather(*(acceptor.wait_released() for acceptor in acceptors))
 
     async def close(self) -> None:
-        """Let everything go."""
+        """Close all connections and cancel pending tasks."""
         for acceptor in self._acceptors.values():
             acceptor.close()
         for opening in self._opening.values():
@@ -303,7 +306,7 @@ class Gateway:
             await client.close()
 
     def status(self) -> ProcessStatus:
-        """What the facts socket answers."""
+        """Return the response for the status socket."""
         acceptors = list(self._acceptors.values())
         rejections: Counter[str] = Counter()
         for acceptor in acceptors:
@@ -320,7 +323,7 @@ class Gateway:
             "rejected_logons": rejected,
             "refdata": {name: reader.end for name, reader in self._references.items()},
             "operator": {name: reader.commands_end for name, reader in self._references.items()},
-            "user_partitions": {name: dispatcher.status() for name, dispatcher in self._deliveries.items()},
+            "user_partitions": {name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
             "stalled_partitions": self._stalled_partitions,
             "full_ports": [acceptor.port for acceptor in acceptors if acceptor.is_full()],
             "rejections": dict(rejections),
@@ -332,14 +335,14 @@ class Gateway:
 
 
 async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
-    """Open the port, serve until told to stop; then Logout to all."""
+    """Run the gateway until a stop is requested, then log out all clients."""
     assert config.gateway is not None
     gateway = Gateway(config, config.gateway)
-    status_server = await serve(config, gateway.status, stop, gateway.grow)
+    status_server = await serve(config, gateway.status, stop, gateway.reload)
     gateway.start()
     loop = asyncio.get_running_loop()
     opening = loop.create_task(gateway.open())
-    schedule = loop.create_task(gateway.keep_schedule())
+    schedule = loop.create_task(gateway.run_reset_schedule())
     stalls = loop.create_task(gateway.monitor_stalls())
     awake = loop.create_task(keep_awake_while_busy(lambda: gateway.acceptor.requests, config.limits["cpus_awake_ms"]))
     try:
@@ -362,18 +365,18 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
 
 
 def _tls(entry: GatewayEntry) -> ssl.SSLContext | None:
-    """One for each port, which is told of its failures."""
+    """Create the TLS context for a port, or return None if TLS is disabled."""
     return None if entry.tls is None else server_context(entry.tls)
 
 
 def _limits(config: ProcessConfig, kind: type[_Kind]) -> _Kind:
-    """Those limits of the venue that are fields of `kind`."""
+    """Build `kind` from the venue limits that match its fields."""
     names = kind.__dataclass_fields__
     return kind(**{name: value for name, value in config.limits.items() if name in names})
 
 
 def _session_status(gateway: str, session: SessionContext) -> ProcessStatus:
-    """Its numbers are null when it has never been at this gateway."""
+    """Return a session's status. Its sequence numbers are None if this gateway has never owned it."""
     next_in, next_out = session.numbers
     return {
         "name": session.name,

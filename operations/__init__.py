@@ -1,1 +1,1 @@
-"""What people run a venue with: config, node, monitor, status, audit and the command line."""
+"""Tools for operating a venue: config, supervisor, monitoring, audit and the command line."""

@@ -1,4 +1,4 @@
-"""How a command ends when it does not end well: one class per exit code, each carrying the lines the user reads."""
+"""Command failures: one exception class per exit code, each carrying the lines to print."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -7,7 +7,7 @@ from exchange.telemetry.reasons import system_reason_of
 
 
 class CommandError(Exception):
-    """A command that ends with `exit_code` after printing `lines` to stderr."""
+    """Makes a command print `lines` to stderr and exit with `exit_code`."""
 
     exit_code = 1
 
@@ -17,53 +17,53 @@ class CommandError(Exception):
 
 
 class CheckFailedError(CommandError):
-    """What was checked is not so, or what was asked for could not be done."""
+    """A check failed, or the requested action could not be completed."""
 
     exit_code = 1
 
 
 class NotProvedError(CommandError):
-    """Nothing was found wrong, and not all could be checked: `lines` say what, and what it takes."""
+    """No error was found, but the check is incomplete. `lines` list the unchecked parts and how to check them."""
 
     exit_code = 4
 
 
 class UsageError(CommandError):
-    """The command line or the config asks for something that is not allowed."""
+    """The command line or the config is invalid."""
 
     exit_code = 2
 
 
 class ConfigError(UsageError):
-    """A config that no venue can be run from. One line per fault, each with file, key and what is allowed."""
+    """The config is invalid. There is one line per problem, with the file, the key and the allowed values."""
 
 
 class UnreachableError(CommandError):
-    """The venue did not answer."""
+    """The venue did not respond."""
 
     exit_code = 3
 
 
-def not_connected(host: str, port: int, error: OSError) -> UnreachableError:
-    """Why there is no connection. A port that speaks plain TCP ends a TLS handshake without a reason."""
+def connection_error(host: str, port: int, error: OSError) -> UnreachableError:
+    """Build the error for a failed connection. A plain TCP port resets a TLS handshake without giving a reason."""
     reason = system_reason_of(error)
     if isinstance(error, ConnectionResetError):
-        reason = "closed during the TLS handshake, as by a venue whose config has no [tls] table"
+        reason = "connection closed during the TLS handshake; check that the venue's config has a [tls] table"
     return UnreachableError(f"{host}:{port}: {reason}")
 
 
-class ConfigFaults:
-    """Collects one line per fault of a file, or of a command, so that an operator mends it in one go."""
+class ConfigErrors:
+    """Collects the validation errors of a file or command, so that the operator can fix them all at once."""
 
     def __init__(self, file: Path | str) -> None:
         self.file = file
         self.lines: list[str] = []
 
-    def add(self, key: str, what: str) -> None:
-        """A fault at `key`; `what` says what is wrong and what is allowed."""
-        self.lines.append(f"{self.file}: {key}: {what}")
+    def add(self, key: str, message: str) -> None:
+        """Record an error at `key`. `message` states the problem and the allowed values."""
+        self.lines.append(f"{self.file}: {key}: {message}")
 
     def raise_if_any(self) -> None:
-        """ConfigError with every line, when there is one."""
+        """Raise ConfigError with all recorded errors, if there are any."""
         if self.lines:
             raise ConfigError(self.lines)

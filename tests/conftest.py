@@ -1,4 +1,4 @@
-"""What runs beside each other in the lanes of `make test`, and what no test leaves to the next."""
+"""Grouping of tests for the parallel workers of `make test`, and cleanup between tests."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,22 +9,22 @@ from tests.gateway.fix_client import close_all
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """A file's tests stay in one lane, for they may share a venue, and so do all that put a venue under load.
+    """Keep each file's tests on one worker, because they may share a venue, and put all load tests in one group.
 
-    Those take longest and so begin: behind the others they would leave the second lane without work.
+    The load tests take longest and run first, so that the other worker is not left idle at the end.
     """
-    items.sort(key=lambda item: not _loads_a_venue(item.path))
+    items.sort(key=lambda item: not _is_load_test(item.path))
     for item in items:
-        lane = "load" if _loads_a_venue(item.path) else str(item.path)
-        item.add_marker(pytest.mark.xdist_group(lane))
+        group = "load" if _is_load_test(item.path) else str(item.path)
+        item.add_marker(pytest.mark.xdist_group(group))
 
 
-def _loads_a_venue(file: Path) -> bool:
+def _is_load_test(file: Path) -> bool:
     return file.parent.name == "processes"
 
 
 @pytest.fixture(autouse=True)
-def clients_are_closed() -> Iterator[None]:
-    """Whatever became of the test."""
+def close_clients() -> Iterator[None]:
+    """Close all FIX clients after each test, even if it fails."""
     yield
     close_all()

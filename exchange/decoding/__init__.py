@@ -1,1 +1,1 @@
-"""Decoders: deterministic functions from one input partition to output records, and what runs them."""
+"""Decoders, which are deterministic functions from one input partition to output records, and their runtime."""

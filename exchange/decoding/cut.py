@@ -1,9 +1,9 @@
-"""Cuts: where a decoder stands at an input boundary, and when one is taken. Pure."""
+"""Cuts, which are a decoder's positions at an input boundary, and their schedule. Sans-I/O."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from exchange.records.platform.checkpoints import Checkpoint, Place
+from exchange.records.platform.checkpoints import Checkpoint, CutEntry
 from exchange.records.positions import End, Nanoseconds, Position
 from exchange.records.record import Destination
 
@@ -11,22 +11,22 @@ _SECOND_NS = 1_000_000_000
 
 
 class Cut(NamedTuple):
-    """A decoder has applied all input below `end`, and has emitted so many records to each stream by that."""
+    """The decoder has applied all input below `end`. `emitted` is the resulting record count of each output stream."""
 
     end: End
     emitted: Mapping[Destination, int]
 
 
 def cut_of(checkpoint: Checkpoint) -> Cut:
-    """The cut that a checkpoint names."""
-    (*_, end), *outputs = [Place(*fields) for fields in checkpoint.cut]
-    return Cut(End(end), {(place.partition, str(place.stream)): place.stream_end for place in outputs})
+    """Return the cut of a checkpoint."""
+    (*_, end), *outputs = [CutEntry(*fields) for fields in checkpoint.cut]
+    return Cut(End(end), {(entry.partition, str(entry.stream)): entry.stream_end for entry in outputs})
 
 
 class CutSchedule:
-    """When a copy takes a cut: between two runs of its input that a multiple of either interval lies between.
+    """Schedules a cut between two input runs whenever the position or time crosses a multiple of its interval.
 
-    That is a function of the input alone, so replicas cut at the same positions and their snapshots can be compared.
+    The schedule depends only on the input, so replicas cut at the same positions and their snapshots can be compared.
     """
 
     def __init__(self, records: int, seconds: int) -> None:

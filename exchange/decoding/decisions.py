@@ -1,4 +1,4 @@
-"""What the operator has decided about the decoders of one kind on one partition."""
+"""Operator decisions (quarantine, activation, suspension) for one kind of decoder on one partition."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -19,8 +19,8 @@ _CLASSES: dict[int, type[Decision]] = {
 }
 
 
-class Stretch(NamedTuple):
-    """From input position `first` on, up to the next stretch, the output is what `version` makes of it."""
+class VersionRange(NamedTuple):
+    """`version` processes the input from position `first` to the start of the next range."""
 
     first: End
     version: str
@@ -28,46 +28,46 @@ class Stretch(NamedTuple):
 
 
 class Decisions(NamedTuple):
-    """The decisions that decoders of one kind obey on one partition."""
+    """The operator decisions that apply to one kind of decoder on one partition."""
 
     quarantined: frozenset[int] = frozenset()
-    """Positions of the input that are rejected unread."""
-    stretches: tuple[Stretch, ...] = ()
+    """Input positions that are rejected without being applied."""
+    version_ranges: tuple[VersionRange, ...] = ()
     suspended: bool = False
 
     @property
     def since(self) -> End:
-        """Where the last stretch begins."""
-        return self.stretches[-1].first if self.stretches else End(0)
+        """The input position at which the last version range starts."""
+        return self.version_ranges[-1].first if self.version_ranges else End(0)
 
     @property
     def version(self) -> str | None:
-        """The version that is active; None when none is."""
-        return self.stretches[-1].version if self.stretches and not self.suspended else None
+        """The active version, or None if there is none."""
+        return self.version_ranges[-1].version if self.version_ranges and not self.suspended else None
 
     def version_at(self, position: int) -> str | None:
         """Return the version that processed an input position, or None if none had been activated by then."""
-        return next((stretch.version for stretch in reversed(self.stretches) if stretch.first <= position), None)
+        return next((entry.version for entry in reversed(self.version_ranges) if entry.first <= position), None)
 
 
-UNDECIDED = Decisions()
+NO_DECISIONS = Decisions()
 
 
 def decode_decision(payload: bytes) -> Decision:
-    """A record of the command partition's `operator` stream.
+    """Decode a record of the command partition's `operator` stream.
 
-    KeyError for a kind that this version does not know: what it may not do cannot be guessed.
+    Raises KeyError for an unknown kind, because ignoring a decision would be unsafe.
     """
     fields = decode(payload)
     return _CLASSES[fields[0]](*fields)
 
 
-def decisions_about(kind: str, partition: str, decided: Iterable[Decision]) -> Decisions:
-    """Those of all decisions, in their order, that are about one kind of decoder and one partition."""
+def decisions_about(kind: str, partition: str, history: Iterable[Decision]) -> Decisions:
+    """Combine, in order, the decisions that apply to one kind of decoder and one partition."""
     quarantined: set[int] = set()
-    stretches: list[Stretch] = []
+    version_ranges: list[VersionRange] = []
     suspended = False
-    for decision in decided:
+    for decision in history:
         if (decision.decoder, decision.partition) != (kind, partition):
             continue
         if isinstance(decision, PositionQuarantined):
@@ -76,12 +76,12 @@ def decisions_about(kind: str, partition: str, decided: Iterable[Decision]) -> D
             suspended = True
         else:
             suspended = False
-            if not stretches or stretches[-1].version != decision.version:
-                stretches.append(Stretch(End(decision.position), decision.version, decision.source_digest))
-    return Decisions(frozenset(quarantined), tuple(stretches), suspended)
+            if not version_ranges or version_ranges[-1].version != decision.version:
+                version_ranges.append(VersionRange(End(decision.position), decision.version, decision.source_digest))
+    return Decisions(frozenset(quarantined), tuple(version_ranges), suspended)
 
 
 def logged_decisions(log: RecordLog, kind: str, partition: str) -> Decisions:
-    """What a log says of them: tools obey them as copies do."""
+    """Read the decisions from a log, so that tools apply the same ones as the replicas."""
     payloads = (record.payload for record in log.stream_records(COMMAND, STREAM))
     return decisions_about(kind, partition, map(decode_decision, payloads))

@@ -12,45 +12,45 @@ from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 
 
 class DecisionsReader:
-    """`made` are the settled decisions, in order, once `read` has ended; `decided` is called with each later one."""
+    """After `read`, `history` lists the settled decisions in order. `on_decision` is called for each later one."""
 
-    def __init__(self, client: StreamClient, settle_level: int, decided: Callable[[Decision], None]) -> None:
+    def __init__(self, client: StreamClient, settle_level: int, on_decision: Callable[[Decision], None]) -> None:
         self.level = settle_level
         self.streams: tuple[str, ...] | None = (STREAM,)
         self.block_reader = BlockReader(COMMAND, Position(0))
         self._client = client
-        self._decided = decided
-        self._known = StreamEnd(0)
+        self._on_decision = on_decision
+        self._target_end = StreamEnd(0)
         self._caught_up = asyncio.Event()
-        self.made: list[Decision] = []
+        self.history: list[Decision] = []
 
     async def read(self) -> None:
-        """Read what is decided by now, however often the sequencer goes away meanwhile."""
+        """Read all existing decisions, continuing across sequencer reconnects."""
         self._client.subscribe(self)
         await self._caught_up.wait()
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Reading begins or goes on; `read` waits for what there is now, until it is settled."""
-        self._known = ends.get(STREAM, StreamEnd(0))
-        self._look()
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Record the stream's current end. `read` waits until the decisions below it are settled."""
+        self._target_end = ends.get(STREAM, StreamEnd(0))
+        self._check_caught_up()
 
-    def cut(self, cut: Position) -> None:
-        """A new epoch: what was settled has survived it."""
+    def on_truncated(self, cut: Position) -> None:
+        """Resume at the truncation point. Settled decisions always survive a new epoch."""
         self.block_reader = BlockReader(COMMAND, cut)
 
-    def received(self, run: ReadRun) -> None:
-        """Settled decisions; those that a new epoch brings back are known."""
+    def on_records(self, run: ReadRun) -> None:
+        """Store settled decisions, skipping any that a new epoch delivers again."""
         if run.stream != STREAM:
-            return  # what binds names to streams
-        for payload in run.payloads[max(0, len(self.made) - run.first) :]:
-            self.made.append(decode_decision(payload))
+            return  # stream bindings
+        for payload in run.payloads[max(0, len(self.history) - run.first) :]:
+            self.history.append(decode_decision(payload))
             if self._caught_up.is_set():
-                self._decided(self.made[-1])
+                self._on_decision(self.history[-1])
 
-    def level_passed(self, end: End) -> None:
-        """After the last run of a block."""
-        self._look()
+    def on_level(self, end: End) -> None:
+        """Check after each block whether the reader has caught up."""
+        self._check_caught_up()
 
-    def _look(self) -> None:
-        if len(self.made) >= self._known:
+    def _check_caught_up(self) -> None:
+        if len(self.history) >= self._target_end:
             self._caught_up.set()

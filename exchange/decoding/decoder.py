@@ -10,10 +10,10 @@ from exchange.records.record import Draft, Outputs, Record
 class Decoder(Protocol):
     """A deterministic function of its input partition (architecture, rule 1).
 
-    No clock, randomness, file, network, logging, float or hash order.
+    It must not use a clock, randomness, files, the network, logging, floats or hash order.
 
-    The laws, tested once for all decoders in tests/laws: equal replay; restoring at k and reading the rest equals
-    never stopping; `snapshot(restore(s)) == s`; a lasting part never changes; equal bytes under different
+    tests/laws checks these laws for every decoder: replays give equal output; restoring at k and reading the rest
+    equals never stopping; `snapshot(restore(s)) == s`; an immutable part never changes; bytes do not depend on
     PYTHONHASHSEED; `apply` never raises.
     """
 
@@ -32,27 +32,27 @@ class Decoder(Protocol):
         """Whether records of this stream are input. A decoder does not read its own output streams."""
 
     def apply(self, record: Record) -> Sequence[Draft]:
-        """The whole consequence of one record. Total: a bad input gives a rejection record, never an exception."""
+        """Apply one record and return all its output. Invalid input produces a reject record, never an exception."""
 
     def outputs(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """What `apply` gives, from a record's fields: for the runner, which makes no Record and no Draft per record.
+        """Apply a record given as fields and return (destination, payload) pairs.
 
-        A payload with where it goes. `apply` is this with names, and nothing else.
+        The runner calls this to avoid allocating a Record and Drafts for each record. `apply` only wraps it.
         """
 
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """The whole consequence of a quarantined record: who asked is answered, and nothing else happens.
+        """Return the output for a quarantined record: a reject to its sender, and nothing else.
 
-        Called instead of `outputs`. Changes no state, never raises, and goes through as little of the code that the
-        record may crash as an answer needs.
+        Called instead of `outputs`. It must not change state or raise, and should run as little as possible of the code
+        that the record may crash.
         """
 
     def snapshot(self) -> Iterator[Part]:
-        """The state as named parts, each of canonical bytes."""
+        """Yield the state as named parts, each with a canonical encoding."""
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Take the state of a snapshot: every part of it, by name. Called on a fresh decoder only."""
+        """Restore the state from all parts of a snapshot, keyed by name. Called only on a new decoder."""

@@ -1,13 +1,13 @@
-"""What drives a decoder in a process: reads blocks through a stream client, publishes what they cause."""
+"""Drives a decoder in a process: reads blocks through a stream client and publishes the output."""
 
 import time
 from collections.abc import Callable, Mapping
 
-from exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, Resumption
+from exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
 from exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from exchange.decoding.checkpoints.stored_snapshot import decompressed
+from exchange.decoding.checkpoints.stored_snapshot import decompress_parts
 from exchange.decoding.cut import CutSchedule
-from exchange.decoding.decisions import UNDECIDED, Decision, Decisions
+from exchange.decoding.decisions import NO_DECISIONS, Decision, Decisions
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.limits import CheckpointLimits
 from exchange.decoding.quarantine import under_quarantine
@@ -24,15 +24,13 @@ log = logger()
 
 
 class DecoderDriver:
-    """One copy of a decoder.
+    """One replica of a decoder.
 
-    Into the partition it reads it may write from the live edge, into others only what settled input has caused
-    (architecture, rule 3).
+    It may write to its input partition from the live edge. Output to other partitions must come from settled input
+    (architecture, rule 3). `clients` maps each partition to the client of its sequencer. Reading begins at `start`.
 
-    `clients` maps each partition to the client of the sequencer that it is homed on. Nothing is read before `start`.
-
-    A record that crashes the decoder crashes it again after every restart, and its replica too. So the copy stands still
-    before it, and its process lives on with whatever else it runs, until the operator has decided.
+    A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
+    that record until the operator intervenes, and the process keeps running its other roles.
     """
 
     def __init__(
@@ -52,70 +50,72 @@ class DecoderDriver:
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
-        self._decisions = UNDECIDED
-        self._runner = Runner(self._make)
+        self._decisions = NO_DECISIONS
+        self._runner = Runner(self._create_decoder)
         self._checkpointer = Checkpointer(self.decoder.kind, partition, tag, clients, encode)
         self.block_reader = BlockReader(partition, Position(0))
         self._writers: dict[tuple[str, str], StreamWriter] = {}
         self._input_end = End(0)
         self._received_ns = time.monotonic_ns()
-        self._longest_hold_ns = 0
+        self._longest_pause_ns = 0
         self._rewinds = 0
         self._stopped = ""
 
-    def _make(self) -> Decoder:
+    def _create_decoder(self) -> Decoder:
         self.decoder = self._make_decoder()
-        """As it stands; for others to read."""
+        """The current decoder instance, for read-only use."""
         return under_quarantine(self.decoder, self._decisions.quarantined)
 
-    async def start(self, decisions: Decisions = UNDECIDED) -> None:
-        """Go on from the latest checkpoint, obeying what is decided by now. Its client must be connecting."""
+    async def start(self, decisions: Decisions = NO_DECISIONS) -> None:
+        """Resume from the latest checkpoint under the operator's `decisions`. The clients must have been started."""
         self._decisions = decisions
         await self._checkpointer.open(self.decoder.version, decisions.since, self._resume)
         self._clients[self.partition].subscribe(self)
 
-    def _resume(self, resumption: Resumption) -> None:
-        cut, parts = resumption
-        self._runner.resume(cut, decompressed(parts))
+    def _resume(self, resume_point: ResumePoint) -> None:
+        cut, parts = resume_point
+        self._runner.resume(cut, decompress_parts(parts))
         self._stopped = ""
         self._schedule = CutSchedule(self._limits.checkpoint_records, self._limits.checkpoint_s)
         self.block_reader = BlockReader(self.partition, Position(cut.end), wants=self.decoder.reads)
-        log.info("decoder resumes", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
+        log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Reading begins or goes on: nothing to prepare."""
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Do nothing: a new or resumed subscription needs no preparation."""
 
-    def cut(self, cut: Position) -> None:
-        """Go back to the last checkpoint."""
-        log.warning("decoder rewinds", partition=self.partition, applied=self._runner.applied, cut=cut)
+    def on_truncated(self, cut: Position) -> None:
+        """Rewind to the latest checkpoint after the partition was truncated."""
+        log.warning(
+            "decoder rewinding to its checkpoint", partition=self.partition, applied=self._runner.applied, cut=cut
+        )
         self._rewinds += 1
         self._checkpointer.abandon()
         self._resume(self._checkpointer.latest)
         for destination, writer in self._writers.items():
             writer.restart(StreamPosition(self._runner.emitted.get(destination, 0)))
 
-    def received(self, run: ReadRun) -> None:
-        """Records of the input partition, in order."""
+    def on_records(self, run: ReadRun) -> None:
+        """Apply the next run of input records, first starting a checkpoint if one is due."""
         if self._stopped:
             return
         if self._schedule.due(run.position, run.sequencing_time):
-            began = time.monotonic_ns()
+            started = time.monotonic_ns()
             self._checkpointer.take(self._runner.cut_at(run.position), self._runner.decoder)
-            self._longest_hold_ns = max(self._longest_hold_ns, time.monotonic_ns() - began)
+            self._longest_pause_ns = max(self._longest_pause_ns, time.monotonic_ns() - started)
         try:
             self._runner.receive(run)
         except DecoderCrashedError as crash:
             self._stop_before(crash)
 
-    def stand_still(self, reason: str) -> None:
-        """Apply nothing from here on, whatever is read: the operator has to decide. `reason` is what he is told."""
+    def stop_applying(self, reason: str) -> None:
+        """Stop applying input. `reason` is shown to the operator."""
         self._stopped = reason
 
     async def finish(self) -> None:
-        """Stop here, and leave a checkpoint for whoever goes on."""
+        """Stop and write a final checkpoint for the next start."""
         if self._stopped or not self._runner.applied or not self._clients[self.partition].connected:
             return
-        self.stand_still("stops")
+        self.stop_applying("shutting down")
         await self._checkpointer.finish(self._runner.cut_at(Position(self._runner.applied)), self.decoder)
 
     def _stop_before(self, crash: DecoderCrashedError) -> None:
@@ -124,19 +124,19 @@ class DecoderDriver:
             "decoder crashed", decoder=kind, partition=partition, tag=self._tag, position=position,
             stream=crash.stream, reason=str(crash), exc_info=crash,
         )  # fmt: skip
-        self.stand_still(
+        self.stop_applying(
             f"crashed by {partition} position {position} of {crash.stream} ({crash}): "
             f"ordinal admin CONFIG quarantine {partition} {position} --decoder {kind} --why TEXT"
         )
-        self._runner.passed(End(position))
+        self._runner.advance_to(End(position))
         self._publish()
 
-    def level_passed(self, end: End) -> None:
-        """The input level stands at `end`; after the last run of a block, publish what the block caused."""
+    def on_level(self, end: End) -> None:
+        """Record that the input level has reached `end`, and publish the output of the block just read."""
         self._input_end = max(self._input_end, end)
         self._received_ns = time.monotonic_ns()
         if not self._stopped:
-            self._runner.passed(self.block_reader.end)
+            self._runner.advance_to(self.block_reader.end)
             self._publish()
 
     def _publish(self) -> None:
@@ -148,16 +148,16 @@ class DecoderDriver:
                 writer.restart(first)
             client.stage(writer, payloads)
 
-    def must_obey(self, decision: Decision) -> bool:
-        """Whether a decision that was made since it started is about this copy."""
+    def is_affected_by(self, decision: Decision) -> bool:
+        """Whether an operator decision made after start-up affects this replica."""
         if (decision.decoder, decision.partition) != (self.decoder.kind, self.partition):
             return False
         return not isinstance(decision, PositionQuarantined) or decision.position >= self._runner.applied
 
     def status(self) -> ProcessStatus:
-        """How far this copy has come; `position` and `input_end` are ends. `stopped` says why it stands still.
+        """Return this replica's progress. `position` and `input_end` are ends; `stopped` is the reason it stopped.
 
-        `checkpoint_hold_ns` is the longest time for which taking a checkpoint has held it up.
+        `checkpoint_hold_ns` is the longest pause caused by a checkpoint.
         """
         decoder = self.decoder
         return {
@@ -171,6 +171,6 @@ class DecoderDriver:
             "rewinds": self._rewinds,
             "stopped": self._stopped,
             **self._checkpointer.status(),
-            "checkpoint_hold_ns": self._longest_hold_ns,
+            "checkpoint_hold_ns": self._longest_pause_ns,
             "age_ns": time.monotonic_ns() - self._received_ns,
         }

@@ -1,7 +1,7 @@
-"""Quarantine: a record that crashes a decoder is passed over unread, by everybody in the same way. Pure.
+"""Quarantine: every reader skips a record that crashes a decoder in the same way. Sans-I/O.
 
-Whoever makes a decoder that reads a partition from the log or from a sequencer makes it through `under_quarantine`:
-copies, auditors and tools alike, or they would disagree about what the record means.
+Replicas, auditors and tools must all wrap their decoders with `under_quarantine`, whether they read the log or a
+sequencer. Otherwise they would derive different output from the record.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -12,12 +12,12 @@ from exchange.records.record import Draft, Outputs, Record
 
 
 def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:
-    """The decoder, which is given none of the records at `positions` of its input."""
-    return _UnderQuarantine(decoder, positions) if positions else decoder
+    """Wrap a decoder so that the input records at `positions` are rejected instead of applied."""
+    return _QuarantineWrapper(decoder, positions) if positions else decoder
 
 
-class _UnderQuarantine:
-    """`outputs` is the decoder's own once the last of the positions is behind it, so that it costs nothing any more."""
+class _QuarantineWrapper:
+    """After the last quarantined position, `outputs` is rebound to the decoder's own, which removes the overhead."""
 
     def __init__(self, decoder: Decoder, positions: Collection[int]) -> None:
         self._decoder = decoder

@@ -1,6 +1,6 @@
-"""Re-derivation: what a decoder says a prefix of its input means, at the positions where it must stand.
+"""Re-derivation: replays a decoder's input to compute its expected output records and their positions.
 
-The output of a pair is proved by this, not by comparing states (architecture, rule 7).
+A replica pair's output is verified this way, not only by comparing states (architecture, rule 7).
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -25,11 +25,10 @@ class Derived(NamedTuple):
 def rederive(
     make_decoder: Callable[[], Decoder], records: Iterable[Record], emitted: dict[Destination, int] | None = None
 ) -> Iterator[Derived]:
-    """The outputs of a decoder over `records`, in the order it emits them: a fresh one, from position 0 of its input.
+    """Yield a decoder's output for `records`, in order.
 
-    Or one that has a state, over what follows, with what it had `emitted`, which is kept up to date.
-
-    DecoderCrashedError names the record that it cannot apply.
+    By default the decoder is new and the records start at position 0. For a restored decoder, pass its `emitted`
+    counts, which are updated in place. Raises DecoderCrashedError for a record that it cannot apply.
     """
     decoder = make_decoder()
     emitted = {} if emitted is None else emitted
@@ -41,6 +40,6 @@ def rederive(
         except Exception as error:
             raise DecoderCrashedError(record.position, record.stream, error) from error
         for partition, stream, payload in drafts:
-            place = emitted.get((partition, stream), 0)
-            emitted[partition, stream] = place + 1
-            yield Derived(partition, stream, StreamPosition(place), payload, record.position)
+            count = emitted.get((partition, stream), 0)
+            emitted[partition, stream] = count + 1
+            yield Derived(partition, stream, StreamPosition(count), payload, record.position)

@@ -1,7 +1,7 @@
-"""The runner core: a decoder, how far it has read, and how many records it has emitted to each stream. Pure.
+"""The runner core: a decoder, its input position, and its record count for each output stream. Sans-I/O.
 
-Driven by asyncio in production and by tests alike. Cold start, restart and the thousandth recovery are one code path:
-make the decoder, restore what there is, read forward.
+asyncio drives it in production, and tests drive it directly. Cold start, restart and recovery share one code path:
+create the decoder, restore the snapshot if there is one, and read forward.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,11 +14,11 @@ from exchange.records.record import Destination
 from exchange.streams.local.protocol.block_reader import ReadRun
 from exchange.telemetry.reasons import kind_and_reason
 
-_NOWHERE: Destination = ("", "")
+_NO_DESTINATION: Destination = ("", "")
 
 
 class Output(NamedTuple):
-    """Records for one stream, at positions that count what the decoder has emitted to it (architecture, rule 2)."""
+    """Records for one stream. `first` is the number of records emitted to it before (architecture, rule 2)."""
 
     partition: str
     stream: str
@@ -26,14 +26,14 @@ class Output(NamedTuple):
     payloads: list[bytes]
 
 
-_LONGEST_REASON = 200
+_MAX_REASON_LENGTH = 200
 
 
 class DecoderCrashedError(Exception):
-    """A decoder has raised. Its state is not to be used any more; what it emitted before is sound."""
+    """A decoder raised an exception. Its state is no longer usable, but its earlier output is valid."""
 
     def __init__(self, position: Position, stream: str, error: Exception) -> None:
-        super().__init__(kind_and_reason(error)[:_LONGEST_REASON])  # it may repeat a member's message
+        super().__init__(kind_and_reason(error)[:_MAX_REASON_LENGTH])  # it may quote a long client message
         self.position = position
         self.stream = stream
 
@@ -49,9 +49,10 @@ class Runner:
         self._collected: dict[Destination, list[bytes]] = {}
 
     def resume(self, cut: Cut, parts: Mapping[str, bytes]) -> None:
-        """Stand where `cut` says, in the state of `parts`; without parts, as new.
+        """Reset to `cut` with the snapshot `parts`, or with the initial state if there are none.
 
-        A decoder that has read past the end of an epoch does so too: it never patches its state (architecture, rule 5).
+        This is also how a decoder recovers from reading past the end of an epoch: it never patches its state
+        (architecture, rule 5).
         """
         self.decoder = self._make_decoder()
         if parts:
@@ -61,40 +62,42 @@ class Runner:
         self._collected = {}
 
     def cut_at(self, position: Position) -> Cut:
-        """The cut below `position`, of which everything before has been received."""
+        """Return the cut at `position`. All earlier input must have been received."""
         emitted = dict(self.emitted)
         for destination, payloads in self._collected.items():
             emitted[destination] = emitted.get(destination, 0) + len(payloads)
         return Cut(End(position), emitted)
 
     def receive(self, run: ReadRun) -> None:
-        """Apply records in order; what they cause waits in `to_publish`.
+        """Apply records in order and buffer their output for `to_publish`.
 
-        DecoderCrashedError names the record that the decoder could not apply.
+        Raises DecoderCrashedError for a record that the decoder cannot apply.
         """
         stream, position, stream_position, event_time, sequencing_time, payloads = run
         outputs, collected = self.decoder.outputs, self._collected
-        last = _NOWHERE
-        waiting: list[bytes] = []
-        ahead = stream_position - position
-        place: int = position
+        last = _NO_DESTINATION
+        buffer: list[bytes] = []
+        offset = stream_position - position
+        current: int = position
         try:
-            for place, payload in enumerate(payloads, position):
-                for destination, output in outputs(place, stream, place + ahead, event_time, sequencing_time, payload):
-                    # Most outputs go where the one before them went.
+            for current, payload in enumerate(payloads, position):
+                for destination, output in outputs(
+                    current, stream, current + offset, event_time, sequencing_time, payload
+                ):
+                    # Consecutive outputs usually share a destination, so skip the lookup.
                     if destination is not last:
-                        waiting = collected.setdefault(destination, [])
+                        buffer = collected.setdefault(destination, [])
                         last = destination
-                    waiting.append(output)
+                    buffer.append(output)
         except Exception as error:
-            raise DecoderCrashedError(Position(place), stream, error) from error
+            raise DecoderCrashedError(Position(current), stream, error) from error
 
-    def passed(self, end: End) -> None:
-        """Everything below `end` has been received, records of streams that the decoder does not read included."""
+    def advance_to(self, end: End) -> None:
+        """Mark all input below `end` as applied, including streams that the decoder does not read."""
         self.applied = end
 
     def to_publish(self) -> list[Output]:
-        """What has been emitted since the last call, with its positions."""
+        """Return the output emitted since the last call, with its positions."""
         if not self._collected:
             return []
         outputs = []

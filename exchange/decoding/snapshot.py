@@ -1,7 +1,7 @@
 """The state of a decoder as a sequence of named parts.
 
-Most of a state may be memory that only grows. Cut into parts that never change once they are full, each piece of it is
-encoded and published once, and later snapshots refer to it.
+Much of a state may be append-only. It is split into parts that never change once full, so each is encoded and published
+once and later snapshots refer to it.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -13,21 +13,21 @@ from exchange.records.codec import decode, encode
 class Part(NamedTuple):
     """One part of a snapshot.
 
-    `name` is unique within the snapshot. Every snapshot of one history that has a `lasting` part of a name has the same
-    bytes under it, those of a restored decoder included. `encode` gives the canonical bytes; it is valid until the
-    decoder applies its next record, and cheap to leave alone.
+    `name` is unique within the snapshot. An `immutable` part has the same bytes in every snapshot of the same history
+    that contains it, even after a restore. `encode` computes the canonical bytes on demand, and is valid until the
+    decoder applies its next record.
     """
 
     name: str
-    lasting: bool
+    immutable: bool
     encode: Callable[[], bytes]
 
 
-def whole(parts: Iterable[Part]) -> bytes:
-    """All parts of a snapshot as one canonical byte string."""
-    return encode([(part.name, part.lasting, part.encode()) for part in parts])
+def encode_snapshot(parts: Iterable[Part]) -> bytes:
+    """Encode all parts of a snapshot as one canonical byte string."""
+    return encode([(part.name, part.immutable, part.encode()) for part in parts])
 
 
-def parts_of(snapshot: bytes) -> Mapping[str, bytes]:
-    """What `whole` was given, as `Decoder.restore` takes it."""
+def decode_snapshot(snapshot: bytes) -> Mapping[str, bytes]:
+    """Decode the result of `encode_snapshot` for `Decoder.restore`."""
     return {name: part for name, _, part in decode(snapshot)}

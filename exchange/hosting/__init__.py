@@ -1,1 +1,1 @@
-"""How a role becomes a process: its config, its logs, its facts socket, its signals."""
+"""Runs roles as operating system processes: config, logging, status socket and signals."""

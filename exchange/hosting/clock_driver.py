@@ -1,4 +1,4 @@
-"""What drives a clock in a process: the wall clock's multiples of the tick interval."""
+"""Publishes clock ticks at wall-clock multiples of the tick interval."""
 
 import asyncio
 import time
@@ -12,7 +12,7 @@ _HALF_NS = TICK_INTERVAL_MS * 1_000_000 // 2
 
 
 class ClockDriver:
-    """One clock of one symbol partition."""
+    """Drives one clock replica of a symbol partition."""
 
     def __init__(self, partition: str, tag: str, client: StreamClient) -> None:
         self._partition = partition
@@ -22,17 +22,17 @@ class ClockDriver:
         self._writer = client.writer(partition, STREAM, tag)
         self._ticked_ns = time.monotonic_ns()
         self._loop = asyncio.get_running_loop()
-        self._wait()
+        self._schedule()
 
-    def _wait(self) -> None:
+    def _schedule(self) -> None:
         now = time.time_ns()
         half = now // _HALF_NS + 1
-        self._loop.call_later((half * _HALF_NS - now) / 1_000_000_000, self._half_passed, half % 2 == 0)
+        self._loop.call_later((half * _HALF_NS - now) / 1_000_000_000, self._on_half_interval, half % 2 == 0)
 
-    def _half_passed(self, is_tick: bool) -> None:
-        self._wait()
+    def _on_half_interval(self, is_tick: bool) -> None:
+        self._schedule()
         if self._writer.number is None:
-            return  # time does not pass while nobody sequences it
+            return  # ticks are not queued while the sequencer is unreachable
         if not is_tick:
             self._clock.between_ticks(self._writer.end)
             return
@@ -43,7 +43,7 @@ class ClockDriver:
             self._client.stage(self._writer, [TICK_PAYLOAD])
 
     def status(self) -> ProcessStatus:
-        """Which ticks this clock knows of; `position` is the end of its stream."""
+        """Return the clock's status. `position` is the end of its stream."""
         return {
             "name": "clock",
             "kind": "clock",

@@ -1,9 +1,8 @@
-"""Keeps the machine's processors awake while orders come.
+"""Keeps CPUs out of sleep states while orders are arriving.
 
-A processor with nothing to do goes to sleep, and takes tens of microseconds to wake. An order that is alone in the
-venue meets a sleeping one at every step of its way. Linux lets a process ask for better: as long as it holds a device
-open into which it has written the longest wake-up time that it bears, no processor sleeps deeper (PM Quality of
-Service; 0: none sleeps). That costs power, so it is asked for only while there is something to win.
+An idle CPU takes tens of microseconds to wake, and under light load an order pays that at every hop. With Linux PM
+Quality of Service, a process writes its maximum wake-up latency to a device, and the limit applies while the device
+stays open (0 disables sleep states). This costs power, so it is requested only during activity.
 """
 
 import asyncio
@@ -15,60 +14,60 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 
 DEVICE = Path("/dev/cpu_dma_latency")
-_NONE_SLEEPS = bytes(4)
-"""0 µs, as the 32-bit int that the device takes."""
-LOOK_MS = 100
+_ZERO_LATENCY = bytes(4)
+"""0 µs, as the 32-bit integer that the device expects."""
+POLL_MS = 100
 log = logger()
 
 
-class WakeUps:
-    """What is asked of the processors: to be awake from when a count moves until it has stood still for `quiet_ms`."""
+class CpuLatencyGuard:
+    """Keeps CPUs awake from the moment a counter changes until it has been unchanged for `quiet_ms`."""
 
     def __init__(self, quiet_ms: int, device: Path = DEVICE) -> None:
         self._quiet_ms = quiet_ms
         self._device = device
-        self._held: int | None = None
-        self._seen = 0
-        self._still_ms = 0
+        self._descriptor: int | None = None
+        self._last_count = 0
+        self._idle_ms = 0
 
     @property
     def awake(self) -> bool:
-        """Whether processors are kept awake now."""
-        return self._held is not None
+        """Whether CPUs are currently kept awake."""
+        return self._descriptor is not None
 
-    def look(self, count: int) -> None:
-        """Every LOOK_MS: the count as it stands. OSError when the device is not to be had."""
-        self._still_ms = 0 if count != self._seen else self._still_ms + LOOK_MS
-        self._seen = count
-        if self._still_ms >= self._quiet_ms:
+    def poll(self, count: int) -> None:
+        """Sample the counter; call every POLL_MS. Raises OSError if the device is unavailable."""
+        self._idle_ms = 0 if count != self._last_count else self._idle_ms + POLL_MS
+        self._last_count = count
+        if self._idle_ms >= self._quiet_ms:
             self.release()
-        elif self._held is None and self._still_ms == 0:
-            self._held = os.open(self._device, os.O_WRONLY)
-            os.write(self._held, _NONE_SLEEPS)
+        elif self._descriptor is None and self._idle_ms == 0:
+            self._descriptor = os.open(self._device, os.O_WRONLY)
+            os.write(self._descriptor, _ZERO_LATENCY)
 
     def release(self) -> None:
-        """Let processors sleep."""
-        if self._held is not None:
-            os.close(self._held)
-            self._held = None
+        """Allow CPUs to sleep."""
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+            self._descriptor = None
 
 
 async def keep_awake_while_busy(count: Callable[[], int], quiet_ms: int) -> None:
-    """Look after the processors until cancelled.
+    """Keep CPUs awake while `count` changes, until cancelled.
 
-    At once over when `quiet_ms` is less than LOOK_MS, and for a user who may not (the device is root's).
+    Returns immediately if `quiet_ms` is below POLL_MS or the device is not writable (it belongs to root).
     """
-    if quiet_ms < LOOK_MS:
+    if quiet_ms < POLL_MS:
         return
     if not os.access(DEVICE, os.W_OK):
-        log.info("processors sleep between orders", reason=f"{DEVICE} cannot be written")
+        log.info("CPU sleep states remain enabled", reason=f"{DEVICE} cannot be written")
         return
-    wake_ups = WakeUps(quiet_ms)
+    guard = CpuLatencyGuard(quiet_ms)
     try:
         while True:
-            await asyncio.sleep(LOOK_MS / 1000)
-            wake_ups.look(count())
+            await asyncio.sleep(POLL_MS / 1000)
+            guard.poll(count())
     except OSError as error:
-        log.warning("processors sleep between orders", reason=reason_of(error))
+        log.warning("CPU sleep states remain enabled", reason=reason_of(error))
     finally:
-        wake_ups.release()
+        guard.release()

@@ -1,4 +1,4 @@
-"""How a role becomes a process: config, logs, loop, facts socket, signals, exit code."""
+"""Process lifecycle: config, logging, event loop, status socket, signals and exit code."""
 
 import asyncio
 import ctypes
@@ -25,20 +25,20 @@ from exchange.telemetry.status import ProcessStatus, serve_status
 
 log = logger()
 
-_LOOK_S = 0.25
-"""How often a process looks whether its config has grown."""
-_FREE_BYTES, _APART_BYTES = 16 * 1024 * 1024, 1024 * 1024
-"""What malloc(3) keeps free at the end of its heap, and from what size on a block lies by itself and goes at once."""
+_CONFIG_POLL_S = 0.25
+"""Interval between checks for a changed config file."""
+_TRIM_BYTES, _MMAP_BYTES = 16 * 1024 * 1024, 1024 * 1024
+"""Free bytes that malloc(3) keeps at the top of its heap, and the allocation size from which it uses mmap(2)."""
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
-"""Numbers of malloc.h."""
-STARTS_AGAIN = 75
-"""Exit code of a process that has to begin anew: nothing has failed."""
-STAYS_DOWN = 78
-"""Exit code of a process that would end the same way again, until somebody has mended what it says."""
+"""Constants from malloc.h."""
+EXIT_RESTART = 75
+"""Exit code that requests a restart. It does not indicate a failure."""
+EXIT_NO_RESTART = 78
+"""Exit code for a failure that recurs on every restart until the operator fixes its cause."""
 
 
 class Stop:
-    """What ends a process: a signal, or something it cannot survive."""
+    """The shutdown request of a process, triggered by a signal or a fatal error."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -52,17 +52,17 @@ class Stop:
             self.requested.set_result(None)
 
     def fail(self, error: Exception) -> None:
-        """Something has happened that the process cannot survive."""
+        """Shut the process down with a fatal error."""
         if not self.requested.done():
             self.requested.set_exception(error)
 
-    async def or_room(self, disk: Disk, directory: Path, least_bytes: int) -> None:
-        """Return on a signal, or once so much can be written where a log lies: until then no start would come far."""
+    async def wait_for_free_space(self, disk: Disk, directory: Path, least_bytes: int) -> None:
+        """Wait for a signal or for `least_bytes` of free space in `directory`. An earlier restart would fail again."""
         while disk.free_bytes(directory) < least_bytes and not self.requested.done():
             await asyncio.wait((self.requested,), timeout=1.0)
 
     async def wait(self, failures: Iterable[asyncio.Future[None]], start: asyncio.Future[Any] | None = None) -> None:
-        """Return on a signal; raise when one of the failures has happened first, or `start` has failed."""
+        """Wait for a signal. If `start` or one of `failures` fails first, raise its error."""
         if start is not None:
             await asyncio.wait((self.requested, start, *failures), return_when=asyncio.FIRST_COMPLETED)
             if start.done():
@@ -77,7 +77,7 @@ Body = Callable[[ProcessConfig, Stop], Awaitable[int]]
 
 
 def run_process(body: Body) -> None:
-    """Run one process to its end. The only argument is the path of its config, written by `ordinal`."""
+    """Run `body` and exit. The only command-line argument is the path of the process config written by `ordinal`."""
     if len(sys.argv) != 2:
         sys.exit(f"usage: python -m {body.__module__} PROCESS_CONFIG.json")
     try:
@@ -87,16 +87,16 @@ def run_process(body: Body) -> None:
     set_up_logging(config.name)
     _keep_freed_memory()
     _raise_descriptor_limit()
-    # A committer's thread must not wait for the loop's thread longer than a group of records takes.
+    # Keep the committer thread's wait for the GIL shorter than a group commit.
     sys.setswitchinterval(0.0005)
-    code = uvloop.run(_to_its_end(body, config))
-    if code not in (0, STARTS_AGAIN):
-        _leave_reason(config.reason_path)
-    gc.freeze()  # the interpreter would look through everything for garbage on its way out
+    code = uvloop.run(_run_body(body, config))
+    if code not in (0, EXIT_RESTART):
+        _write_failure_reason(config.reason_path)
+    gc.freeze()  # avoids a full garbage collection at exit
     sys.exit(code)
 
 
-async def _to_its_end(body: Body, config: ProcessConfig) -> int:
+async def _run_body(body: Body, config: ProcessConfig) -> int:
     try:
         return await body(config, Stop())
     except Exception:
@@ -104,27 +104,27 @@ async def _to_its_end(body: Body, config: ProcessConfig) -> int:
         return 1
 
 
-def _leave_reason(path: Path) -> None:
-    """For the supervisor, who tells the user: the log has it too, among much else."""
+def _write_failure_reason(path: Path) -> None:
+    """Write the last error to a file, so that the supervisor can show it without searching the log."""
     with suppress(OSError):
         path.touch(0o600)
         path.write_text(last_error())
 
 
-def code_of_log_error(error: LogError | OSError) -> int:
-    """The exit code of a process that cannot use its log: a disk may have room again, damage stays."""
-    return STAYS_DOWN if isinstance(error, LogError) and not error.may_pass else 1
+def exit_code_for(error: LogError | OSError) -> int:
+    """Return the exit code for an unusable log: a full disk may recover, but damage is permanent."""
+    return EXIT_NO_RESTART if isinstance(error, LogError) and not error.retryable else 1
 
 
 def _keep_freed_memory() -> None:
-    """What one batch of records has needed the next one needs, too: have malloc(3) keep it in between.
+    """Make malloc(3) keep freed memory for the next batch of records.
 
-    By itself it gives most of that back to the system at once, and getting it anew took a gateway 7 % of its time.
+    By default it returns most of it to the system at once, and reacquiring it cost a gateway 7 % of its time.
     """
     libc = ctypes.CDLL(None)
-    if hasattr(libc, "mallopt"):  # glibc's
-        libc.mallopt(_M_MMAP_THRESHOLD, _APART_BYTES)
-        libc.mallopt(_M_TRIM_THRESHOLD, _FREE_BYTES)
+    if hasattr(libc, "mallopt"):  # glibc only
+        libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_BYTES)
+        libc.mallopt(_M_TRIM_THRESHOLD, _TRIM_BYTES)
 
 
 def _raise_descriptor_limit() -> None:
@@ -135,27 +135,27 @@ def _raise_descriptor_limit() -> None:
 
 
 def freeze_memory() -> None:
-    """Leave what start-up made to no collector, and collect no more: hot processes make no reference cycles."""
+    """Freeze start-up objects and disable garbage collection. The order path creates no reference cycles."""
     gc.collect()
     gc.freeze()
     gc.disable()
 
 
 def stream_limits(config: ProcessConfig) -> StreamLimits:
-    """The limits of streams out of all the limits of the venue."""
+    """Extract the stream limits from the venue's limits."""
     names = StreamLimits.__dataclass_fields__
     return StreamLimits(**{name: value for name, value in config.limits.items() if name in names})
 
 
 def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
-    """A client for every partition: one connection per sequencer, shared by the partitions homed on it."""
+    """Create a client for each partition. Partitions on the same sequencer share one client and connection."""
     limits = stream_limits(config)
     by_sequencer = {name: StreamClient(address, config.name, limits) for name, address in config.sequencers.items()}
     return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
 
 def sequencer_status(config: ProcessConfig, clients: dict[str, StreamClient]) -> ProcessStatus:
-    """Whether each sequencer is connected, and why not."""
+    """Return each sequencer's connection state, with the reason if it is disconnected."""
     return {
         home.sequencer: {"connected": clients[home.name].connected, "reason": clients[home.name].reason}
         for home in config.partitions
@@ -163,74 +163,79 @@ def sequencer_status(config: ProcessConfig, clients: dict[str, StreamClient]) ->
 
 
 def add_partitions(clients: dict[str, StreamClient], config: ProcessConfig) -> None:
-    """Clients for partitions that the config has gained, each that of the others on its sequencer."""
+    """Map newly configured partitions to the existing client of their sequencer."""
     by_sequencer = {home.sequencer: clients[home.name] for home in config.partitions if home.name in clients}
     for home in config.partitions:
         clients.setdefault(home.name, by_sequencer[home.sequencer])
 
 
-Grow = Callable[[ProcessConfig], Awaitable[None]]
-"""Goes on as a process that was started with this config would, and disturbs nothing that goes on."""
+ReloadHandler = Callable[[ProcessConfig], Awaitable[None]]
+"""Applies a new config as if the process had started with it, without interrupting running work."""
 
 
 async def serve(
-    config: ProcessConfig, status: Callable[[], ProcessStatus], stop: Stop | None = None, grow: Grow | None = None
-) -> "Served":
-    """Answer on the process's facts socket; with `grow` also follow the process's config, which may grow."""
-    served = Served(config)
-    served.server = await serve_status(config.status_path, config.name, lambda: {"config": served.digest} | status())
-    if stop is not None and grow is not None:
-        served.following = asyncio.ensure_future(served.follow(stop, grow))
-    return served
+    config: ProcessConfig,
+    status: Callable[[], ProcessStatus],
+    stop: Stop | None = None,
+    reload: ReloadHandler | None = None,
+) -> "ProcessServices":
+    """Open the status socket. If `stop` and `reload` are given, also watch the config file for changes."""
+    services = ProcessServices(config)
+    services.server = await serve_status(
+        config.status_path, config.name, lambda: {"config": services.digest} | status()
+    )
+    if stop is not None and reload is not None:
+        services.watcher = asyncio.ensure_future(services.watch_config(stop, reload))
+    return services
 
 
-class Served:
-    """What `serve` has begun, until it is closed. `config` is the one that the process goes by, `digest` its digest.
+class ProcessServices:
+    """The status server and config watcher started by `serve`. `config` is the config in effect.
 
-    Made once: with hundreds of sessions it takes milliseconds, in which a gateway would do nothing else.
+    `digest` is cached: with hundreds of sessions, computing it blocks a gateway for milliseconds.
     """
 
     server: asyncio.Server
-    following: asyncio.Future[None] | None = None
+    watcher: asyncio.Future[None] | None = None
 
     def __init__(self, config: ProcessConfig) -> None:
         self.config, self.digest = config, config.digest
 
-    async def follow(self, stop: Stop, grow: Grow) -> None:
-        """Look at the file again and again: it is written anew when the venue grows. What goes wrong ends the process.
+    async def watch_config(self, stop: Stop, reload: ReloadHandler) -> None:
+        """Poll the config file and apply changes. An error stops the process.
 
-        So nobody has to be told of it: a process that starts meanwhile reads the same file. Who has taken the file away
-        has told nothing new.
+        No notification is needed, and a process that starts during a reload reads the same file. If the file is
+        missing, the current config stays in effect.
         """
-        read: int | None = 0
+        last_mtime: int | None = 0
         while True:
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_CONFIG_POLL_S)
             try:
-                written = _written(self.config.path)
-                if written == read:
+                mtime = _read_mtime(self.config.path)
+                if mtime == last_mtime:
                     continue
-                read = written
-                if written is None:
-                    log.warning("config is gone", path=str(self.config.path))
+                last_mtime = mtime
+                if mtime is None:
+                    log.warning("config file missing", path=str(self.config.path))
                     continue
-                told = load_process_config(self.config.path)
-                if told != self.config:
-                    log.info("config has grown")
-                    await grow(told)
-                    self.config, self.digest = told, told.digest
+                updated = load_process_config(self.config.path)
+                if updated != self.config:
+                    log.info("config changed")
+                    await reload(updated)
+                    self.config, self.digest = updated, updated.digest
             except Exception as error:
                 stop.fail(error)
                 return
 
     def close(self) -> None:
-        """Answer no more."""
+        """Stop the status server and the config watcher."""
         self.server.close()
-        if self.following is not None:
-            self.following.cancel()
+        if self.watcher is not None:
+            self.watcher.cancel()
 
 
-def _written(path: Path) -> int | None:
-    """When a file was last written; None: it is not there."""
+def _read_mtime(path: Path) -> int | None:
+    """Return a file's modification time, or None if it does not exist."""
     with suppress(FileNotFoundError):
         return path.stat().st_mtime_ns
     return None

@@ -1,7 +1,7 @@
-"""What a process is told at its start: validated elsewhere, plain data here.
+"""The config of one process: plain data, validated elsewhere.
 
-`ordinal run` and `ordinal process` write it as JSON into `<data>/run/<name>.json`; a process reads that one file and
-nothing else, so that a decoder process imports no validation library and starts in a tenth of a second.
+`ordinal run` and `ordinal process` write it as JSON to `<data>/run/<name>.json`. A process reads only that file, so a
+decoder process imports no validation library and starts in a tenth of a second.
 """
 
 import hashlib
@@ -21,7 +21,7 @@ from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """One thing a process does: `matcher:sym-1:a`, `clock:sym-1:a`, `auditor:sym-1`, `sequencer`, `gateway`."""
+    """A role of a process: `matcher:sym-1:a`, `clock:sym-1:a`, `auditor:sym-1`, `sequencer`, `gateway`."""
 
     kind: str
     partition: str | None = None
@@ -29,10 +29,10 @@ class Role:
 
     @classmethod
     def parse(cls, text: str) -> "Role":
-        """Role from its config text; ValueError when it has another shape."""
+        """Parse a role as written in the config. Raises ValueError if it is malformed."""
         parts = text.split(":")
         if not all(parts) or len(parts) > 3:
-            raise ValueError(f"{text!r} is none of KIND, KIND:PARTITION, KIND:PARTITION:TAG")
+            raise ValueError(f"{text!r} is not a valid role; use KIND, KIND:PARTITION or KIND:PARTITION:TAG")
         return cls(*parts)
 
     def __str__(self) -> str:
@@ -41,7 +41,7 @@ class Role:
 
 @dataclass(frozen=True, slots=True)
 class PartitionHome:
-    """A partition and the sequencer process that it is homed on."""
+    """A partition and the sequencer process that hosts it."""
 
     name: str
     sequencer: str
@@ -49,7 +49,7 @@ class PartitionHome:
 
 @dataclass(frozen=True, slots=True)
 class CommitterEntry:
-    """An extra committer: its own directory, and the socket on which it is found by the sequencer that it copies."""
+    """An extra committer: its directory, its listening socket and the sequencer whose log it replicates."""
 
     directory: str
     unix_path: str
@@ -70,11 +70,11 @@ class SessionEntry:
 
 @dataclass(frozen=True, slots=True)
 class GatewayEntry:
-    """The FIX side of a gateway process. `user_partitions` maps each participant to its user partition.
+    """The FIX settings of a gateway. `user_partitions` maps each participant to its user partition.
 
-    `port` is that of order entry; `drop_copy_port` None: this gateway serves no drop copies; `tls` None: plain TCP.
-    `echoes`: orders are sent back instead of entered, and nobody is asked for a password; the numbers of the sessions
-    in `reset_on_logon` then begin again at each Logon.
+    `port` is the order entry port. Drop copy is disabled if `drop_copy_port` is None, and TLS if `tls` is None. With
+    `echoes`, orders are echoed instead of entered, passwords are not checked, and the sessions in `reset_on_logon`
+    reset their sequence numbers at each Logon.
     """
 
     comp_id: str
@@ -91,10 +91,9 @@ class GatewayEntry:
 
 @dataclass(frozen=True, slots=True)
 class MonitorEntry:
-    """The HTTP side of the monitor process; `processes` are the names whose facts sockets it polls.
+    """The monitor's settings. It polls the status sockets of `processes`.
 
-    No ticks reach the user partitions `without_participants`.
-    `tls` None: plain TCP.
+    `without_participants` lists user partitions that receive no clock ticks. TLS is disabled if `tls` is None.
     """
 
     host: str
@@ -125,36 +124,36 @@ class ProcessConfig:
     committers: Mapping[str, CommitterEntry] = field(default_factory=dict)
     projections: Mapping[str, ProjectionEntry] = field(default_factory=dict)
     port_base: int = 0
-    """What ports were moved to: for whoever adds processes to the running venue."""
+    """The port base in effect, needed when adding processes to the running venue."""
 
     @property
     def path(self) -> Path:
-        """The file in which this process finds its config. Written anew, it says how the venue has grown."""
+        """The process's config file, which is rewritten on reload."""
         return Path(self.run_dir) / f"{self.name}.json"
 
     @property
     def digest(self) -> str:
-        """Names this config among those that the process was ever told."""
+        """A hash that identifies this version of the config."""
         # Not to_json: the indenting encoder leaves a reference cycle behind, and the collector may be disabled.
         return hashlib.sha256(json.dumps(asdict(self), sort_keys=True).encode()).hexdigest()
 
     @property
     def status_path(self) -> Path:
-        """The socket on which this process answers its facts."""
+        """The process's status socket."""
         return Path(self.run_dir) / f"{self.name}.sock"
 
     @property
     def reason_path(self) -> Path:
-        """The file in which this process leaves why it has failed."""
+        """The file to which the process writes the reason for a failure."""
         return Path(self.run_dir) / f"{self.name}.reason"
 
     def to_json(self) -> str:
-        """The text of the process's config file."""
+        """Serialise the config for its file."""
         return json.dumps(asdict(self), indent=1, sort_keys=True)
 
     @classmethod
     def from_json(cls, text: str) -> "ProcessConfig":
-        """The config back from `to_json`'s text."""
+        """Parse the output of `to_json`."""
         data: dict[str, Any] = json.loads(text)
         gateway, monitor = data.pop("gateway"), data.pop("monitor")
         data["roles"] = tuple(data["roles"])
@@ -167,7 +166,7 @@ class ProcessConfig:
 
 
 def load_process_config(path: Path) -> ProcessConfig:
-    """The config of this process; OSError or ValueError when the file is not one."""
+    """Load a process config. Raises OSError or ValueError if the file is unreadable or invalid."""
     return ProcessConfig.from_json(path.read_text())
 
 
@@ -184,7 +183,7 @@ def _tls(entry: dict[str, Any] | None) -> TlsEntry | None:
 
 
 def _projection(partition: str, into: str, key: str, value: Any) -> ProjectionEntry:
-    """A scope comes back with the tuples that it had: the decoder's version names it."""
+    """Rebuild a projection. A scope's tuples are restored because the scope is part of the decoder's version."""
     return ProjectionEntry(partition, into, key, Scope.of(*value).encoded() if key == SCOPE else value)
 
 
@@ -206,5 +205,5 @@ def _monitor(entry: dict[str, Any] | None) -> MonitorEntry | None:
     if entry is None:
         return None
     roles = {name: tuple(kinds) for name, kinds in entry["decoder_roles"].items()}
-    quiet = tuple(entry.get("without_participants", ()))  # a node of a former version does not name them
+    quiet = tuple(entry.get("without_participants", ()))  # absent in configs written by older versions
     return MonitorEntry(entry["host"], entry["port"], tuple(entry["processes"]), roles, quiet, _tls(entry["tls"]))

@@ -4,9 +4,9 @@ import asyncio
 from errno import ENOSPC
 from pathlib import Path
 
-from exchange.hosting.process import Stop, code_of_log_error, freeze_memory, run_process, serve, stream_limits
+from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
-from exchange.streams.local.replication.log_follower import Leader, LogFollower
+from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.scrubber import Scrubber
 from exchange.streams.log_error import LogError
@@ -18,35 +18,35 @@ log = logger()
 
 
 async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) -> int:
-    """Open the copy of the log and follow the sequencer until told to stop. The exit code."""
-    place, limits = config.committers[config.name], stream_limits(config)
+    """Open the local log and follow the sequencer until shutdown. Return the exit code."""
+    entry, limits = config.committers[config.name], stream_limits(config)
     try:
-        copy = LogFollower(Path(place.directory), limits, disk)
+        follower = LogFollower(Path(entry.directory), limits, disk)
     except (LogError, OSError) as error:
         log.error("log cannot be used", reason=reason_of(error))
         if isinstance(error, OSError) and error.errno == ENOSPC:
-            await stop.or_room(disk, Path(place.directory), limits.log_free_bytes)
-        return code_of_log_error(error)
-    server = await listen_unix(lambda: Leader(copy), Path(place.unix_path))
+            await stop.wait_for_free_space(disk, Path(entry.directory), limits.log_free_bytes)
+        return exit_code_for(error)
+    server = await listen_unix(lambda: LeaderConnection(follower), Path(entry.unix_path))
 
-    async def grow(_: ProcessConfig) -> None:
-        """The log says itself which partitions it has."""
+    async def reload(_: ProcessConfig) -> None:
+        """Do nothing: new partitions arrive through the log itself."""
 
-    status_server = await serve(config, copy.status, stop, grow)
-    scrubbing = asyncio.ensure_future(Scrubber(lambda: copy.log.reader, limits.scrub_bytes_per_s).run())
+    status_server = await serve(config, follower.status, stop, reload)
+    scrubbing = asyncio.ensure_future(Scrubber(lambda: follower.log.reader, limits.scrub_bytes_per_s).run())
     freeze_memory()
     try:
-        await stop.wait([copy.failed])
+        await stop.wait([follower.failed])
     except OSError as error:
-        # Nothing more is written on a disk that has failed; with room on it, a fresh start says what it holds.
+        # Never write after a disk failure. Once there is free space, a restart determines what is durable.
         log.error("log failed", reason=reason_of(error))
-        await stop.or_room(disk, copy.log.directory, limits.log_free_bytes)
+        await stop.wait_for_free_space(disk, follower.log.directory, limits.log_free_bytes)
         return 1
     finally:
         scrubbing.cancel()
         server.close()
         status_server.close()
-    copy.close()
+    follower.close()
     return 0
 
 

@@ -4,14 +4,14 @@ import asyncio
 from collections.abc import Iterable
 from functools import partial
 
-from exchange.decoding.checkpoints.forked_encoding import encode_here, encode_in_child
+from exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
 from exchange.decoding.decisions import Decision, decisions_about
 from exchange.decoding.decisions_reader import DecisionsReader
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.clock_driver import ClockDriver
 from exchange.hosting.process import (
-    STARTS_AGAIN,
+    EXIT_RESTART,
     Stop,
     add_partitions,
     freeze_memory,
@@ -35,9 +35,9 @@ Driver = DecoderDriver | ClockDriver
 
 
 async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
-    """Drive every role of this process until told to stop, or until the operator decides about one of its decoders."""
+    """Run all roles of this process until shutdown, or until an operator decision requires a restart."""
     clients = stream_clients(config)
-    drivers = {role: _driver(config, Role.parse(role), clients) for role in config.roles}
+    drivers = {role: _build_driver(config, Role.parse(role), clients) for role in config.roles}
     decoders = _Decoders(clients, config)
     distinct = list(dict.fromkeys(clients.values()))
     for client in distinct:
@@ -50,39 +50,41 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
             "ready": starting.done() and all(client.connected for client in distinct),
             "sequencers": sequencer_status(config, clients),
             "decoders": [driver.status() for driver in drivers.values()],
-            "halted": [instrument for driver in drivers.values() for instrument in _halted(driver)],
+            "halted": [instrument for driver in drivers.values() for instrument in _list_halted(driver)],
         }
 
-    async def grow(told: ProcessConfig) -> None:
+    async def reload(updated: ProcessConfig) -> None:
         await starting
-        add_partitions(clients, told)
-        gained = {role: _driver(told, Role.parse(role), clients) for role in told.roles if role not in drivers}
-        drivers.update(gained)
-        await decoders.start(gained.values())
+        add_partitions(clients, updated)
+        added = {
+            role: _build_driver(updated, Role.parse(role), clients) for role in updated.roles if role not in drivers
+        }
+        drivers.update(added)
+        await decoders.start(added.values())
 
-    server = await serve(config, status, stop, grow)
+    server = await serve(config, status, stop, reload)
     try:
-        await stop.wait([decoders.over, *(client.failed for client in distinct)], starting)
+        await stop.wait([decoders.exit_requested, *(client.failed for client in distinct)], starting)
         await decoders.finish(config.limits["stop_grace_ms"] / 2000)
     finally:
         starting.cancel()
         server.close()
         for client in distinct:
             await client.close()
-    return STARTS_AGAIN if decoders.over.done() else 0
+    return EXIT_RESTART if decoders.exit_requested.done() else 0
 
 
 class _Decoders:
-    """The decoders of a process: each starts when its version is the active one. `over` ends the process."""
+    """The decoders of a process. Each starts once its version is active. `exit_requested` ends the process."""
 
     def __init__(self, clients: dict[str, StreamClient], config: ProcessConfig) -> None:
         self._drivers: list[DecoderDriver] = []
         self._waiting: list[DecoderDriver] = []
-        self._decisions = DecisionsReader(clients[COMMAND], config.settle_level, self._decided)
-        self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._decisions = DecisionsReader(clients[COMMAND], config.settle_level, self._on_decision)
+        self.exit_requested: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def start(self, drivers: Iterable[Driver]) -> None:
-        """Start those that are decoders with what the operator has decided by now."""
+        """Start the decoders among `drivers`, applying the operator decisions recorded so far."""
         decoders = [driver for driver in drivers if isinstance(driver, DecoderDriver)]
         if not decoders:
             return  # clocks may not read the command partition
@@ -93,7 +95,7 @@ class _Decoders:
 
     async def _start(self, driver: DecoderDriver) -> None:
         kind, partition, version = driver.decoder.kind, driver.partition, driver.decoder.version
-        decisions = decisions_about(kind, partition, self._decisions.made)
+        decisions = decisions_about(kind, partition, self._decisions.history)
         if decisions.version == version:
             await driver.start(decisions)
             return
@@ -104,31 +106,33 @@ class _Decoders:
             "version is not active", decoder=kind, partition=partition, installed=version, active=decisions.version
         )
         activate = f"ordinal admin CONFIG activate {kind} {partition} --version {version} --why TEXT"
-        driver.stand_still(f"installed version {version} is not active, {active}: {activate}")
+        driver.stop_applying(f"installed version {version} is not active, {active}: {activate}")
 
-    def _decided(self, decision: Decision) -> None:
-        """Start what has waited for this; what runs can only obey by starting again, and its process with it."""
-        for driver in filter(lambda driver: driver.must_obey(decision), self._drivers):
-            log.info("decided", decision=type(decision).__name__, partition=decision.partition, why=decision.why)
+    def _on_decision(self, decision: Decision) -> None:
+        """Start the decoders that were waiting for this decision. Restart the process if it affects a running one."""
+        for driver in filter(lambda driver: driver.is_affected_by(decision), self._drivers):
+            log.info(
+                "operator decision", decision=type(decision).__name__, partition=decision.partition, why=decision.why
+            )
             if driver in self._waiting:
                 self._waiting.remove(driver)
-                asyncio.ensure_future(self._start(driver)).add_done_callback(self._started)
-            elif not self.over.done():
-                self.over.set_result(None)
+                asyncio.ensure_future(self._start(driver)).add_done_callback(self._on_started)
+            elif not self.exit_requested.done():
+                self.exit_requested.set_result(None)
 
-    def _started(self, start: asyncio.Future[None]) -> None:
+    def _on_started(self, start: asyncio.Future[None]) -> None:
         error = None if start.cancelled() else start.exception()
-        if error is not None and not self.over.done():
-            self.over.set_exception(error)
+        if error is not None and not self.exit_requested.done():
+            self.exit_requested.set_exception(error)
 
-    async def finish(self, patience_s: float) -> None:
-        """Leave a checkpoint of each, as far as they come in that time."""
+    async def finish(self, timeout_s: float) -> None:
+        """Checkpoint each decoder, waiting at most `timeout_s`."""
         if self._drivers:
-            await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=patience_s)
+            await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=timeout_s)
 
 
-def _halted(driver: Driver) -> list[ProcessStatus]:
-    """The instruments that a matcher holds halted; other roles have none."""
+def _list_halted(driver: Driver) -> list[ProcessStatus]:
+    """Return a matcher's halted instruments. Other roles have none."""
     if not isinstance(driver, DecoderDriver) or not isinstance(driver.decoder, Matcher):
         return []
     return [
@@ -138,15 +142,17 @@ def _halted(driver: Driver) -> list[ProcessStatus]:
     ]
 
 
-def _driver(config: ProcessConfig, role: Role, clients: dict[str, StreamClient]) -> Driver:
+def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamClient]) -> Driver:
     partition, tag = role.partition, role.tag
     assert partition is not None
     assert tag is not None
     if role.kind == "clock":
         return ClockDriver(partition, tag, clients[partition])
-    # A matcher writes into the partition that it reads, and may do so from the live edge (architecture, rule 3).
-    # Its state is large; that of a partitioner is encoded sooner than a process is forked.
-    level, encode = (SEQUENCED, encode_in_child) if role.kind == Matcher.kind else (config.settle_level, encode_here)
+    # A matcher writes to its input partition, so it may read the live edge (architecture, rule 3). Its state is large,
+    # whereas encoding a partitioner's state is faster than forking.
+    level, encode = (
+        (SEQUENCED, encode_in_child) if role.kind == Matcher.kind else (config.settle_level, encode_in_process)
+    )
     limits = CheckpointLimits(config.limits["checkpoint_records"], config.limits["checkpoint_s"])
     return DecoderDriver(
         partial(decoders_with(config.projections)[role.kind], partition), partition, tag, level, clients, limits, encode

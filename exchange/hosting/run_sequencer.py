@@ -6,7 +6,7 @@ from collections.abc import Callable
 from errno import ENOSPC
 from pathlib import Path
 
-from exchange.hosting.process import Stop, code_of_log_error, freeze_memory, run_process, serve, stream_limits
+from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.partitions import COMMAND, is_symbol_partition
 from exchange.records.platform.checkpoints import STREAMS
@@ -14,7 +14,7 @@ from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.access import AccessTable
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.address import SequencerAddress
-from exchange.streams.local.replication.accepted_loss import find_decision, forget_decision
+from exchange.streams.local.replication.accepted_loss import delete_accepted_loss, load_accepted_loss
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.replication.repair import LogLostError, mark_as_run, repair
 from exchange.streams.local.sequencer import Sequencer
@@ -36,7 +36,7 @@ log = logger()
 async def run_sequencer(
     config: ProcessConfig, stop: Stop, disk: Disk = DISK, wall_clock: Callable[[], int] = time.time_ns
 ) -> int:
-    """Repair the log, begin the epochs, serve until told to stop. The exit code."""
+    """Repair the log, begin new epochs and serve until shutdown. Return the exit code."""
     limits = stream_limits(config)
     committers = [CommitterLink(name, Path(entry.unix_path), limits) for name, entry in config.committers.items()]
     for committer in committers:
@@ -51,18 +51,18 @@ async def run_sequencer(
     except (LogError, OSError) as error:
         log.error("log cannot be used", reason=reason_of(error))
         if isinstance(error, OSError) and error.errno == ENOSPC:
-            await stop.or_room(disk, log_directory(Path(config.data_dir)), limits.log_free_bytes)
-        return code_of_log_error(error)
+            await stop.wait_for_free_space(disk, log_directory(Path(config.data_dir)), limits.log_free_bytes)
+        return exit_code_for(error)
     servers = await _listen(sequencer, config.sequencers[config.name])
-    retainer = Retainer(sequencer.log, _retention(config), lambda: sequencer.committed, wall_clock)
+    retainer = Retainer(sequencer.log, _build_retention(config), lambda: sequencer.committed, wall_clock)
     retaining = asyncio.ensure_future(retainer.run())
     scrubbing = asyncio.ensure_future(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
 
-    async def grow(told: ProcessConfig) -> None:
-        await sequencer.begin(_homed_here(told), AccessTable(told.access))
-        retainer.retention = _retention(told)
+    async def reload(updated: ProcessConfig) -> None:
+        await sequencer.begin(_local_partitions(updated), AccessTable(updated.access))
+        retainer.retention = _build_retention(updated)
 
-    status_server = await serve(config, lambda: sequencer.status() | {"retention": retainer.status()}, stop, grow)
+    status_server = await serve(config, lambda: sequencer.status() | {"retention": retainer.status()}, stop, reload)
     freeze_memory()
     await asyncio.wait((stop.requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     status_server.close()
@@ -75,7 +75,7 @@ async def run_sequencer(
         await committer.close()
     if sequencer.stopped.done():
         return sequencer.stopped.result()
-    stop.requested.result()  # raises what went wrong with a config that has grown
+    stop.requested.result()  # raises the error of a failed config reload
     return 0
 
 
@@ -86,24 +86,24 @@ async def _start(
     disk: Disk,
     wall_clock: Callable[[], int],
 ) -> Sequencer:
-    """A sequencer whose epochs have begun. Raises LogError when its log is gone and nobody has decided what to do."""
+    """Start a sequencer and wait for its epochs to begin. Raises LogError for a log loss that is not accepted."""
     data_dir = Path(config.data_dir)
-    loss = find_decision(data_dir, disk)
+    loss = load_accepted_loss(data_dir, disk)
     try:
         repaired = await repair(data_dir, limits, committers, config.settle_level, loss is not None, disk)
     except LogLostError as error:
         accept = f"ordinal admin CONFIG accept-loss --data {Path(config.run_dir).parent} --why TEXT"
-        reason = f"{log_directory(data_dir)}: {error}; bring it back, or go on without: {accept}"
-        raise LogError(reason, error.may_pass) from error
-    elsewhere = [
-        f"partition.{home.name}.home: changed to {home.sequencer}; allowed: {config.name}, whose log has it"
+        reason = f"{log_directory(data_dir)}: {error}; restore the log, or accept the loss: {accept}"
+        raise LogError(reason, error.retryable) from error
+    moved = [
+        f"partition.{home.name}.home: changed to {home.sequencer}; allowed: {config.name}, which holds its log"
         for home in config.partitions
         if home.sequencer != config.name and home.name in repaired.reader.partitions
     ]
-    if elsewhere:
+    if moved:
         repaired.close()
-        raise LogError("; ".join(elsewhere))
-    partitions, secret = _homed_here(config), config.sequencers[config.name].secret
+        raise LogError("; ".join(moved))
+    partitions, secret = _local_partitions(config), config.sequencers[config.name].secret
     sequencer = Sequencer(
         repaired, partitions, AccessTable(config.access), limits, secret, wall_clock, committers,
         config.settle_level, loss, tuple(filter(is_symbol_partition, partitions)),
@@ -113,20 +113,20 @@ async def _start(
     )
     if not sequencer.begun.done():
         late = ", ".join(committer.name for committer in committers if committer.end < sequencer.log.end)
-        reason = sequencer.failed or f"{late} did not sync the start within committer_wait_s"
-        raise LogError(reason, may_pass=True)
+        reason = sequencer.failed or f"{late} did not sync the new epoch within committer_wait_s"
+        raise LogError(reason, retryable=True)
     mark_as_run(data_dir, disk)
     if loss is not None:
-        forget_decision(data_dir, disk)
+        delete_accepted_loss(data_dir, disk)
     return sequencer
 
 
-def _homed_here(config: ProcessConfig) -> tuple[str, ...]:
+def _local_partitions(config: ProcessConfig) -> tuple[str, ...]:
     return tuple(home.name for home in config.partitions if home.sequencer == config.name)
 
 
-def _retention(config: ProcessConfig) -> Retention:
-    """The copies that run are those that may name checkpoints."""
+def _build_retention(config: ProcessConfig) -> Retention:
+    """Build the retention policy. Write access to checkpoint streams identifies the running decoder replicas."""
     named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
     return Retention(
         config.history,

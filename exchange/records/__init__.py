@@ -1,1 +1,1 @@
-"""The vocabulary of records: one class per kind, each carrying all that its reader needs."""
+"""Record definitions: one self-contained class per record kind."""

@@ -13,13 +13,13 @@ from exchange.records.kinds import Kind
 
 
 class MalformedPayloadError(ValueError):
-    """A payload that no writer of ours produces. Decoders answer it with a record, never with an exception."""
+    """A payload is not a valid record. Decoders catch this error and never propagate it."""
 
 
 encode: Callable[[Sequence[Any]], bytes] = msgpack.Packer(autoreset=True).pack
-"""Canonical bytes of a record class from this package (a tuple whose first field is its kind).
+"""Encode a record (a tuple whose first field is its kind) as canonical bytes.
 
-The packer's own method, reused and without a call around it: it runs for every record.
+This is the bound method of a reused packer, with no wrapper, because it runs for every record.
 """
 
 Notional = int | str
@@ -34,23 +34,23 @@ encode_with_notional: Callable[[Sequence[Any]], bytes] = msgpack.Packer(autorese
 
 
 decode: Callable[[bytes], tuple[Any, ...]] = partial(msgpack.unpackb, use_list=False)
-"""The fields of a payload that a decoder of ours wrote. Raises ValueError or a subclass for bytes that are not msgpack.
+"""Decode a trusted payload, written by a decoder. Raises ValueError or a subclass for invalid msgpack.
 
-A call without one of ours around it: it runs for every report. Payloads from elsewhere go through `decode_fields`.
+There is no wrapper function because it runs for every report. Use `decode_fields` for untrusted payloads.
 """
 
 
 def decode_fields(payload: bytes) -> tuple[Any, ...]:
-    """The fields of a payload, kind first; the empty payload is a clock tick.
+    """Decode a payload into its fields, kind first. An empty payload is a clock tick.
 
-    Raises MalformedPayloadError for bytes that are not one msgpack array of two or more fields led by an int.
+    Raises MalformedPayloadError unless the payload is one msgpack array of two or more fields, starting with an int.
     """
     if not payload:
         return (int(Kind.TICK),)
     try:
         fields = msgpack.unpackb(payload, use_list=False)
-    except Exception as error:  # msgpack raises a dozen kinds, UnicodeDecodeError and MemoryError-like sizes among them
+    except Exception as error:  # msgpack raises many exception types, including UnicodeDecodeError and size errors
         raise MalformedPayloadError(str(error) or type(error).__name__) from error
     if type(fields) is not tuple or len(fields) < 2 or type(fields[0]) is not int:
-        raise MalformedPayloadError("not an array led by a kind")
+        raise MalformedPayloadError("expected an array that starts with a record kind")
     return fields

@@ -2,7 +2,7 @@
 
 
 def decimal_text(value: int, decimals: int) -> bytes:
-    """value / 10**decimals as decimal text with all its decimals: (1005, 2) is 10.05 and (1000, 2) is 10.00."""
+    """Format value / 10**decimals, keeping trailing zeros: (1005, 2) is 10.05 and (1000, 2) is 10.00."""
     if not decimals:
         return b"%d" % value
     whole, fraction = divmod(abs(value), 10**decimals)

@@ -1,4 +1,4 @@
-"""The closed enumeration of record kinds. A number, once used, is never given another meaning."""
+"""The enumeration of record kinds. Numbers are persisted and are never reused."""
 
 from enum import IntEnum
 

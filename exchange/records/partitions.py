@@ -1,22 +1,22 @@
-"""What partitions are called, and those that every venue has, whatever its config names (architecture, streams)."""
+"""Partition names, and the built-in partitions that every venue has (architecture, streams)."""
 
 import re
 
 COMMAND = "command"
-"""What was decided about the venue itself: epochs, checkpoint names, quarantines, activations."""
+"""Holds control records: epochs, checkpoints, quarantines and activations."""
 
 STATE = "state"
-"""Snapshots of decoders: bulk that no reader of the market's own sequences wants."""
+"""Holds decoder snapshots, which keeps bulk data out of the trading partitions."""
 
 SESSION = "session"
-"""The journals of FIX sessions: what their numbers stood for."""
+"""Holds the FIX session journals, which map sequence numbers to messages."""
 
 VENUE_PARTITIONS = (COMMAND, STATE, SESSION)
-"""No clock ticks in them: nothing may be sequenced there for hours."""
+"""The built-in partitions. They have no clock ticks and may be idle for hours."""
 
 _SYMBOL_PARTITION = re.compile(r"sym-[1-9][0-9]{0,3}")
 
 
 def is_symbol_partition(name: str) -> bool:
-    """Whether orders are matched there, and time passes by ticks."""
+    """Return whether `name` is a symbol partition, which matches orders and has clock ticks."""
     return _SYMBOL_PARTITION.fullmatch(name) is not None

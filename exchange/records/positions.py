@@ -1,15 +1,15 @@
-"""The numbers of the design, each a type of its own so that mypy keeps them apart.
+"""Distinct integer types, so that mypy rejects one used in place of another.
 
-A position names one record and counts from 0. An end is a count: one more than the last position.
+A position identifies one record and counts from 0. An end is a count: one more than the last position.
 """
 
 from typing import NewType
 
 Position = NewType("Position", int)
-"""A record's place in its partition, from 0, dense, assigned once."""
+"""A record's index in its partition: from 0, dense, assigned once."""
 
 StreamPosition = NewType("StreamPosition", int)
-"""A record's place in its stream, from 0, dense."""
+"""A record's index in its stream: from 0, dense."""
 
 End = NewType("End", int)
 """One more than the last partition position: how many records a partition, or a level of it, holds."""
@@ -18,10 +18,10 @@ StreamEnd = NewType("StreamEnd", int)
 """One more than the last stream position."""
 
 Count = NewType("Count", int)
-"""How many records; never a place."""
+"""A number of records, as opposed to a position."""
 
 Epoch = NewType("Epoch", int)
-"""A stretch of a partition between two appenders; counts from 1, never used twice."""
+"""Identifies the range of a partition written by one appender. Counts from 1 and is never reused."""
 
 Nanoseconds = NewType("Nanoseconds", int)
 """An instant: nanoseconds since 1970-01-01 UTC."""
@@ -36,7 +36,7 @@ Notional = NewType("Notional", int)
 """A sum of price times quantity, in ticks times lots."""
 
 MsgSeqNum = NewType("MsgSeqNum", int)
-"""A FIX message number, from 1 (FIX 4.4 vol. 2, MsgSeqNum(34))."""
+"""A FIX sequence number, from 1 (FIX 4.4 vol. 2, MsgSeqNum(34))."""
 
-SessionEpoch = NewType("SessionEpoch", int)
-"""Which numbering of a FIX session a MsgSeqNum belongs to; grows with each reset."""
+SequenceIndex = NewType("SequenceIndex", int)
+"""Increases each time a FIX session's sequence numbers are reset. With a MsgSeqNum, it identifies a message."""

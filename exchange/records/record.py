@@ -1,4 +1,4 @@
-"""What a decoder reads and writes: sequenced records in, drafts out (architecture, vocabulary)."""
+"""Decoder input and output types: sequenced records in, drafts out (architecture, vocabulary)."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -7,7 +7,7 @@ from exchange.records.positions import Nanoseconds, Position, StreamPosition
 
 
 class Record(NamedTuple):
-    """One sequenced message. Its stream name says who wrote it; its payload says everything else."""
+    """One sequenced message. The stream name identifies the writer; the payload carries everything else."""
 
     position: Position
     stream: str
@@ -33,4 +33,4 @@ Destination = tuple[str, str]
 """A partition and a stream in it."""
 
 Outputs = Sequence[tuple[Destination, bytes]]
-"""Drafts without an object for each: where it goes, and its payload."""
+"""(destination, payload) pairs: the same content as drafts, without a Draft object for each."""

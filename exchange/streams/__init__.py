@@ -1,1 +1,1 @@
-"""Sequenced streams: partitions, appenders, the log, and the clients that publish and read. Knows nothing of orders."""
+"""Sequenced streams: partitions, appenders, the log, publishers and readers. Independent of trading logic."""

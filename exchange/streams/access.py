@@ -1,4 +1,4 @@
-"""Who may read and write which streams: checked against the identity a peer proved in its hello."""
+"""Access control for streams, based on the identity that a peer authenticated in its HELLO."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """What one process may do with the streams of one partition. A pattern is a name, or a prefix ending in `*`."""
+    """One process's permissions in one partition. A pattern is a stream name, or a prefix ending in `*`."""
 
     process: str
     partition: str
@@ -31,7 +31,7 @@ class AccessTable:
         return entry is not None and _matches(entry.writes, stream)
 
     def writers(self, partition: str, stream: str) -> set[str]:
-        """The processes that may open the stream for writing."""
+        """Return the processes that may open the stream for writing."""
         return {process for process in self._processes if self.may_write(process, partition, stream)}
 
     def may_read(self, process: str, partition: str, streams: Iterable[str] | None) -> bool:

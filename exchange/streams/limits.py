@@ -5,39 +5,39 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class StreamLimits:
-    """All in bytes, counts or milliseconds as their names say; every consequence is logged with the peer's name."""
+    """Each name gives its unit. A violation is logged with the peer's name."""
 
     frame_bytes: int = 16 * 1024 * 1024
-    """Longest frame on an internal socket. A longer one: that peer is rejected with a reason and disconnected."""
+    """Maximum frame size on an internal socket. A peer that exceeds it is rejected with a reason and disconnected."""
     record_bytes: int = 256 * 1024
-    """Longest payload of one record. A longer one: the publish is rejected and the peer disconnected."""
+    """Maximum payload size of a record. A larger record is rejected and the peer disconnected."""
     block_bytes: int = 1024 * 1024
-    """A block is closed when its runs reach this size, so one turn of the loop may write several."""
+    """A block is sealed when its runs reach this size, so one event loop iteration may write several."""
     streams_per_partition: int = 100_000
-    """Names bound in one partition. Opening one more is rejected."""
+    """Maximum number of streams in a partition. Opening another is rejected."""
     stream_name_bytes: int = 128
-    """Longest name of a stream. Opening a longer one is rejected. A reader is told all names in one frame."""
+    """Maximum stream name length, as readers receive all names in one frame. Opening a longer name is rejected."""
     unsettled_tail_bytes: int = 64 * 1024 * 1024
-    """Appended but not yet synced, over all partitions. At the limit the sequencer stops reading from publishers."""
+    """Appended but unsettled bytes over all partitions. At the limit the sequencer stops reading from publishers."""
     segment_bytes: int = 64 * 1024 * 1024
     """A log segment is sealed when it reaches this size."""
     segment_blocks: int = 100_000
     """A log segment is sealed when it holds this many blocks, so that scanning one at start stays short."""
     recent_bytes: int = 8 * 1024 * 1024
-    """Blocks of a partition kept in memory for readers near the edge; further back they are read from the log."""
+    """Size of each partition's in-memory cache of recent blocks. Older blocks are read from the log."""
     reader_buffer_bytes: int = 1024 * 1024
-    """Bytes waiting in one reader's socket. At the limit nothing more is queued: it catches up from the log."""
+    """Send buffer size per reader. At the limit nothing more is queued, and the reader catches up from the log."""
     prompt_sync_bytes: int = 64 * 1024
-    """Groups up to this size are synced on the sequencer's loop while the disk is quick, not on a thread. 1: none."""
+    """Groups up to this size are synced on the event loop, not a thread, while the disk is fast. 1 disables this."""
     level_interval_ms: int = 20
-    """Bare levels and settled ends are told at most this often; blocks that nobody waits for are synced no later."""
+    """Minimum interval between progress updates, and maximum sync delay for blocks that no reader is waiting for."""
     owner_return_ms: int = 2_000
-    """How long after a start of the sequencer a gateway may take to come back. Longer: others may have its sessions."""
+    """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
     committer_wait_s: int = 30
-    """How long a start waits for committers that it needs. Longer: the sequencer ends and says whom."""
+    """How long start-up waits for required committers. On timeout the sequencer exits and names them."""
     log_free_bytes: int = 512 * 1024 * 1024
     """Free disk below which health turns degraded, before a full disk stops the appender."""
     history_s: int = 604_800
-    """Sealed history younger than this stays as it is, whatever `history` of `[durability]` says."""
+    """Minimum age of a sealed segment before the `history` policy of `[durability]` applies to it."""
     scrub_bytes_per_s: int = 256 * 1024
     """Rate at which a sequencer or committer verifies sealed segments. Damage that it finds is reported by health."""

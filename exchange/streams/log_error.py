@@ -1,19 +1,19 @@
-"""Why a log cannot be used, or some of it cannot be read."""
+"""Errors for a log that is unusable or partly unreadable."""
 
 
 class LogError(Exception):
-    """A log that cannot be used, in one line that names the place.
+    """The log is unusable. The one-line message gives the location.
 
-    `may_pass`: a later start may find it usable without anybody's doing.
+    `retryable` means that a restart may succeed without operator action.
     """
 
-    def __init__(self, reason: str, may_pass: bool = False) -> None:
+    def __init__(self, reason: str, retryable: bool = False) -> None:
         super().__init__(reason)
-        self.may_pass = may_pass
+        self.retryable = retryable
 
 
 class HistoryRemovedError(LogError):
-    """What stood here was removed by retention."""
+    """Retention has removed the requested records."""
 
 
 class RecordsLostError(HistoryRemovedError):

@@ -1,6 +1,7 @@
-"""The positional rule: what happens to a record published at a stream position (architecture, vocabulary).
+"""The positional rule: whether a published record is appended, absorbed or rejected (architecture, vocabulary).
 
-Selected by position, never by content. The appender applies it when it writes, a reader when it skips what it has.
+The outcome depends only on stream position, never on content. The appender applies the rule when writing, and readers
+apply it to skip duplicates.
 """
 
 from enum import Enum
@@ -9,24 +10,24 @@ from exchange.records.positions import Count, StreamEnd, StreamPosition
 
 
 class Verdict(Enum):
-    """What the rule says of one record."""
+    """The outcome of the positional rule for one record."""
 
-    FILL = "fill"
+    APPEND = "append"
     ABSORB = "absorb"
     GAP = "gap"
 
 
-def judge(end: StreamEnd, position: StreamPosition) -> Verdict:
-    """The rule for one record published at `position` of a stream that ends at `end`."""
+def classify(end: StreamEnd, position: StreamPosition) -> Verdict:
+    """Apply the rule to a record published at `position` of a stream that ends at `end`."""
     if position < end:
         return Verdict.ABSORB
-    return Verdict.GAP if position > end else Verdict.FILL
+    return Verdict.GAP if position > end else Verdict.APPEND
 
 
 def absorbed_count(end: StreamEnd, first: StreamPosition, count: Count) -> Count | None:
-    """The rule for a run of `count` records from `first`: how many leading ones are absorbed; None for a gap.
+    """Return how many leading records of a run of `count` from `first` are absorbed, or None for a gap.
 
-    The rest, if any, fill the stream from its end.
+    Any remaining records are appended.
     """
     if first > end:
         return None

@@ -1,4 +1,4 @@
-"""TLS as the venue's ports and their clients speak it, and how its processes know each other on a sequencer's port."""
+"""TLS contexts for the venue's ports, their clients, and mutual authentication on a sequencer's port."""
 
 import ssl
 from collections.abc import Callable
@@ -10,9 +10,9 @@ from exchange.telemetry.reasons import reason_of
 
 @dataclass(frozen=True, slots=True)
 class TlsEntry:
-    """Paths of PEM files: the venue's certificate, its key, and whose certificates clients must show, if any.
+    """Paths of PEM files: the venue's certificate, its key and, optionally, the CAs for client certificates.
 
-    `operator_authorities` are those of whoever looks at a monitor; None: the same.
+    `operator_authorities` holds the CAs for the monitor's clients and defaults to `client_authorities`.
     """
 
     certificate: str
@@ -22,12 +22,12 @@ class TlsEntry:
 
 
 def server_context(entry: TlsEntry) -> ssl.SSLContext:
-    """What a port asks and shows: with `client_authorities` only who shows a certificate of theirs is let in.
+    """Build a server context for TLS 1.2 or later. With `client_authorities`, require a client certificate.
 
-    TLS 1.2 or later. OSError when a file cannot be read or is none of its kind (ssl.SSLError is one).
+    Raises OSError, including ssl.SSLError, if a file is unreadable or invalid.
     """
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=entry.client_authorities)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2  # else the system's own settings decide
+    context.minimum_version = ssl.TLSVersion.TLSv1_2  # overrides the system default
     context.load_cert_chain(entry.certificate, entry.key)
     if entry.client_authorities is not None:
         context.verify_mode = ssl.CERT_REQUIRED
@@ -51,7 +51,10 @@ def watch_handshakes(context: ssl.SSLContext, failed: Callable[[str], object]) -
 
 
 def client_context(authorities: Path, certificate: Path | None) -> ssl.SSLContext:
-    """Trusts `authorities`, and shows `certificate`, a file with its key, where there is one. OSError as above."""
+    """Build a client context that trusts `authorities` and presents `certificate`, if given.
+
+    The certificate file must include its key. Raises OSError if a file is unreadable or invalid.
+    """
     context = ssl.create_default_context(cafile=authorities)
     if certificate is not None:
         context.load_cert_chain(certificate)
@@ -59,10 +62,10 @@ def client_context(authorities: Path, certificate: Path | None) -> ssl.SSLContex
 
 
 def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
-    """Of a sequencer's port, or of a process that reaches it: both show the venue's own certificate. OSError as above.
+    """Build a context for either end of a sequencer connection. Both ends present and pin the venue's certificate.
 
-    Nobody else has its key, so the name by which a sequencer is reached need not stand in it. What authorities have
-    signed counts nothing here: they sign for members too.
+    Only the venue has the key, so host names are not checked. CAs are not trusted, because they also sign members'
+    certificates. Raises OSError if a file is unreadable or invalid.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server_side else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -72,14 +75,14 @@ def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
     context.load_cert_chain(entry.certificate, entry.key)
     before, end, _ = Path(entry.certificate).read_text("latin-1").partition("-----END CERTIFICATE-----")
     _, begin, own = before.rpartition("-----BEGIN CERTIFICATE-----")
-    context.load_verify_locations(cadata=begin + own + end)  # the first of the file: those behind it are authorities'
+    context.load_verify_locations(cadata=begin + own + end)  # only the first certificate; the rest are CAs
     return context
 
 
 def check_streams_certificate(entry: TlsEntry) -> None:
-    """Let two processes of the venue meet in memory.
+    """Test the certificate with an in-memory handshake.
 
-    ssl.SSLCertVerificationError when they would not take the certificate from each other.
+    Raises ssl.SSLCertVerificationError if the venue's processes would reject it.
     """
     client, server = (streams_context(entry, server_side) for server_side in (False, True))
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()

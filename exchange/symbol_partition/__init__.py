@@ -1,1 +1,1 @@
-"""The rules of one symbol partition: order book, matcher, and the partitioner towards participants."""
+"""The trading logic of a symbol partition: order book, matcher and user partitioner."""

@@ -1,7 +1,7 @@
-"""One clock of a pair: ticks that both clocks write alike, so that two are as harmless as one.
+"""One replica of the clock pair. Both replicas publish identical ticks, and the duplicate is absorbed. Sans-I/O.
 
-Tick k is stream position k and all ticks are the same bytes; a clock publishes at the end it last learned, so that one
-that fell behind is still a spare. Pure: the driver says when half an interval has passed.
+Tick k is at stream position k and all ticks have the same payload. A clock publishes at the stream end that it last
+observed, so a replica that lagged can still take over. The driver calls it every half interval.
 """
 
 from exchange.records.positions import StreamEnd, StreamPosition
@@ -10,22 +10,23 @@ TICK_INTERVAL_MS = 100
 
 
 class Clock:
-    """Learns the end in the middle between two ticks and publishes there at the tick.
+    """Observes the stream end midway between ticks, and publishes the next tick at that position.
 
-    Both clocks tick at the same multiples of the interval. Had one clock learned the end at the tick itself, it would
-    sometimes see its replica's tick of this very instant, publish behind it, and time would pass twice as fast.
+    Both replicas tick at the same multiples of the interval. A replica that read the end at tick time would sometimes
+    see the other's tick for the same instant and publish after it, doubling the tick rate.
     """
 
     def __init__(self) -> None:
-        self._learned: StreamEnd | None = None
+        self._observed_end: StreamEnd | None = None
 
     def between_ticks(self, end: StreamEnd) -> None:
-        """Half an interval before a tick: the stream ends at `end`."""
-        self._learned = end
+        """Record the stream end, half an interval before a tick."""
+        self._observed_end = end
 
     def tick(self, end: StreamEnd) -> StreamPosition | None:
-        """Where to publish this tick, the stream ending at `end` now; None while no end has been learned.
+        """Return the position at which to publish this tick, given the current stream `end`.
 
-        None, too, when an epoch has ended since and taken back what was learned: the next tick follows what survived.
+        Returns None if no end has been observed yet, or if a new epoch truncated the stream below the observed end. The
+        next tick then continues from the surviving end.
         """
-        return None if self._learned is None or self._learned > end else StreamPosition(self._learned)
+        return None if self._observed_end is None or self._observed_end > end else StreamPosition(self._observed_end)

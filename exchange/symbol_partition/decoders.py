@@ -1,4 +1,4 @@
-"""The kinds of decoder: who runs, restarts and audits them need not know which is which."""
+"""The registry of decoder kinds, which lets hosting and audit code treat all decoders alike."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -9,16 +9,16 @@ from exchange.symbol_partition.projection import ProjectionEntry, kind_of_projec
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 
 DECODERS: Mapping[str, Callable[[str], Decoder]] = {Matcher.kind: Matcher, UserPartitioner.kind: UserPartitioner}
-"""Kind to what makes such a decoder for a partition."""
+"""Maps each decoder kind to a factory that takes a partition name."""
 
 
 def decoders_with(projections: Mapping[str, ProjectionEntry]) -> Mapping[str, Callable[[str], Decoder]]:
-    """The same, with a venue's projections by name. Each reads one partition, whichever is asked for."""
+    """Return DECODERS plus the venue's projections. A projection's factory ignores the partition argument."""
     return {
         **DECODERS,
-        **{kind_of_projection(name): partial(_projection, name, projections[name]) for name in projections},
+        **{kind_of_projection(name): partial(_make_projection, name, projections[name]) for name in projections},
     }
 
 
-def _projection(name: str, entry: ProjectionEntry, _: str) -> Decoder:
+def _make_projection(name: str, entry: ProjectionEntry, _: str) -> Decoder:
     return make_projection(name, entry)

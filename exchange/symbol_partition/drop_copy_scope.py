@@ -1,4 +1,4 @@
-"""Whose reports a drop copy is sent: the one rule by which gateways copy and projections choose."""
+"""Decides which reports a drop-copy session receives. Gateways and projections share this filter."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -6,8 +6,8 @@ from typing import Any
 
 from exchange.records.kinds import Kind
 from exchange.records.platform.projection import projected_user_stream
-from exchange.records.trading.reference_data import Owned
-from exchange.records.trading.reject_reasons import REJECTED_AT_THE_GATE
+from exchange.records.trading.reference_data import OwnedName
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import (
     CancelRejected,
@@ -36,38 +36,38 @@ _COPIED: Mapping[int, Any] = {
     int(Kind.CANCEL_REJECTED): CancelRejected,
     int(Kind.REPLACE_REJECTED): ReplaceRejected,
 }
-"""What happens to orders. A status answer tells only whoever asked, and a tick is no event of anybody's."""
+"""The order events. Status responses go only to the requester, and feed heartbeats are not order events."""
 COPIED_KINDS = frozenset(_COPIED)
-_ACCOUNTS = {kind: record._fields.index("account") for kind, record in _COPIED.items()}
-"""By copied kind: where the account stands."""
-_REJECTIONS = {
+_ACCOUNT_INDEXES = {kind: record._fields.index("account") for kind, record in _COPIED.items()}
+"""The index of the account field, by record kind."""
+_REJECT_REASON_INDEXES = {
     kind: record._fields.index("reject_reason") for kind, record in _COPIED.items() if "reject_reason" in record._fields
 }
-_CHANGES = frozenset((int(Kind.ORDER_CANCELED), int(Kind.ORDER_REPLACED)))
-"""The kinds that another session than the order's own may have asked for."""
+_KINDS_WITH_REQUESTER = frozenset((int(Kind.ORDER_CANCELED), int(Kind.ORDER_REPLACED)))
+"""The record kinds whose requester may differ from the session that entered the order."""
 _MASS_CANCELED = int(Kind.MASS_CANCELED)
 _NOT_DELIVERED = int(Kind.NOT_DELIVERED)
-_LENGTHS = {kind: len(record._fields) for kind, record in _COPIED.items()} | {
+_FIELD_COUNTS = {kind: len(record._fields) for kind, record in _COPIED.items()} | {
     _MASS_CANCELED: len(MassCanceled._fields),
     _NOT_DELIVERED: len(NotDelivered._fields),
 }
-"""By kind that a drop copy may be told of: how many fields a record has."""
+"""The field count of each record kind that is relevant to drop copy."""
 
-Encoded = tuple[tuple[str, ...], tuple[Owned, ...], tuple[Owned, ...], tuple[Owned, ...]]
-"""A scope as records carry it: participants, accounts, sessions and projections, in order."""
+EncodedScope = tuple[tuple[str, ...], tuple[OwnedName, ...], tuple[OwnedName, ...], tuple[OwnedName, ...]]
+"""A scope in record form: participants, accounts, sessions and projections, each sorted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """A drop-copy session gets what concerns any of these; accounts and sessions with their participants.
+    """A drop-copy scope: the union of participants, accounts and sessions (the last two paired with their owners).
 
-    With `projections`, each of a participant's streams, it reads those instead of the user streams themselves.
+    If `projections` is set, the session reads those projections instead of the user streams.
     """
 
     participants: frozenset[str]
-    accounts: frozenset[Owned] = frozenset()
-    sessions: frozenset[Owned] = frozenset()
-    projections: frozenset[Owned] = frozenset()
+    accounts: frozenset[OwnedName] = frozenset()
+    sessions: frozenset[OwnedName] = frozenset()
+    projections: frozenset[OwnedName] = frozenset()
 
     @classmethod
     def of(
@@ -77,86 +77,88 @@ class Scope:
         sessions: Iterable[Iterable[str]],
         projections: Iterable[Iterable[str]] = (),
     ) -> "Scope":
-        """The scope of a DropCopyScopeSet's fields, or of what `encoded` gave."""
-        owned = (frozenset(map(_owned, pairs)) for pairs in (accounts, sessions, projections))
+        """Build a scope from the fields of a DropCopyScopeSet or the result of `encoded`."""
+        owned = (frozenset(map(_to_owned_name, pairs)) for pairs in (accounts, sessions, projections))
         return cls(frozenset(participants), *owned)
 
-    def encoded(self) -> Encoded:
-        """The scope as msgpack takes it; equal scopes give equal bytes."""
-        accounts, sessions, projections = map(_in_order, (self.accounts, self.sessions, self.projections))
+    def encoded(self) -> EncodedScope:
+        """Return the scope in a form that msgpack can encode. Equal scopes give equal bytes."""
+        accounts, sessions, projections = map(_sort_pairs, (self.accounts, self.sessions, self.projections))
         return tuple(sorted(self.participants)), accounts, sessions, projections
 
     def reads(self, stream: str) -> bool:
-        """Whether a stream of a user partition can hold anything of this scope that is read there."""
+        """Return whether a session with this scope reads the given stream of a user partition."""
         return stream.partition("/")[2] in self.read_participants()
 
     def on(self, stream: str) -> "Scope":
-        """The scope of what is copied from this stream: none where the same events are read from another one."""
+        """Return the scope that applies to `stream`: NO_SCOPE if the session reads its events from other streams."""
         return self if self.reads(stream) else NO_SCOPE
 
     def read_participants(self) -> frozenset[str]:
-        """The participants whose streams hold what is in scope; `ACME/desk` is ACME as the projection `desk` has it."""
+        """Return the participant part of each stream name to read: `ACME`, or `ACME/desk` for projection `desk`."""
         if self.projections:
             return frozenset(projected_user_stream(participant, name) for name, participant in self.projections)
         return self.owners()
 
     def owners(self) -> frozenset[str]:
-        """The participants whom anything in scope belongs to."""
+        """Return the participants that own anything in scope."""
         return self.participants.union(owner for _, owner in (*self.accounts, *self.sessions))
 
     def has_session(self, session: str, participant: str) -> bool:
-        """Whether everything that a session is told of orders is copied."""
+        """Return whether all of a session's order events are in scope."""
         return participant in self.participants or (session, participant) in self.sessions
 
     def in_scope(self, fields: tuple[Any, ...]) -> bool:
-        """Whether a record of a user stream, kind first, is copied."""
-        return self.told_as(fields) is not None
+        """Return whether a decoded user stream record is in scope."""
+        return self.reporting_session(fields) is not None
 
-    def told_as(self, fields: tuple[Any, ...]) -> str | None:
-        """The session whose report on a record is copied; None: the record is not copied.
+    def reporting_session(self, fields: tuple[Any, ...]) -> str | None:
+        """Return the session whose report of this record is copied, or None if the record is out of scope.
 
-        It is the one that entered the order, or that asked for what was rejected. Only a scope that has no more of an
-        event than the session that asked for it gets the report of that one.
+        This is the session that entered the order or sent the rejected request. If only the requester of a cancel or
+        replace is in scope, it is the requester.
         """
         kind = fields[0]
-        account_at = _ACCOUNTS.get(kind)
-        if account_at is None or (kind in _REJECTIONS and fields[_REJECTIONS[kind]] in REJECTED_AT_THE_GATE):
-            return None  # what is rejected at the gate never was an order
+        account_index = _ACCOUNT_INDEXES.get(kind)
+        if account_index is None or (
+            kind in _REJECT_REASON_INDEXES and fields[_REJECT_REASON_INDEXES[kind]] in ADMISSION_REJECTS
+        ):
+            return None  # a request that failed admission never became an order
         participant: str = fields[_PARTICIPANT]
         session: str = fields[_SESSION]
         if participant in self.participants:  # the usual case
             return session
-        if self.has_session(session, participant) or (fields[account_at], participant) in self.accounts:
+        if self.has_session(session, participant) or (fields[account_index], participant) in self.accounts:
             return session
-        if kind in _CHANGES and (fields[_REQUESTER], participant) in self.sessions:
+        if kind in _KINDS_WITH_REQUESTER and (fields[_REQUESTER], participant) in self.sessions:
             return str(fields[_REQUESTER])
         return None
 
-    def tells_of(self, fields: tuple[Any, ...]) -> bool:
-        """Whether a drop copy is told anything of a record of a user stream that it reads, be it a copy or not.
+    def is_relevant(self, fields: tuple[Any, ...]) -> bool:
+        """Return whether a drop-copy session needs a user stream record, to copy it or for another report.
 
-        Answers to a mass cancel become one report of all partitions, and whom an undelivered record concerned nobody
-        knows. False for whatever is no record of ours.
+        Mass cancel responses are combined into one report for all partitions. NotDelivered is always relevant, because
+        its recipient is unknown. Returns False for a malformed record.
         """
         fields, _ = split_route(fields)
         kind = fields[0]
-        if len(fields) != _LENGTHS.get(kind):
+        if len(fields) != _FIELD_COUNTS.get(kind):
             return False
         try:
             if kind == _MASS_CANCELED:
                 return self.has_session(fields[_SESSION], fields[_PARTICIPANT])
             return kind == _NOT_DELIVERED or self.in_scope(fields)
-        except TypeError:  # a name that is no text, but something that cannot even be looked up
+        except TypeError:  # a malformed record has an unhashable value in place of a name
             return False
 
 
 NO_SCOPE = Scope(frozenset())
 
 
-def _owned(pair: Iterable[str]) -> Owned:
+def _to_owned_name(pair: Iterable[str]) -> OwnedName:
     name, participant = pair
     return name, participant
 
 
-def _in_order(pairs: frozenset[Owned]) -> tuple[Owned, ...]:
+def _sort_pairs(pairs: frozenset[OwnedName]) -> tuple[OwnedName, ...]:
     return tuple(sorted(pairs))

@@ -1,7 +1,7 @@
-"""What a decoder takes from a partition's `refdata` stream.
+"""Decodes a symbol partition's `refdata` stream.
 
-A record that is malformed, or that names what already exists, changes nothing (architecture, rule 10: the operator's
-commands are checked before they are published; a decoder only has to stay total).
+Decoders ignore a record that is malformed or adds an existing entry. Operator commands are validated before they are
+published, so a decoder only has to avoid raising (architecture, rule 10).
 """
 
 from itertools import chain
@@ -21,26 +21,26 @@ from exchange.records.trading.reference_data import (
     SessionOptions,
     SessionRemoved,
 )
-from exchange.symbol_partition.order_rules import LARGEST_INT, decode_input
+from exchange.symbol_partition.order_rules import MAX_INT, decode_input
 
-MOST_DECIMALS = 18
-"""Digits behind the point of a tick or a lot, at most: 10**18 is the largest power of ten in a record's int."""
+MAX_DECIMALS = 18
+"""The maximum decimal places of a tick or lot size: 10**18 is the largest power of ten that fits in a record."""
 
-LONGEST_DAY_S = 86_399
-"""The last second of a day: days end at a whole second."""
+MAX_TIME_OF_DAY_S = 86_399
+"""The last second of a day. Trading days end on a whole second."""
 
-_COPY_SCOPES = ((int, str, tuple, tuple, tuple, str, str), (int, str, tuple, tuple, tuple, str, str, tuple))
+_DROP_COPY_SCOPE_TYPES = ((int, str, tuple, tuple, tuple, str, str), (int, str, tuple, tuple, tuple, str, str, tuple))
 
 ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | SessionAdded | AccountAdded
-"""What can be added."""
+"""Records that add reference data."""
 
 
-Changeable = SessionRemoved | DropCopyScopeSet | ResetScheduleSet
-"""What else can be said: a later record takes the place of an earlier one."""
+ReferenceDataChange = SessionRemoved | DropCopyScopeSet | ResetScheduleSet
+"""Records that change reference data. A later one supersedes an earlier one."""
 
 
-def decode_reference_data(payload: bytes) -> ReferenceData | Changeable | None:
-    """The record in a payload of the `refdata` stream, None if it is none that an operator's command writes."""
+def decode_reference_data(payload: bytes) -> ReferenceData | ReferenceDataChange | None:
+    """Decode a `refdata` record. Return None if the payload is malformed."""
     fields = decode_input(payload)
     kind = fields[0]
     if kind == Kind.INSTRUMENT_ADDED and _is_instrument(fields):
@@ -57,7 +57,7 @@ def decode_reference_data(payload: bytes) -> ReferenceData | Changeable | None:
         return SessionRemoved(*fields)
     if kind == Kind.ACCOUNT_ADDED and _is_account(fields):
         return AccountAdded(*fields)
-    if kind == Kind.DROP_COPY_SCOPE_SET and _is_copy_scope(fields):
+    if kind == Kind.DROP_COPY_SCOPE_SET and _is_drop_copy_scope(fields):
         return DropCopyScopeSet(*fields)
     if kind == Kind.RESET_SCHEDULE_SET and tuple(map(type, fields)) == (int, str, str, str):
         return ResetScheduleSet(*fields)
@@ -72,29 +72,29 @@ def _is_instrument(fields: tuple[Any, ...]) -> bool:
     return (
         symbol != ""
         and tuple(map(type, units)) == (int, int, int, int)
-        and all(0 < mantissa <= LARGEST_INT for mantissa in units[::2])
-        and all(0 <= decimals <= MOST_DECIMALS for decimals in units[1::2])
-        and 0 < largest_order <= LARGEST_INT
-        and (price_band is None or 0 < price_band <= LARGEST_INT)
+        and all(0 < mantissa <= MAX_INT for mantissa in units[::2])
+        and all(0 <= decimals <= MAX_DECIMALS for decimals in units[1::2])
+        and 0 < largest_order <= MAX_INT
+        and (price_band is None or 0 < price_band <= MAX_INT)
     )
 
 
 def _is_participant(fields: tuple[Any, ...]) -> bool:
-    # Streams are named after participants, so a name may not look like two.
+    # The participant name is a component of stream names, so it may not contain a slash.
     return tuple(map(type, fields)) == (int, str, str, str, str) and "" not in fields[1:3] and "/" not in fields[1]
 
 
 def _is_limit(fields: tuple[Any, ...]) -> bool:
-    return tuple(map(type, fields)) == (int, str, int, str, str) and 0 < fields[2] <= LARGEST_INT
+    return tuple(map(type, fields)) == (int, str, int, str, str) and 0 < fields[2] <= MAX_INT
 
 
 def _is_day_end(fields: tuple[Any, ...]) -> bool:
-    return tuple(map(type, fields)) == (int, int, str, str) and 0 <= fields[1] <= LONGEST_DAY_S
+    return tuple(map(type, fields)) == (int, int, str, str) and 0 <= fields[1] <= MAX_TIME_OF_DAY_S
 
 
-_MAY_BE_NONE: Final = {"committed": int, "default_account": str, "time_decimals": int}
-_OF_LISTS: Final = {"ignored_tags": int}
-"""What lists of options hold, if not names."""
+_OPTIONAL_TYPES: Final = {"committed": int, "default_account": str, "time_decimals": int}
+_ELEMENT_TYPES: Final = {"ignored_tags": int}
+"""The element types of list options. The default is str."""
 
 
 def _is_session(fields: tuple[Any, ...]) -> bool:
@@ -107,18 +107,20 @@ def _is_session(fields: tuple[Any, ...]) -> bool:
 
 
 def _are_options(fields: tuple[Any, ...]) -> bool:
-    """An earlier version may have written fewer: it had no others."""
+    """Return whether the fields are valid SessionOptions. Records from earlier versions may have fewer fields."""
     if len(fields) > len(NO_OPTIONS):
         return False
     return all(_is_option(name, value) for name, value in SessionOptions(*fields)._asdict().items())
 
 
 def _is_option(name: str, value: Any) -> bool:
-    if name in _MAY_BE_NONE:
-        return value is None or type(value) is _MAY_BE_NONE[name]
-    usual = getattr(NO_OPTIONS, name)
-    is_list = type(usual) is tuple
-    return type(value) is type(usual) and (not is_list or all(type(each) is _OF_LISTS.get(name, str) for each in value))
+    if name in _OPTIONAL_TYPES:
+        return value is None or type(value) is _OPTIONAL_TYPES[name]
+    default = getattr(NO_OPTIONS, name)
+    is_list = type(default) is tuple
+    return type(value) is type(default) and (
+        not is_list or all(type(each) is _ELEMENT_TYPES.get(name, str) for each in value)
+    )
 
 
 def _is_removal(fields: tuple[Any, ...]) -> bool:
@@ -129,9 +131,9 @@ def _is_account(fields: tuple[Any, ...]) -> bool:
     return tuple(map(type, fields)) == (int, *[str] * 4) and "" not in fields[1:3]
 
 
-def _is_copy_scope(fields: tuple[Any, ...]) -> bool:
-    """Venues from before there were projections of scopes have records without them."""
-    if tuple(map(type, fields)) not in _COPY_SCOPES or fields[1] == "":
+def _is_drop_copy_scope(fields: tuple[Any, ...]) -> bool:
+    """Return whether the fields are a well-formed DropCopyScopeSet. Older records have no `projections`."""
+    if tuple(map(type, fields)) not in _DROP_COPY_SCOPE_TYPES or fields[1] == "":
         return False
     _, _, participants, accounts, sessions, _, _, *projections = fields
     return all(type(participant) is str for participant in participants) and all(

@@ -1,8 +1,7 @@
-"""The user partitioner: a symbol partition's tape in, what each participant is told out.
+"""The user partitioner: splits a symbol partition's trade tape into one stream per participant.
 
-Each participant has one stream per symbol partition, in the participant's own user partition; a record of the tape
-goes to the participants it concerns and to nobody else (architecture, sessions: delivery). A matcher heartbeat
-goes to each user partition once.
+Each participant has one stream per symbol partition, in its user partition. A tape record goes only to the participants
+involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +15,7 @@ from exchange.records.kinds import Kind
 from exchange.records.record import Destination, Draft, Outputs, Record
 from exchange.records.trading import heartbeat, reference_data, trade_tape
 from exchange.records.trading.reference_data import ParticipantAdded
-from exchange.records.trading.user_feed import ALL_PARTICIPANTS, Liquidity, beacon, not_delivered, user_stream
+from exchange.records.trading.user_feed import ALL_PARTICIPANTS, Liquidity, feed_heartbeat, not_delivered, user_stream
 from exchange.symbol_partition.order_rules import decode_input
 from exchange.symbol_partition.reference_data import decode_reference_data
 
@@ -29,7 +28,7 @@ _FILL = int(Kind.FILL)
 _ADDED = Liquidity.ADDED
 _REMOVED = Liquidity.REMOVED
 _TAPE = trade_tape.STREAM
-_READ = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
+_INPUT_STREAMS = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
 _FORWARDED = tuple(
     map(
         int,
@@ -56,40 +55,40 @@ class UserPartitioner:
 
     def __init__(self, partition: str) -> None:
         self._partition = partition
-        self._deliveries: dict[str, Destination] = {}
-        self._beacons: dict[Destination, None] = {}
+        self._destinations: dict[str, Destination] = {}
+        self._heartbeat_destinations: dict[Destination, None] = {}
 
     def reads(self, stream: str) -> bool:
-        """The tape, heartbeats and the reference data; what members ask for reaches them as the tape's answer."""
-        return stream in _READ
+        """Return True for the tape, heartbeats and reference data. Requests are seen only through their responses."""
+        return stream in _INPUT_STREAMS
 
     def apply(self, record: Record) -> Sequence[Draft]:
-        """What one record tells participants; nothing for one that is malformed or concerns no known participant."""
-        return [Draft(*dispatcher, payload) for dispatcher, payload in self.outputs(*record)]
+        """Return the user stream records for one input; none if it is malformed or its participant is unknown."""
+        return [Draft(*destination, payload) for destination, payload in self.outputs(*record)]
 
     def outputs(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """What `apply` gives, from the fields of a record; see exchange.decoding.decoder.Decoder."""
+        """Process one record, passed as separate fields; see exchange.decoding.decoder.Decoder."""
         if stream == _TAPE:
             return self._deliver(payload)
         if stream == heartbeat.STREAM:
-            return self._deliver_beacons(position, payload)
+            return self._deliver_heartbeats(position, payload)
         if stream == reference_data.STREAM:
-            self._take_reference_data(payload)
+            self._on_reference_data(payload)
         return ()
 
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """Tell every participant that something was not delivered; see exchange.decoding.decoder.Decoder."""
-        told = encode(not_delivered(position))
-        return [(dispatcher, told) for dispatcher in self._deliveries.values()]
+        """Send NotDelivered to every participant; see exchange.decoding.decoder.Decoder."""
+        output = encode(not_delivered(position))
+        return [(destination, output) for destination in self._destinations.values()]
 
     def _deliver(self, payload: bytes) -> Outputs:
         try:
             fields = unpackb(payload, use_list=False)
-        except Exception:  # msgpack raises a dozen kinds; none is more than "malformed"
+        except Exception:  # msgpack raises many exception types, all of which mean a malformed payload
             return ()
         if type(fields) is not tuple or not fields:
             return ()
@@ -101,10 +100,10 @@ class UserPartitioner:
         if kind not in _FORWARDED or len(fields) <= _PARTICIPANT:
             return ()
         participant = fields[_PARTICIPANT]
-        dispatcher = self._deliveries.get(participant) if type(participant) is str else None
-        if dispatcher is None:
+        destination = self._destinations.get(participant) if type(participant) is str else None
+        if destination is None:
             return ()
-        return ((dispatcher, payload),)
+        return ((destination, payload),)
 
     def _deliver_fills(self, trade: tuple[Any, ...]) -> Outputs:
         if len(trade) != _TRADE_FIELDS or type(trade[2]) is not int:
@@ -114,9 +113,9 @@ class UserPartitioner:
         for half, liquidity in ((maker, _ADDED), (taker, _REMOVED)):
             if type(half) is not tuple or len(half) not in _HALF_FIELDS or type(half[0]) is not str:
                 return ()
-            dispatcher = self._deliveries.get(half[0])
-            if dispatcher is not None:
-                # The order of the fields is that of Fill; a half gives those from its participant to its notional,
+            destination = self._destinations.get(half[0])
+            if destination is not None:
+                # Field order must match Fill. The half supplies the fields from participant to notional,
                 # with the instrument between its account and its side.
                 (
                     participant, session, order_position, cl_ord_id, account, side, order_type, time_in_force,
@@ -129,45 +128,47 @@ class UserPartitioner:
                 )  # fmt: skip
                 try:
                     payload = encode(fill)
-                except (ValueError, OverflowError):  # nested deeper, or larger, than any record of ours
+                except (ValueError, OverflowError):  # too deeply nested or too large to be a valid record
                     return ()
-                outputs.append((dispatcher, payload))
+                outputs.append((destination, payload))
             ordinal += 1
         return outputs
 
-    def _deliver_beacons(self, position: int, payload: bytes) -> Outputs:
+    def _deliver_heartbeats(self, position: int, payload: bytes) -> Outputs:
         fields = decode_input(payload)
         if tuple(map(type, fields)) != (int, int, int) or fields[0] != Kind.MATCHER_HEARTBEAT:
             return ()
         _, tick, tick_time = fields
-        told = encode(beacon(tick, position, tick_time))
-        return [(destination, told) for destination in self._beacons]
+        output = encode(feed_heartbeat(tick, position, tick_time))
+        return [(destination, output) for destination in self._heartbeat_destinations]
 
-    def _take_reference_data(self, payload: bytes) -> None:
+    def _on_reference_data(self, payload: bytes) -> None:
         added = decode_reference_data(payload)
-        if isinstance(added, ParticipantAdded) and added.participant not in self._deliveries:
+        if isinstance(added, ParticipantAdded) and added.participant not in self._destinations:
             self._add_participant(added.participant, added.user_partition)
 
     def _add_participant(self, participant: str, user_partition: str) -> None:
-        self._deliveries[participant] = (user_partition, user_stream(self._partition, participant))
-        self._beacons[user_partition, user_stream(self._partition, ALL_PARTICIPANTS)] = None
+        self._destinations[participant] = (user_partition, user_stream(self._partition, participant))
+        self._heartbeat_destinations[user_partition, user_stream(self._partition, ALL_PARTICIPANTS)] = None
 
     def snapshot(self) -> Iterator[Part]:
-        """Each participant's user partition, in creation order."""
+        """Yield the mapping of participants to user partitions, in creation order."""
         yield Part(_STATE, False, self._encode_state)
 
     def _encode_state(self) -> bytes:
         return encode(
             (
                 _SNAPSHOT_FORMAT,
-                [(participant, user_partition) for participant, (user_partition, _) in self._deliveries.items()],
+                [(participant, user_partition) for participant, (user_partition, _) in self._destinations.items()],
             )
         )
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Take the state of a snapshot. ValueError if it is of a format that this version does not read."""
+        """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
         state = decode(parts[_STATE])
         if state[0] != _SNAPSHOT_FORMAT:
-            raise ValueError(f"partitioner snapshot of format {state[0]}; this version reads {_SNAPSHOT_FORMAT}")
+            raise ValueError(
+                f"partitioner snapshot has format {state[0]}; this version reads format {_SNAPSHOT_FORMAT}"
+            )
         for participant, user_partition in state[1]:
             self._add_participant(participant, user_partition)

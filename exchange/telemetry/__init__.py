@@ -1,1 +1,1 @@
-"""What a process tells of itself: its log lines, and its facts when asked."""
+"""Process telemetry: structured logging and the status socket."""

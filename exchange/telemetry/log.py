@@ -1,6 +1,6 @@
-"""Logs: one JSON object per line on stderr, with the process and whatever is bound (partition, position, session).
+"""Logging: one JSON object per line on stderr, with the process name and bound context (partition, position, session).
 
-Processes log at their edges; decoders do not log (architecture, rule 1).
+Only a process's I/O layer logs; decoders do not (architecture, rule 1).
 """
 
 import os
@@ -12,9 +12,9 @@ _STDERR = 2
 
 
 def _import_structlog() -> Any:
-    """structlog without rich: its console renderer imports rich where that is installed, and nobody here uses it.
+    """Import structlog without rich, which its unused console renderer would load if installed.
 
-    That import would be two thirds of a decoder process's start, and makes those who use rich load more of it.
+    That import would take two thirds of a decoder process's start-up time, and also slows commands that do use rich.
     """
     rich = sys.modules.get("rich")
     sys.modules["rich"] = None  # type: ignore[assignment]  # the documented way to make an import fail
@@ -31,35 +31,35 @@ structlog = _import_structlog()
 
 
 class Logger(Protocol):
-    """What `logger()` returns: an event name and its values, never a formatted sentence."""
+    """A structured logger. Each call takes an event name and values, never a formatted sentence."""
 
     def bind(self, **values: object) -> "Logger":
-        """A logger that adds `values` to every event."""
+        """Return a logger that adds `values` to every event."""
 
     def debug(self, event: str, **values: object) -> object:
-        """An event of use to a developer; not written unless asked for."""
+        """Log a diagnostic event. Disabled by default."""
 
     def info(self, event: str, **values: object) -> object:
-        """An event in the life of the process."""
+        """Log a normal lifecycle event."""
 
     def warning(self, event: str, **values: object) -> object:
-        """An event that somebody should look at; trading goes on."""
+        """Log an event that needs attention but does not stop trading."""
 
     def error(self, event: str, **values: object) -> object:
-        """An event that stops something."""
+        """Log an event that stops a component."""
 
     def exception(self, event: str, **values: object) -> object:
-        """An error, with the traceback of the exception being handled."""
+        """Log an error with the traceback of the current exception."""
 
 
 class _StderrLines:
-    """Writes each line in one call, so that the lines of several processes do not mix, and never fails its caller."""
+    """Writes each line in one system call, so that lines from several processes do not interleave. Never raises."""
 
     def msg(self, message: str) -> None:
         try:
             os.write(_STDERR, message.encode() + b"\n")
         except OSError:
-            # A reader of our log that went away is no reason to stop an exchange.
+            # A closed log pipe must not stop the exchange.
             return
 
     debug = info = warning = error = critical = exception = fatal = failure = err = log = msg
@@ -69,12 +69,12 @@ _last_error = ""
 
 
 def last_error() -> str:
-    """The last error that this process has logged, in one line; "" without any."""
+    """Return the last error that this process logged, as one line, or "" if there is none."""
     return _last_error
 
 
 def _remember_error(_logger: object, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """Stands behind what makes a traceback text: its last line says what happened."""
+    """Save an error for `last_error`. Must run after traceback formatting, because it uses the last line."""
     global _last_error  # noqa: PLW0603 - one process, one log
     if event["level"] == "error":
         reason = event.get("reason") or event.get("exception", "").rpartition("\n")[2]
@@ -104,5 +104,5 @@ def set_up_logging(process: str, level: str = "info") -> None:
 
 
 def logger(**values: object) -> Logger:
-    """A logger with `values` bound: partition, position, session, peer. May be made before `set_up_logging`."""
+    """Return a logger with `values` bound (partition, position, session, peer). May precede `set_up_logging`."""
     return cast(Logger, structlog.get_logger(**values))

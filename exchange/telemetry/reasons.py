@@ -1,26 +1,26 @@
-"""What exceptions say, for whoever reads a log, a status or an error line."""
+"""Formats exceptions for logs, status documents and error messages."""
 
 from pathlib import Path
 from traceback import walk_tb
 
 
 def reason_of(error: BaseException) -> str:
-    """Its text, or its kind where it has none: a reason never ends in nothing."""
+    """Return the exception's message, or its type name if the message is empty."""
     return str(error) or type(error).__name__
 
 
 def system_reason_of(error: OSError) -> str:
-    """What the system says, without its number and the path; where it says nothing, as above."""
+    """Return the operating system's message without errno or path, falling back to `reason_of`."""
     return error.strerror or reason_of(error)
 
 
 def kind_and_reason(error: BaseException) -> str:
-    """Its kind and, if it has one, its text: `ValueError: not a number`."""
+    """Return the exception's type and any message, as in `ValueError: not a number`."""
     kind, text = type(error).__name__, str(error)
     return f"{kind}: {text}" if text else kind
 
 
-def place_of(error: BaseException) -> str:
-    """The file and the line that raised it, as in `session.py:120`; empty if it was never raised."""
-    places = [f"{Path(frame.f_code.co_filename).name}:{line}" for frame, line in walk_tb(error.__traceback__)]
-    return places[-1] if places else ""
+def location_of(error: BaseException) -> str:
+    """Return the file and line that raised the exception, as in `session.py:120`, or "" if it was never raised."""
+    locations = [f"{Path(frame.f_code.co_filename).name}:{line}" for frame, line in walk_tb(error.__traceback__)]
+    return locations[-1] if locations else ""

@@ -1,7 +1,8 @@
-"""The facts socket: every process tells what it knows of itself, as one JSON document per connection.
+"""The status socket: each process reports its status as one JSON document per connection.
 
-`<data>/run/<name>.sock`, mode 0600. A caller connects and reads to the end; it sends nothing. The monitor turns
-facts into metrics and health, `ordinal status` into a page. A process that does not answer is not connected.
+The socket is `<data>/run/<name>.sock`, mode 0600. A client connects, sends nothing and reads until EOF. The monitor
+derives metrics and health from the document, and `ordinal status` displays it. A process that does not respond counts
+as disconnected.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ ProcessStatus = dict[str, Any]
 
 
 class StatusProtocol(asyncio.Protocol):
-    """Writes the document and closes; ignores whatever arrives."""
+    """Writes the status document and closes the connection. Input is ignored."""
 
     def __init__(self, status: Callable[[], ProcessStatus]) -> None:
         self._status = status
@@ -31,7 +32,7 @@ class StatusProtocol(asyncio.Protocol):
 
 
 async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus]) -> asyncio.Server:
-    """Answer on `path` with the common facts (name, pid, times, memory, CPU) and those of `status`."""
+    """Listen on `path` and serve the common fields (name, pid, times, memory, CPU) merged with `status()`."""
     started = time.time_ns()
 
     def document() -> ProcessStatus:
@@ -41,7 +42,7 @@ async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus
 
 
 def common_status(name: str, started: int) -> ProcessStatus:
-    """What every process can say: times in nanoseconds UTC, resident memory in bytes, CPU in microseconds."""
+    """Return the fields common to all processes: times in nanoseconds UTC, resident memory in bytes, CPU in µs."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return {
         "name": name,
@@ -59,7 +60,7 @@ def _resident_bytes() -> int:
 
 
 async def fetch_status(path: Path, timeout_s: float | None = 2.0) -> ProcessStatus:
-    """The facts of one process. OSError or TimeoutError when it does not answer, ValueError when not with JSON."""
+    """Fetch a process's status. Raises OSError or TimeoutError if it does not respond, ValueError for invalid JSON."""
     async with asyncio.timeout(timeout_s):
         with unix_address(path) as address:
             reader, writer = await asyncio.open_unix_connection(address)

@@ -1,4 +1,4 @@
-"""The FIX port of drop copies: whom it serves, and what such a session may ask."""
+"""The drop-copy FIX port: its sessions and the requests that they may send."""
 
 import asyncio
 from collections import deque
@@ -16,11 +16,11 @@ from exchange.streams.local.client import ClaimRejectedError, StreamClient
 from exchange.streams.local.stream_writer import OwnedWriter
 from exchange.streams.log_error import LogError
 from gateway.clock import instant
-from gateway.drop_copy.application_replay import ask_for_messages
+from gateway.drop_copy.application_replay import create_application_replay
 from gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher, DropCopyReplayer
-from gateway.drop_copy.encoder import APPLICATION_TYPES, asked_participant, question_about, rejected
+from gateway.drop_copy.encoder import APPLICATION_TYPES, build_business_reject, resolve_participant, restrict_to_scope
 from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.drop_copy.trade_replay import Replay, ask_for_trades
+from gateway.drop_copy.trade_replay import Replay, create_trade_replay
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import (
@@ -44,46 +44,46 @@ from gateway.sessions.journal_reader import read_records
 from gateway.transport.acceptor import Acceptor
 from gateway.transport.fix_connection import FixConnection
 
-TAKEN_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
-"""All are looked at, to be rejected as what they are: a session says of most that nobody supports them."""
+RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
+"""Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
 
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: b"568", APPLICATION_MESSAGE_REQUEST: b"1346"}
-"""Requests for what was, and the tag of the id that their answers repeat."""
+"""The request ID tag of each replay request type. Responses echo the ID."""
 
 
-class _Question(NamedTuple):
-    """A request for the status of a participant's orders, to be written to each of `targets`, symbol partitions.
+class _StatusRequest(NamedTuple):
+    """A status request for a participant's orders, to publish to each symbol partition in `targets`.
 
-    It is named by its session epoch and MsgSeqNum.
+    `key` is its sequence index and MsgSeqNum.
     """
 
-    name: tuple[int, int]
+    key: tuple[int, int]
     targets: tuple[str, ...]
     participant: str
     payload: bytes
 
 
 class DropCopySessionAcquirer(SessionAcquirer):
-    """Takes drop copies over: they have no order streams, but for those of questions, from the first question on."""
+    """Acquires drop-copy sessions. They claim order streams only on demand, for status requests."""
 
-    async def _orders_of(
+    async def _claim_order_writers(
         self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
     ) -> dict[str, OwnedWriter]:
         return {}
 
-    def _was_of_another(self, entry: SessionEntry, standing: JournalState) -> bool:
-        """What it may be told is a matter of its scopes."""
+    def _has_changed_participant(self, entry: SessionEntry, state: JournalState) -> bool:
+        """Return False: scopes, not the participant, determine which reports a drop-copy session receives."""
         return False
 
-    def _types_taken(self, entry: SessionEntry) -> frozenset[bytes]:
+    def _accepted_types(self, entry: SessionEntry) -> frozenset[bytes]:
         is_extended = entry.options.dialect == Dialect.EXTENDED
-        return TAKEN_TYPES | {APPLICATION_MESSAGE_REQUEST} if is_extended else TAKEN_TYPES
+        return RECEIVED_TYPES | {APPLICATION_MESSAGE_REQUEST} if is_extended else RECEIVED_TYPES
 
 
 class DropCopyAcceptor(Acceptor):
-    """Everything that the connections of the drop-copy port share: `shared` as for any Acceptor.
+    """State shared by the connections of the drop-copy port. `shared` are the arguments of Acceptor.
 
-    `scopes_of` gives the scopes of a session, `dispatcher_of` what reads the user partition of a participant.
+    `scopes_of` returns a session's scopes. `dispatcher_of` returns the reader of a participant's user partition.
     """
 
     def __init__(
@@ -95,50 +95,50 @@ class DropCopyAcceptor(Acceptor):
         super().__init__(*shared)
         self._scopes_of = scopes_of
         self._dispatcher_of = dispatcher_of
-        self._copies: dict[str, DropCopyDispatcher] = {}
-        """By session, of those that have been here."""
+        self._drop_copies: dict[str, DropCopyDispatcher] = {}
+        """The dispatcher of each session that this gateway has acquired."""
 
     def connection(self) -> FixConnection:
         """See Acceptor."""
         return DropCopyConnection(self)
 
-    async def _take(self, session: SessionContext, begin_string: str, is_wanted: bool) -> OwnedSession:
-        owned = await super()._take(session, begin_string, is_wanted)
+    async def _acquire_once(self, session: SessionContext, begin_string: str, is_wanted: bool) -> OwnedSession:
+        owned = await super()._acquire_once(session, begin_string, is_wanted)
         scopes = self._scopes_of(session.entry)
         if scopes.latest.projections:
-            session.in_flight = 0  # nobody looks for answers to an earlier connection's questions
-        self._copies[session.name] = DropCopyDispatcher(session, scopes, self._dispatcher_of)
+            session.in_flight = 0  # the previous connection's status requests are dropped
+        self._drop_copies[session.name] = DropCopyDispatcher(session, scopes, self._dispatcher_of)
         return owned
 
-    def is_owed(self, session: SessionContext, owned: OwnedSession) -> bool:
+    def has_unacked_reports(self, session: SessionContext, owned: OwnedSession) -> bool:
         """See Acceptor."""
-        copies = self._copies[session.name]
-        is_behind = any(map(copies.is_behind, copies.feeds()))
-        return owned.fix.lacks_receipt or owned.journal.standing.made is not None or is_behind
+        drop_copy = self._drop_copies[session.name]
+        is_behind = any(map(drop_copy.is_behind, drop_copy.feeds()))
+        return owned.fix.has_unacked_messages or owned.journal.state.requeued_range is not None or is_behind
 
-    def present(self, session: SessionContext) -> dict[str, int]:
-        """A drop copy is owed everything since it was set up, whether anybody has ever logged on or not."""
+    def start_positions(self, session: SessionContext) -> dict[str, int]:
+        """Return no start positions: the backlog starts when the session is created, not at its first logon."""
         return {}
 
-    def serving(self, session: SessionContext) -> DropCopyDispatcher:
+    def get_dispatcher(self, session: SessionContext) -> DropCopyDispatcher:
         """See Acceptor."""
-        return self._copies[session.name]
+        return self._drop_copies[session.name]
 
-    def catching_up(self, session: SessionContext, connection: Connection) -> Replayer:
+    def create_replayer(self, session: SessionContext, connection: Connection) -> Replayer:
         """See Acceptor."""
         return DropCopyReplayer(
-            self.serving(session), session, connection, self.dispatchers[session.user_partition], self.journal_client,
-            self.levels, self.limits.unsettled_numbers, self.pacer,
+            self.get_dispatcher(session), session, connection, self.dispatchers[session.user_partition],
+            self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer,
         )  # fmt: skip
 
     def scopes_changed(self) -> None:
-        """Reference data has other scopes, or more user partitions are read: drop copies go by that from here on."""
+        """Refresh each session's scopes after reference data changes or a user partition is added."""
         for session in self.sessions.values():
-            if session.owned is None or session.name not in self._copies:
+            if session.owned is None or session.name not in self._drop_copies:
                 continue
-            copies = self.serving(session)
-            copies.suspend(session)
-            copies.sent.scopes = self._scopes_of(session.entry)
+            drop_copy = self.get_dispatcher(session)
+            drop_copy.suspend(session)
+            drop_copy.feed_state.scopes = self._scopes_of(session.entry)
             if session.connection is not None:
                 session.connection.serve()
 
@@ -150,178 +150,186 @@ class DropCopyConnection(FixConnection):
 
     def __init__(self, acceptor: DropCopyAcceptor) -> None:
         super().__init__(acceptor)
-        self._beat: asyncio.TimerHandle | None = None
-        self._asking: asyncio.Task[None] | None = None
-        self._questions: deque[_Question] = deque()
-        """What has not been written yet."""
-        self._asked: dict[OwnedWriter, tuple[int, int]] = {}
-        """The last question that an order stream had when it was claimed, of those in `Ownership.orders`."""
+        self._feed_heartbeat_timer: asyncio.TimerHandle | None = None
+        self._publish_task: asyncio.Task[None] | None = None
+        self._status_requests: deque[_StatusRequest] = deque()
+        """Status requests not yet published."""
+        self._last_published: dict[OwnedWriter, tuple[int, int]] = {}
+        """For each stream in `OwnedSession.orders`, the key of its last request when it was claimed."""
 
-    def _act(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
+    def _handle_events(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
         for event in events:
             if isinstance(event, ApplicationMessage):
-                self._take_request(session, owned, event, now)
+                self._on_request(session, owned, event, now)
             else:
-                self._session_event(session, owned, event)
+                self._on_session_event(session, owned, event)
 
-    def _session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
-        super()._session_event(session, owned, event)
+    def _on_session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
+        super()._on_session_event(session, owned, event)
         if isinstance(event, LoggedOn):
-            self._beat_later(session)
+            self._schedule_feed_heartbeat(session)
 
     def _journal(self, owned: OwnedSession) -> None:
         super()._journal(owned)
-        if self._session is not None and self._acceptor.serving(self._session).sent.take_state_due():
-            self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.say(StateChangeReason.KEPT)])
+        if self._session is not None and self._acceptor.get_dispatcher(self._session).feed_state.pop_state_due():
+            self._acceptor.journal_client.stage(
+                owned.journal_writer, [owned.journal.record_state(StateChangeReason.UPDATED)]
+            )
 
-    def _let_go(self, reason: str) -> None:
-        if self._beat is not None:
-            self._beat.cancel()
-            self._beat = None
-        if self._asking is not None:
-            self._asking.cancel()
-        super()._let_go(reason)
+    def _detach(self, reason: str) -> None:
+        if self._feed_heartbeat_timer is not None:
+            self._feed_heartbeat_timer.cancel()
+            self._feed_heartbeat_timer = None
+        if self._publish_task is not None:
+            self._publish_task.cancel()
+        super()._detach(reason)
 
-    # --- what is asked
+    # --- requests
 
-    def _take_request(
-        self, session: SessionContext, owned: OwnedSession, asked: ApplicationMessage, now: Instant
+    def _on_request(
+        self, session: SessionContext, owned: OwnedSession, message: ApplicationMessage, now: Instant
     ) -> None:
-        if asked.msg_type not in APPLICATION_TYPES:
-            self._reject_request(owned, asked, SessionRejectReason.NOT_ON_A_DROP_COPY, now)
-        elif asked.msg_type in _REQUEST_IDS:
-            self._take_replay_request(session, owned, asked, now)
+        if message.msg_type not in APPLICATION_TYPES:
+            self._reject_request(owned, message, SessionRejectReason.NOT_ON_A_DROP_COPY, now)
+        elif message.msg_type in _REQUEST_IDS:
+            self._on_replay_request(session, owned, message, now)
         else:
-            self._take_question(session, owned, asked, now)
+            self._on_status_request(session, owned, message, now)
 
-    def _take_replay_request(
-        self, session: SessionContext, owned: OwnedSession, asked: ApplicationMessage, now: Instant
+    def _on_replay_request(
+        self, session: SessionContext, owned: OwnedSession, message: ApplicationMessage, now: Instant
     ) -> None:
-        id_tag, longest = _REQUEST_IDS[asked.msg_type], self._acceptor.limits.identifier_bytes
-        if len(asked.fields[id_tag]) > longest:
-            detail = f"longer than {longest} bytes"
-            self._reject(session, owned, asked, SessionReject(SessionRejectReason.VALUE_INCORRECT, id_tag, detail), now)
+        id_tag, max_bytes = _REQUEST_IDS[message.msg_type], self._acceptor.limits.identifier_bytes
+        if len(message.fields[id_tag]) > max_bytes:
+            detail = f"longer than {max_bytes} bytes"
+            self._reject(
+                session, owned, message, SessionReject(SessionRejectReason.VALUE_INCORRECT, id_tag, detail), now
+            )
             return
-        copies = self._acceptor.serving(session)
-        answer = self._replay(copies, asked)
-        if not isinstance(answer, Replay):
-            owned.fix.send_stored(*answer, now)
+        drop_copy = self._acceptor.get_dispatcher(session)
+        response = self._create_replay(drop_copy, message)
+        if not isinstance(response, Replay):
+            owned.fix.send_stored(*response, now)
             return
-        copies.begin_replay(answer, now)
-        if copies.replay is answer:
-            copies.suspend(session)
+        drop_copy.begin_replay(response, now)
+        if drop_copy.replay is response:
+            drop_copy.suspend(session)
             self.serve()
 
-    def _replay(self, copies: DropCopyDispatcher, asked: ApplicationMessage) -> AnyReplay | Message:
-        scopes, under_way = copies.sent.scopes, copies.replay is not None
-        if asked.msg_type == APPLICATION_MESSAGE_REQUEST:
-            return ask_for_messages(asked, scopes, copies.sent_ends(), under_way)
-        return ask_for_trades(asked.fields, scopes, copies.told_ends(), under_way, copies.sent.dialect)
+    def _create_replay(self, drop_copy: DropCopyDispatcher, message: ApplicationMessage) -> AnyReplay | Message:
+        scopes, in_progress = drop_copy.feed_state.scopes, drop_copy.replay is not None
+        if message.msg_type == APPLICATION_MESSAGE_REQUEST:
+            return create_application_replay(message, scopes, drop_copy.sent_ends(), in_progress)
+        return create_trade_replay(
+            message.fields, scopes, drop_copy.replayable_ends(), in_progress, drop_copy.feed_state.dialect
+        )
 
     def _reject_request(
-        self, owned: OwnedSession, asked: ApplicationMessage, reject_reason: SessionRejectReason, now: Instant
+        self, owned: OwnedSession, message: ApplicationMessage, reject_reason: SessionRejectReason, now: Instant
     ) -> None:
         owned.fix.rejections[reject_reason.name] += 1
-        owned.fix.send_stored(*rejected(asked, reject_reason), now)
+        owned.fix.send_stored(*build_business_reject(message, reject_reason), now)
 
-    def _take_question(
-        self, session: SessionContext, owned: OwnedSession, asked: ApplicationMessage, now: Instant
+    def _on_status_request(
+        self, session: SessionContext, owned: OwnedSession, message: ApplicationMessage, now: Instant
     ) -> None:
-        """OrderStatusRequest(H) or OrderMassStatusRequest(AF): matchers answer them from their books."""
-        scope = self._acceptor.serving(session).sent.scopes.latest
-        participant = asked_participant(asked.fields, scope)
+        """Queue an OrderStatusRequest(H) or OrderMassStatusRequest(AF) for the matchers."""
+        scope = self._acceptor.get_dispatcher(session).feed_state.scopes.latest
+        participant = resolve_participant(message.fields, scope)
         if isinstance(participant, SessionRejectReason):
-            self._reject_request(owned, asked, participant, now)
+            self._reject_request(owned, message, participant, now)
             return
         home, order_entry = session.entry.home_partition, self._acceptor.order_entry
         routed = (
-            self._list_orders(session, asked, now)
-            if asked.msg_type == ORDER_MASS_STATUS_REQUEST
-            else order_entry.convert(home, asked)
+            self._convert_mass_status(session, message, now)
+            if message.msg_type == ORDER_MASS_STATUS_REQUEST
+            else order_entry.convert(home, message)
         )
         if isinstance(routed, SessionReject):
-            self._reject(session, owned, asked, routed, now)
+            self._reject(session, owned, message, routed, now)
             return
         partitions, payload = routed
         targets = (partitions,) if isinstance(partitions, str) else partitions
-        payload = question_about(participant, scope, asked, payload)
-        name = asked.session_epoch, asked.msg_seq_num
-        self._questions.append(_Question(name, targets, participant, payload))
+        payload = restrict_to_scope(participant, scope, message, payload)
+        key = message.sequence_index, message.msg_seq_num
+        self._status_requests.append(_StatusRequest(key, targets, participant, payload))
         self._acceptor.requests += 1
-        if "questions" not in self._held:
-            self.hold("questions")
-            self._asking = self._acceptor.run(self, self._ask(session, owned))
+        if "status_requests" not in self._pause_reasons:
+            self.pause_reading("status_requests")
+            self._publish_task = self._acceptor.run(self, self._publish_status_requests(session, owned))
 
-    def _list_orders(
-        self, session: SessionContext, asked: ApplicationMessage, now: Instant
+    def _convert_mass_status(
+        self, session: SessionContext, message: ApplicationMessage, now: Instant
     ) -> tuple[tuple[str, ...], bytes] | SessionReject:
-        questions = self._acceptor.serving(session).sent.questions
+        mass_status = self._acceptor.get_dispatcher(session).feed_state.mass_status
         reject_reason: RejectReason | None = RejectReason.THROTTLED
-        if questions.being_listed(now.monotonic) < self._acceptor.limits.mass_status_requests:
-            questions.list_asked_for((asked.session_epoch, asked.msg_seq_num), now.monotonic)
+        if mass_status.count_status_requests(now.monotonic) < self._acceptor.limits.mass_status_requests:
+            mass_status.add_status_request((message.sequence_index, message.msg_seq_num), now.monotonic)
             reject_reason = None
         return self._acceptor.order_entry.convert_mass_request(
-            session.entry.home_partition, asked, whole_participant=True, reject_reason=reject_reason
+            session.entry.home_partition, message, whole_participant=True, reject_reason=reject_reason
         )
 
-    async def _ask(self, session: SessionContext, owned: OwnedSession) -> None:
-        """Write questions into order streams, which are claimed for the first of them.
+    async def _publish_status_requests(self, session: SessionContext, owned: OwnedSession) -> None:
+        """Publish the queued status requests, claiming each order stream on first use.
 
-        A gateway that dies before has not asked. What another one has asked everywhere before it died is not asked
-        again: the answer stands in what the session is sent anyway. Not so where it has read projections.
+        A request is lost if the gateway fails before publishing it. One that a previous gateway published to all its
+        targets is skipped, because the response is in the session's backlog, unless the session has read projections.
         """
-        copies = self._acceptor.serving(session)
-        with suppress(ClaimRejectedError):  # another gateway has the session by now
-            while self._questions:
-                question = self._questions[0]
-                writers = [await self._order_stream(session, owned, question, target) for target in question.targets]
-                self._questions.popleft()
-                if not copies.sent.scopes.had_projections and all(
-                    question.name <= self._asked[writer] for writer in writers
+        drop_copy = self._acceptor.get_dispatcher(session)
+        with suppress(ClaimRejectedError):  # another gateway now owns the session
+            while self._status_requests:
+                request = self._status_requests[0]
+                writers = [await self._order_stream(session, owned, request, target) for target in request.targets]
+                self._status_requests.popleft()
+                if not drop_copy.feed_state.scopes.had_projections and all(
+                    request.key <= self._last_published[writer] for writer in writers
                 ):
-                    copies.sent.questions.list_not_asked_for(question.name)
+                    drop_copy.feed_state.mass_status.discard_status_request(request.key)
                     continue
                 for writer in writers:
                     client = self._acceptor.clients[writer.partition]
-                    client.stage(writer, [question.payload], Nanoseconds(instant().wall))
-                session.in_flight += 1  # only now: what was never written is never answered
-                copies.asks(question.name, question.participant)
+                    client.stage(writer, [request.payload], Nanoseconds(instant().wall))
+                session.in_flight += 1  # count it only now: an unpublished request gets no response
+                drop_copy.on_status_request(request.key, request.participant)
                 if not session.live:
                     self.serve()
-        self.release("questions")
+        self.resume_reading("status_requests")
 
     async def _order_stream(
-        self, session: SessionContext, owned: OwnedSession, question: _Question, target: str
+        self, session: SessionContext, owned: OwnedSession, request: _StatusRequest, target: str
     ) -> OwnedWriter:
-        key = f"{target}/{question.participant}"
+        key = f"{target}/{request.participant}"
         if key not in owned.orders:
-            client, stream = self._acceptor.clients[target], order_stream(question.participant, session.name)
+            client, stream = self._acceptor.clients[target], order_stream(request.participant, session.name)
             writer = await client.own(target, stream, owned.journal_writer.fencing_token)
-            self._asked[writer] = await _last_asked(client, writer)
+            self._last_published[writer] = await _read_last_request_key(client, writer)
             owned.orders[key] = writer
         return owned.orders[key]
 
-    # --- the beacon
+    # --- feed heartbeat
 
-    def _beat_later(self, session: SessionContext) -> None:
-        if self._beat is not None:
-            self._beat.cancel()
+    def _schedule_feed_heartbeat(self, session: SessionContext) -> None:
+        if self._feed_heartbeat_timer is not None:
+            self._feed_heartbeat_timer.cancel()
         if session.entry.options.beacon_s:
-            self._beat = self._loop.call_later(session.entry.options.beacon_s, self._send_beacon, session)
+            self._feed_heartbeat_timer = self._loop.call_later(
+                session.entry.options.beacon_s, self._send_feed_heartbeat, session
+            )
 
-    def _send_beacon(self, session: SessionContext) -> None:
-        """Only when the client reads: else it would be late, which is what its absence says."""
-        self._beat_later(session)
-        if session.owned is not None and not self._held and self._writable.is_set():
-            self._acceptor.serving(session).send_beacon(instant())
-            self.write_out()
+    def _send_feed_heartbeat(self, session: SessionContext) -> None:
+        """Send a feed heartbeat unless the client is not reading: a missing heartbeat signals a delayed feed."""
+        self._schedule_feed_heartbeat(session)
+        if session.owned is not None and not self._pause_reasons and self._writable.is_set():
+            self._acceptor.get_dispatcher(session).send_feed_heartbeat(instant())
+            self.flush()
 
 
-async def _last_asked(client: StreamClient, writer: OwnedWriter) -> tuple[int, int]:
-    """The session epoch and MsgSeqNum of an order stream's last record; (0, 0) where there is none."""
+async def _read_last_request_key(client: StreamClient, writer: OwnedWriter) -> tuple[int, int]:
+    """Return the sequence index and MsgSeqNum of an order stream's last record, or (0, 0) if there is none."""
     end = int(writer.next)
-    with suppress(LogError):  # removed, or spoilt by the disk
+    with suppress(LogError):  # removed or corrupt
         async for payload in read_records(client, writer.partition, writer.name, max(0, end - 1), end):
-            _, session_epoch, number, *_ = decode(payload)
-            return session_epoch, number
+            _, sequence_index, seq_num, *_ = decode(payload)
+            return sequence_index, seq_num
     return 0, 0

@@ -1,4 +1,4 @@
-"""The scopes that a drop-copy session has had. Pure."""
+"""The history of a drop-copy session's scopes. Sans-I/O."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,92 +11,94 @@ _SESSION = 5
 
 
 class ScopeHistory:
-    """The scopes of one drop-copy session, each from the time on at which it was sequenced (nanoseconds UTC).
+    """The scopes of one drop-copy session, each effective from its sequencing time (nanoseconds UTC).
 
-    An event is copied by the scope of its own time, whenever it is sent: so that a copy which is sent again is what it
-    was, and what was owed before a change stays owed. Before the first scope nothing is copied.
+    An event is filtered by the scope in effect when it occurred, not when it is sent. A resend therefore matches the
+    original, and a scope change does not alter the backlog. Events before the first scope are not copied.
     """
 
-    __slots__ = ("_latest", "_on", "_scopes", "_since")
+    __slots__ = ("_by_stream", "_latest", "_scopes", "_since")
 
     def __init__(self, scopes: Sequence[tuple[int, Scope]]) -> None:
         self._scopes = ((0, NO_SCOPE), *scopes)
-        self._on: dict[str, ScopeHistory] = {}
+        self._by_stream: dict[str, ScopeHistory] = {}
         self._since, self._latest = self._scopes[-1]
 
     @property
     def since(self) -> int:
-        """When the latest scope began."""
+        """The time at which the latest scope took effect."""
         return self._since
 
     @property
     def latest(self) -> Scope:
-        """The scope of what happens now."""
+        """The scope now in effect."""
         return self._latest
 
     @property
     def had_projections(self) -> bool:
-        """Whether projections were ever read, which lack answers."""
+        """Whether any scope reads projections, which contain no status responses."""
         return any(scope.projections for _, scope in self._scopes)
 
     def at(self, time: int) -> Scope:
-        """The scope of what happened then."""
+        """Return the scope in effect at `time`."""
         if time >= self._since:
             return self._latest
         return next(scope for since, scope in reversed(self._scopes) if since <= time)
 
     def on(self, stream: str) -> "ScopeHistory":
-        """As Scope.on, for each of them."""
-        scopes = self._on.get(stream)
+        """Return the history with each scope restricted to one stream."""
+        scopes = self._by_stream.get(stream)
         if scopes is None:
-            scopes = self._on[stream] = ScopeHistory([(since, scope.on(stream)) for since, scope in self._scopes])
+            scopes = self._by_stream[stream] = ScopeHistory(
+                [(since, scope.on(stream)) for since, scope in self._scopes]
+            )
         return scopes
 
     def has_all(self, participant: str, records: Sequence[tuple[Any, ...]]) -> bool:
-        """Whether of each of these records of a participant's user stream its own session's report is copied.
+        """Whether all these records of a participant's user stream are copied, each as its own session's report.
 
-        False may also mean that it takes a closer look: this is what can be said of many records at once.
+        This is a fast check for a whole batch. False may only mean that the records must be checked one by one.
         """
         scope = self._latest
         if participant not in scope.participants or scope.projections:
             return False
-        # The first is the oldest: in a stream time does not go back.
+        # Time never decreases within a stream, so the first record is the oldest.
         if not records or not {fields[0] for fields in records} <= COPIED_KINDS or records[0][_TIME] < self._since:
             return False
         return all(scope.in_scope(fields) for fields in records if fields[0] in REJECTED_AT)
 
-    def told_as(self, fields: tuple[Any, ...]) -> str | None:
-        """As Scope.told_as, by the scope of the record's time; but of a projection all was sent that it has."""
+    def reporting_session(self, fields: tuple[Any, ...]) -> str | None:
+        """Apply `Scope.reporting_session` as of the record's time. Every record in a projection counts as in scope."""
         if fields[0] not in COPIED_KINDS:
             return None
         scope = self.at(fields[_TIME])
-        told = scope.told_as(fields)
-        return self._told_by_any(fields) if told is None and scope.projections else told
+        session = scope.reporting_session(fields)
+        return self._session_in_any_scope(fields) if session is None and scope.projections else session
 
     def in_scope(self, fields: tuple[Any, ...]) -> bool:
-        """As Scope.in_scope, by the scope of the record's time."""
-        return self.told_as(fields) is not None
+        """Whether a record was in scope at its own time."""
+        return self.reporting_session(fields) is not None
 
     def reads(self, stream: str) -> bool:
-        """Whether a user stream can hold anything that was ever in scope."""
+        """Whether a user stream may contain events of any scope in the history."""
         return any(scope.reads(stream) for _, scope in self._scopes)
 
     def read_participants(self) -> frozenset[str]:
-        """The participants whose user streams can hold anything that was ever in scope."""
+        """Return the participants whose user streams may contain events of any scope in the history."""
         return frozenset().union(*(scope.read_participants() for _, scope in self._scopes))
 
     def reads_since(self, stream: str) -> int:
-        """From when on a user stream can hold what is in scope."""
+        """Return the earliest time at which a user stream may contain events in scope."""
         return next(since for since, scope in self._scopes if scope.reads(stream))
 
     def sent_as(self, fields: tuple[Any, ...]) -> str:
-        """The session whose report a copy was that has been sent.
+        """Return the order-entry session that was named in a drop copy already sent.
 
-        A gateway learns of a new scope a moment after it counts: what was sent meanwhile was sent by the old one.
+        A gateway sees a new scope shortly after it takes effect, and uses the old one until then.
         """
-        told = self.told_as(fields)
-        return self._told_by_any(fields) if told is None else told
+        session = self.reporting_session(fields)
+        return self._session_in_any_scope(fields) if session is None else session
 
-    def _told_by_any(self, fields: tuple[Any, ...]) -> str:
-        told = (scope.told_as(fields) for _, scope in self._scopes)
-        return next(filter(None, told), fields[_SESSION])
+    def _session_in_any_scope(self, fields: tuple[Any, ...]) -> str:
+        sessions = (scope.reporting_session(fields) for _, scope in self._scopes)
+        return next(filter(None, sessions), fields[_SESSION])

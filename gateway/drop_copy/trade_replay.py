@@ -1,13 +1,13 @@
-"""Trades of a drop copy once more, from the user streams: beyond what FIX numbers reach. Pure.
+"""Replays a drop-copy session's trades from the user streams, beyond the FIX resend window. Sans-I/O.
 
-A driver does this, and may let live copies go between:
-    replay = ask_for_trades(message.fields, scope, ends, under_way)   # or the message that rejects the request
+The caller drives a replay as follows, and may send live drop copies between steps:
+    replay = create_trade_replay(message.fields, scope, ends, in_progress)   # or the message that rejects the request
     send(replay.start())
-    while replay.reading is not None:
-        send(replay.received(read(replay.reading)))
+    while replay.next_read is not None:
+        send(replay.on_records(read(replay.next_read)))
 
-Records of a stream are in the order of their causes, so that the first one wanted is found by halving. They are read
-twice, once to count them: the answer says how many will come.
+A stream is ordered by cause, so a binary search finds the first matching record. The records are read twice: the first
+pass counts them, because the acknowledgement states the number of trades.
 """
 
 from abc import ABC, abstractmethod
@@ -18,18 +18,18 @@ from exchange.records.codec import decode
 from exchange.records.kinds import Kind
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.encoder import CopiedStream
+from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.trade_capture import (
+    TradeRejectReason,
     TradeRequest,
-    TradeRequestRejection,
+    build_request_ack,
+    build_request_reject,
     parse_trade_request,
-    request_accepted,
-    request_rejected,
     trade_capture_report,
 )
 
@@ -37,100 +37,100 @@ _FILL = int(Kind.FILL)
 _NOT_DELIVERED = int(Kind.NOT_DELIVERED)
 _NOT_PROJECTED = int(Kind.NOT_PROJECTED)
 
-RECORDS_PER_READING = 500
-"""Most records asked for at once, so that others have their turn in between."""
+RECORDS_PER_READ = 500
+"""Maximum records per read, so that a replay does not starve other sessions."""
 
 
-class Reading(NamedTuple):
-    """Records of a user stream that the replay needs next: `most` at most, from `first` on."""
+class ReadRequest(NamedTuple):
+    """The records that a replay needs next: up to `max_records` of a user stream, from position `first`."""
 
     stream: str
     first: StreamPosition
-    most: int
+    max_records: int
 
 
-class Found(NamedTuple):
-    """The positions [first, end) of a stream hold all records that are asked for, so many as are `wanted`."""
+class MatchedRange(NamedTuple):
+    """The range [first, end) of a stream that contains all matching records, and the number of `matches`."""
 
     stream: str
     first: int
     end: int
-    wanted: int
+    matches: int
 
 
-class RemovedMeanwhileError(Exception):
-    """What has been found is gone before it was sent."""
+class RemovedDuringReplayError(Exception):
+    """Retention removed records after the replay had located them."""
 
 
 _Result = TypeVar("_Result")
-_Said = TypeVar("_Said")
-Steps = Generator[Reading, Sequence[bytes] | None, _Result]
-"""Asks for records and is sent them; None where they were removed."""
+_Output = TypeVar("_Output")
+Steps = Generator[ReadRequest, Sequence[bytes] | None, _Result]
+"""A generator that yields read requests and receives the records, or None if they were removed."""
 
 
-class Replay(ABC, Generic[_Said]):
-    """The answer to a request for what lies in the user streams, a reading at a time."""
+class Replay(ABC, Generic[_Output]):
+    """Responds to a request for history from the user streams, one read at a time."""
 
     def __init__(self) -> None:
-        self.reading: Reading | None = None
-        """What to read next; None before `start`, and when all is said."""
-        self._said: list[_Said] = []
-        self._steps = self._answer()
+        self.next_read: ReadRequest | None = None
+        """The next read to perform. None before `start` and after the replay has finished."""
+        self._output: list[_Output] = []
+        self._steps = self._run()
 
-    def start(self) -> list[_Said]:
-        """What can be said without reading: nothing, unless there is nothing to read."""
-        return self._go_on(None)
+    def start(self) -> list[_Output]:
+        """Start the replay. Return the whole response if it needs no reads, and otherwise nothing."""
+        return self._advance(None)
 
-    def received(self, payloads: Sequence[bytes] | None) -> list[_Said]:
-        """What to send now that `reading` has brought these records, one or more; None: they were removed."""
-        return self._go_on(payloads)
+    def on_records(self, payloads: Sequence[bytes] | None) -> list[_Output]:
+        """Process the result of `next_read`: one or more records, or None if removed. Return the output to send."""
+        return self._advance(payloads)
 
-    def _go_on(self, payloads: Sequence[bytes] | None) -> list[_Said]:
+    def _advance(self, payloads: Sequence[bytes] | None) -> list[_Output]:
         try:
-            self.reading = self._steps.send(payloads)
+            self.next_read = self._steps.send(payloads)
         except StopIteration:
-            self.reading = None
-        said, self._said = self._said, []
-        return said
+            self.next_read = None
+        output, self._output = self._output, []
+        return output
 
     @abstractmethod
-    def _answer(self) -> Steps[None]:
-        """Reads, and leaves in `_said` what is to be sent."""
+    def _run(self) -> Steps[None]:
+        """Perform the replay, appending the messages to send to `_output`."""
 
     @abstractmethod
-    def _is_wanted(self, stream: str, fields: tuple[Any, ...]) -> bool:
-        """Whether a record of a user stream, kind first, is part of the answer."""
+    def _matches(self, stream: str, fields: tuple[Any, ...]) -> bool:
+        """Whether a decoded user-stream record matches the request."""
 
-    def _is_behind(self, fields: tuple[Any, ...]) -> bool:
-        """Whether a record that is not wanted shows that none behind it is."""
+    def _is_after(self, fields: tuple[Any, ...]) -> bool:
+        """Whether a non-matching record implies that no later record matches."""
         return False
 
-    def _count(self, name: str, first: int, end: int) -> Steps[Found]:
-        begin, behind, wanted = first, first, 0
-        at = first
-        while at < end:
-            for payload in (yield from self._read(name, at, end, RECORDS_PER_READING)):
+    def _count(self, name: str, first: int, end: int) -> Steps[MatchedRange]:
+        match_first, match_end, matches = first, first, 0
+        position = first
+        while position < end:
+            for payload in (yield from self._read(name, position, end, RECORDS_PER_READ)):
                 fields = decode(payload)
-                if self._is_wanted(name, fields):
-                    begin = begin if wanted else at
-                    behind = at + 1
-                    wanted += 1
-                elif self._is_behind(fields):
-                    return Found(name, begin, behind, wanted)
-                at += 1
-        return Found(name, begin, behind, wanted)
+                if self._matches(name, fields):
+                    match_first = match_first if matches else position
+                    match_end = position + 1
+                    matches += 1
+                elif self._is_after(fields):
+                    return MatchedRange(name, match_first, match_end, matches)
+                position += 1
+        return MatchedRange(name, match_first, match_end, matches)
 
-    def _read(self, name: str, first: int, end: int, most: int) -> Steps[Sequence[bytes]]:
-        payloads = yield Reading(name, StreamPosition(first), min(end - first, most))
+    def _read(self, name: str, first: int, end: int, max_records: int) -> Steps[Sequence[bytes]]:
+        payloads = yield ReadRequest(name, StreamPosition(first), min(end - first, max_records))
         if payloads is None:
-            raise RemovedMeanwhileError
+            raise RemovedDuringReplayError
         return payloads
 
 
 class TradeReplay(Replay[Message]):
-    """The answer to one TradeCaptureReportRequest, within a scope. `ends` are the present ends of the user streams.
+    """Responds to one TradeCaptureReportRequest within a scope.
 
-    What comes after those ends is not part of the answer: it is copied live.
+    `ends` are the current ends of the user streams. Later records are sent as live drop copies instead.
     """
 
     def __init__(
@@ -146,41 +146,41 @@ class TradeReplay(Replay[Message]):
             if scope.reads(stream) and request.symbol_partition in (None, stream.partition("/")[0])
         }
 
-    def _answer(self) -> Steps[None]:
-        found: list[Found] = []
+    def _run(self) -> Steps[None]:
+        found: list[MatchedRange] = []
         removed: list[str] = []
         try:
             for name, end in self._ends.items():
-                first, kept_from = yield from self._first_wanted(name, end)
-                if kept_from and first == kept_from:
-                    removed.append(f"{name} is kept from {kept_from + 1} on")
+                first, retained_from = yield from self._find_first_match(name, end)
+                if retained_from and first == retained_from:
+                    removed.append(f"{name} is retained from {retained_from + 1} on")
                 found.append((yield from self._count(name, first, end)))
-            trades = sum(stretch.wanted for stretch in found)
-            text = f"{TradeRequestRejection.HISTORY_REMOVED.name}: {', '.join(removed)}" if removed else ""
-            self._said.append(request_accepted(self._request, trades, text))
-            left = trades
-            for stretch in found:
-                yield from self._tell(stretch, trades, left)
-                left -= stretch.wanted
-        except RemovedMeanwhileError:
-            self._said.append(request_rejected(self._request, TradeRequestRejection.HISTORY_REMOVED))
+            trades = sum(matched.matches for matched in found)
+            text = f"{TradeRejectReason.HISTORY_REMOVED.name}: {', '.join(removed)}" if removed else ""
+            self._output.append(build_request_ack(self._request, trades, text))
+            remaining = trades
+            for matched in found:
+                yield from self._emit(matched, trades, remaining)
+                remaining -= matched.matches
+        except RemovedDuringReplayError:
+            self._output.append(build_request_reject(self._request, TradeRejectReason.HISTORY_REMOVED))
 
-    def _first_wanted(self, name: str, end: int) -> Steps[tuple[int, int]]:
-        """(a position before which nothing is wanted, the position before which nothing is kept)."""
-        low, high, kept_from = 0, end, 0
+    def _find_first_match(self, name: str, end: int) -> Steps[tuple[int, int]]:
+        """Return (a lower bound for the first match, a position below which all records were removed)."""
+        low, high, retained_from = 0, end, 0
         while low < high:
             middle = (low + high) // 2
-            payloads = yield Reading(name, StreamPosition(middle), 1)
+            payloads = yield ReadRequest(name, StreamPosition(middle), 1)
             if payloads is None:
-                low = kept_from = middle + 1
+                low = retained_from = middle + 1
             elif self._is_before(decode(payloads[0])):
                 low = middle + 1
             else:
                 high = middle
-        return low, kept_from
+        return low, retained_from
 
     def _is_before(self, fields: tuple[Any, ...]) -> bool:
-        """Whether a record shows that it, and all before it, are too old."""
+        """Whether this record, and so every earlier one, precedes the requested range."""
         request = self._request
         if fields[0] == _NOT_PROJECTED:
             return False
@@ -188,47 +188,47 @@ class TradeReplay(Replay[Message]):
             return request.cause is not None and fields[1] < request.cause
         return fields[3] < request.since or (request.cause is not None and fields[1] < request.cause)
 
-    def _is_behind(self, fields: tuple[Any, ...]) -> bool:
-        """Whether a record shows that it, and all behind it, are too new."""
+    def _is_after(self, fields: tuple[Any, ...]) -> bool:
+        """Whether this record, and so every later one, follows the requested range."""
         request = self._request
         if fields[0] in (_NOT_DELIVERED, _NOT_PROJECTED):
             return False
         return fields[3] >= request.until or (request.cause is not None and fields[1] > request.cause)
 
-    def _tell(self, found: Found, trades: int, left: int) -> Steps[None]:
-        """Say the trades of one stream; `left` are those that have not been sent, of `trades` in all."""
-        stream, scope = CopiedStream(found.stream, self._dialect), self._scope.on(found.stream)
-        at = found.first
-        while at < found.end:
-            for payload in (yield from self._read(found.stream, at, found.end, RECORDS_PER_READING)):
+    def _emit(self, found: MatchedRange, trades: int, remaining: int) -> Steps[None]:
+        """Emit the trades of one stream. Of the total `trades`, `remaining` are still unsent."""
+        stream, scope = DropCopyEncoder(found.stream, self._dialect), self._scope.on(found.stream)
+        position = found.first
+        while position < found.end:
+            for payload in (yield from self._read(found.stream, position, found.end, RECORDS_PER_READ)):
                 fields = decode(payload)
-                session = scope.told_as(fields) if self._is_wanted(found.stream, fields) else None
+                session = scope.reporting_session(fields) if self._matches(found.stream, fields) else None
                 if session is not None:
                     _, report = stream.report(fields, session)
-                    capture = trade_capture_report(report, self._request, trades, left == 1)
-                    msg_type, body = stream.copied(at, session, capture)
-                    self._said.append((msg_type, POSS_RESEND + body))
-                    left -= 1
-                at += 1
+                    capture = trade_capture_report(report, self._request, trades, remaining == 1)
+                    msg_type, body = stream.wrap(position, session, capture)
+                    self._output.append((msg_type, POSS_RESEND + body))
+                    remaining -= 1
+                position += 1
 
-    def _is_wanted(self, stream: str, fields: tuple[Any, ...]) -> bool:
-        return fields[0] == _FILL and self._request.takes(fields) and self._scope.on(stream).in_scope(fields)
+    def _matches(self, stream: str, fields: tuple[Any, ...]) -> bool:
+        return fields[0] == _FILL and self._request.matches(fields) and self._scope.on(stream).in_scope(fields)
 
 
-def ask_for_trades(
+def create_trade_replay(
     fields: Fields,
     scope: Scope | ScopeHistory,
     ends: Mapping[str, StreamEnd],
-    under_way: bool,
+    in_progress: bool,
     dialect: str = Dialect.STRICT,
 ) -> TradeReplay | Message:
-    """The replay that a TradeCaptureReportRequest(AD) asks for, or the AQ that rejects it.
+    """Return the replay for a TradeCaptureReportRequest(AD), or the AQ that rejects it.
 
-    `ends` are those of the user streams that the scope reads. `under_way` says that the session's last replay is not
-    over: a session has one at a time.
+    `ends` are the ends of the user streams that the scope reads. `in_progress` is true if the session already has a
+    replay running; only one is allowed at a time.
     """
     request = parse_trade_request(fields)
-    if isinstance(request, TradeRequest) and not under_way:
+    if isinstance(request, TradeRequest) and not in_progress:
         return TradeReplay(request, scope, ends, dialect)
-    reject_reason = request if isinstance(request, TradeRequestRejection) else TradeRequestRejection.REPLAY_UNDER_WAY
-    return request_rejected(TradeRequest(fields[b"568"], fields[b"569"]), reject_reason)
+    reject_reason = request if isinstance(request, TradeRejectReason) else TradeRejectReason.REPLAY_UNDER_WAY
+    return build_request_reject(TradeRequest(fields[b"568"], fields[b"569"]), reject_reason)

@@ -1,6 +1,6 @@
-"""The order-entry port of an echo venue: sessions, journal and resends are those of any venue, and nothing is traded.
+"""The order-entry port of an echo venue. Sessions, journal and resends work as usual, but nothing is traded.
 
-Whoever tests a FIX engine needs no password there (docs/members/certification.md).
+It is for testing FIX engines and requires no password (docs/members/certification.md).
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -9,7 +9,7 @@ from typing import Any
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.platform.session_journal import StateChangeReason
 from exchange.streams.local.stream_writer import OwnedWriter
-from gateway.echo.replies import ECHOED_TYPES, SeenOrders, answer
+from gateway.echo.replies import ECHOED_TYPES, SeenOrders, echo_reply
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.instant import Instant
@@ -24,43 +24,43 @@ from gateway.transport.fix_connection import FixConnection
 
 
 class EchoSessionAcquirer(SessionAcquirer):
-    """Takes sessions over that enter no orders: `shared` as for any Taker.
+    """Acquires sessions without order streams. `shared` are the arguments of SessionAcquirer.
 
-    The numbers of those in `reset_on_logon` begin again at each Logon.
+    Sessions in `reset_on_logon` have their sequence numbers reset at every Logon.
     """
 
     def __init__(self, *shared: Any, reset_on_logon: Collection[str]) -> None:
         super().__init__(*shared)
         self._reset_on_logon = reset_on_logon
 
-    async def _orders_of(
+    async def _claim_order_writers(
         self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
     ) -> dict[str, OwnedWriter]:
         return {}
 
-    async def _standing(
-        self, entry: SessionEntry, writer: OwnedWriter, present: Mapping[str, int]
+    async def _recover_state(
+        self, entry: SessionEntry, writer: OwnedWriter, start_positions: Mapping[str, int]
     ) -> tuple[JournalState, StateChangeReason]:
-        standing, occasion = await super()._standing(entry, writer, present)
+        state, reason = await super()._recover_state(entry, writer, start_positions)
         if entry.comp_id not in self._reset_on_logon or not writer.next:
-            return standing, occasion
-        anew = JournalState(standing.session_epoch + 1, read=dict(present), proven_read=dict(present))
-        anew.proven_place, anew.obeyed = writer.next, standing.obeyed
-        return anew, StateChangeReason.RESET
+            return state, reason
+        fresh = JournalState(state.sequence_index + 1, read=dict(start_positions), acked_read=dict(start_positions))
+        fresh.acked_position, fresh.applied_resets = writer.next, state.applied_resets
+        return fresh, StateChangeReason.RESET
 
     def _session_type(self, entry: SessionEntry) -> type[Session]:
-        return _ExpectedReset if entry.comp_id in self._reset_on_logon else _EchoSession
+        return _ResetOnLogonSession if entry.comp_id in self._reset_on_logon else _EchoSession
 
 
 class _EchoSession(Session):
-    """What it sends back is of its peer's version already."""
+    """A session that skips translation, because echoed messages are already in the peer's FIX version."""
 
     def _write_messages(self, first: int, messages: Sequence[tuple[bytes, bytes]], now: Instant) -> None:
         translation, self._translation = self._translation, None
         super()._write_messages(first, messages, now)
         self._translation = translation
 
-    def send_again(
+    def resend(
         self,
         generation: int,
         msg_seq_num: int,
@@ -72,21 +72,21 @@ class _EchoSession(Session):
     ) -> bool:
         """See Session."""
         wire_format = CANONICAL if msg_type in ECHOED_TYPES else wire_format
-        return super().send_again(generation, msg_seq_num, sending_time, msg_type, body, now, wire_format)
+        return super().resend(generation, msg_seq_num, sending_time, msg_type, body, now, wire_format)
 
 
-class _ExpectedReset(_EchoSession):
-    """Its peer knows that both numberings begin again at a Logon, and need not be told."""
+class _ResetOnLogonSession(_EchoSession):
+    """A session whose peer expects a sequence reset at every Logon, so the reset is not announced."""
 
     @property
-    def _is_unconfirmed(self) -> bool:
+    def _is_reset_unconfirmed(self) -> bool:
         return False
 
 
-class _Anybody(Authenticator):
-    """Lets everybody in: there is nothing to protect."""
+class _AllowAllAuthenticator(Authenticator):
+    """Accepts any credentials: an echo venue has nothing to protect."""
 
-    async def find_fault(
+    async def verify(
         self,
         entry: SessionEntry,
         username: bytes | None,
@@ -99,11 +99,13 @@ class _Anybody(Authenticator):
 
 
 class EchoAcceptor(Acceptor):
-    """Everything that the connections of the port share: `shared` as for any Acceptor."""
+    """State shared by the connections of the echo port. `shared` are the arguments of Acceptor."""
 
     def __init__(self, *shared: Any) -> None:
         super().__init__(*shared)
-        self.credentials = _Anybody(self.limits.credential_checks, self.limits.credential_queue, LogonLimits())
+        self.credentials = _AllowAllAuthenticator(
+            self.limits.credential_checks, self.limits.credential_queue, LogonLimits()
+        )
         self._seen: dict[str, SeenOrders] = {}
 
     def connection(self) -> FixConnection:
@@ -111,7 +113,7 @@ class EchoAcceptor(Acceptor):
         return EchoConnection(self)
 
     def seen(self, session: SessionContext) -> SeenOrders:
-        """The orders of a session, over all its connections."""
+        """Return the orders that a session has sent, across connections."""
         return self._seen.setdefault(session.name, SeenOrders())
 
 
@@ -120,13 +122,13 @@ class EchoConnection(FixConnection):
 
     _acceptor: EchoAcceptor
 
-    def _act(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
+    def _handle_events(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
         seen = self._acceptor.seen(session)
         for event in events:
             if not isinstance(event, ApplicationMessage):
-                self._session_event(session, owned, event)
+                self._on_session_event(session, owned, event)
                 continue
             self._acceptor.requests += 1
-            body = answer(event, seen)
+            body = echo_reply(event, seen)
             if body is not None:
                 owned.fix.send_stored(event.msg_type, body, now)

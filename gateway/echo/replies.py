@@ -1,4 +1,4 @@
-"""What an echo venue answers: the orders and security definitions that it is sent, as they came. Pure."""
+"""Replies of the echo venue, which returns the orders and security definitions that it receives. Sans-I/O."""
 
 from gateway.fix.codec.fields import SOH, Fields
 from gateway.fix.codec.messages import ApplicationMessage
@@ -6,21 +6,21 @@ from gateway.fix.dictionary.tags import GROUPS, HEADER_TAGS, NEW_ORDER_SINGLE, P
 
 SECURITY_DEFINITION = b"d"
 ECHOED_TYPES = frozenset((NEW_ORDER_SINGLE, SECURITY_DEFINITION))
-"""All that an echo venue takes; of other application messages its sessions say that they are not supported."""
+"""The application messages that an echo venue accepts. Others are rejected as unsupported."""
 
 REMEMBERED_ORDERS = 100_000
-"""Of a session's ClOrdIDs so many are known, the newest."""
+"""The number of most recent ClOrdIDs kept per session."""
 
-_SENDER_S_OWN = HEADER_TAGS | {b"93", b"89"}
-"""What stands in the header and the trailer."""
+_ENVELOPE_TAGS = HEADER_TAGS | {b"93", b"89"}
+"""Header and trailer tags, which are not echoed."""
 
 
-def body_of(fields: Fields) -> bytes:
-    """The body of a message once more, by ascending tag; the entries of a group stay behind their count.
+def encode_body(fields: Fields) -> bytes:
+    """Encode a message's body in ascending tag order. Group entries stay after their count.
 
-    PossResend(97) is all that is kept of the header.
+    PossResend(97) is the only header field kept.
     """
-    tags = sorted((tag for tag in fields if tag not in _SENDER_S_OWN), key=int)
+    tags = sorted((tag for tag in fields if tag not in _ENVELOPE_TAGS), key=int)
     body = b"".join(b"%b=%b\x01" % (tag, _value(tag, fields[tag])) for tag in tags if tag != b"97")
     return POSS_RESEND + body if fields.get(b"97") == b"Y" else body
 
@@ -30,16 +30,16 @@ def _value(tag: bytes, value: bytes) -> bytes:
 
 
 class SeenOrders:
-    """The ClOrdIDs(11) that a session has sent under its present numbering."""
+    """The ClOrdIDs(11) that a session has sent since its last sequence reset."""
 
     def __init__(self) -> None:
-        self._session_epoch = 0
+        self._sequence_index = 0
         self._seen: dict[bytes, None] = {}
 
-    def has(self, order: ApplicationMessage) -> bool:
-        """Whether an order with this ClOrdID has come before; from here on it has."""
-        if order.session_epoch != self._session_epoch:
-            self._session_epoch = order.session_epoch
+    def check_and_add(self, order: ApplicationMessage) -> bool:
+        """Record an order's ClOrdID and return whether it had been seen before."""
+        if order.sequence_index != self._sequence_index:
+            self._sequence_index = order.sequence_index
             self._seen.clear()
         cl_ord_id = order.fields[b"11"]
         seen = cl_ord_id in self._seen
@@ -49,13 +49,13 @@ class SeenOrders:
         return seen
 
 
-def answer(message: ApplicationMessage, seen: SeenOrders) -> bytes | None:
-    """The body to send back with the same MsgType(35), or None for an order that was sent again.
+def echo_reply(message: ApplicationMessage, seen: SeenOrders) -> bytes | None:
+    """Return the body to send back with the same MsgType(35), or None for a resent duplicate order.
 
-    An order with 97=Y may have come under another number, and counts once (FIX 4.4 vol. 2, PossResend).
+    An order with 97=Y may already have arrived under another MsgSeqNum (FIX 4.4 vol. 2, PossResend).
     """
     if message.msg_type == NEW_ORDER_SINGLE:
-        was_seen = seen.has(message)
+        was_seen = seen.check_and_add(message)
         if was_seen and message.fields.get(b"97") == b"Y":
             return None
-    return body_of(message.fields)
+    return encode_body(message.fields)

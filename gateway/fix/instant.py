@@ -1,13 +1,13 @@
-"""Now, as an argument: the session core reads no clock."""
+"""The current time, passed as an argument because the session reads no clock."""
 
 from typing import NamedTuple
 
 
 class Instant(NamedTuple):
-    """One moment on both clocks, each in nanoseconds.
+    """A reading of both clocks, in nanoseconds.
 
-    `monotonic` measures intervals (heartbeats, timeouts) and never jumps. `wall` is UTC since 1970-01-01; it stamps
-    SendingTime(52) and judges the peer's, and may be stepped by an operator without a session noticing.
+    `monotonic` measures intervals (heartbeats, timeouts) and never jumps. `wall` is UTC since 1970-01-01, used to set
+    and validate SendingTime(52). Stepping the wall clock does not affect timers.
     """
 
     monotonic: int

@@ -5,122 +5,120 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a peer may ask of us. The name of a field is its key in `[limits]` of the config."""
+    """Limits on FIX peers. Each field name is a key in the `[limits]` section of the config."""
 
     message_bytes: int = 65_536
-    """Longest frame, from `8=` to the last SOH. A longer one cannot be skipped safely: Logout, saying so, and close."""
+    """Maximum frame size, from `8=` to the last SOH. A longer frame cannot be skipped safely and causes a Logout."""
 
     garbled_messages: int = 10
-    """Garbled frames ignored in one connection. One more: Logout, saying so, and close."""
+    """Maximum garbled frames ignored per connection. One more causes a Logout."""
 
     held_bytes: int = 1_048_576
-    """Bytes kept unread behind a Logon while its credentials are checked. More: close."""
+    """Maximum bytes buffered after a Logon during authentication. More closes the connection."""
 
     parked_messages: int = 1_000
-    """Messages kept that came ahead of a gap. Further ones are dropped and asked for again when the gap is closed."""
+    """Maximum messages queued during a sequence gap. Others are dropped and requested again when the gap closes."""
 
     parked_bytes: int = 1_048_576
-    """Bytes of these messages. Further ones are dropped and asked for again, too."""
+    """Maximum bytes queued during a sequence gap. Further messages are dropped and requested again."""
 
     resend_requests: int = 16
-    """ResendRequests of the peer waiting behind the one being answered. One more: close."""
+    """Maximum ResendRequests queued after the one being served. One more closes the connection."""
 
     mend_ms: int = 200
-    """How long a gap behind a garbled message waits for the peer to send that again unasked. Longer: we ask for it."""
+    """Time to wait for the peer to resend a garbled message unprompted, before a ResendRequest is sent."""
 
     resend_again_s: int = 1
-    """How long a gap of ours may see no progress if a gap fill has covered our ResendRequest. Longer: we ask again.
+    """Time without progress before the venue repeats a ResendRequest that its own gap fill has skipped.
 
-    The peer had asked for messages, too. Some engines drop a request that is covered before its turn comes. The same
-    holds for a peer that was to send what we lack unasked, by NextExpectedMsgSeqNum(789).
+    This happens when both sides have gaps: some engines drop a queued request that a gap fill skips. The limit also
+    applies when the peer should resend in response to NextExpectedMsgSeqNum(789).
     """
 
     resend_answer_s: int = 30
-    """How long a gap of ours may see no progress after our ResendRequest. Longer: close."""
+    """Time without progress after the venue's ResendRequest before the connection is closed."""
 
     logon_timeout_s: int = 5
-    """Time from the connection to its whole Logon, and again from a checked password to our answer. Longer: close."""
+    """Timeout from connect to a complete Logon, and again from authentication to the reply. Closes the connection."""
 
     logout_timeout_s: int = 2
-    """How long we wait for the answer to our Logout, or for the peer to close after ours. Longer: close."""
+    """Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
 
     probe_after_s: int = 5
-    """A connection that has said nothing for so long is asked for a sign of life when another one wants its session."""
+    """Idle time after which a connection gets a TestRequest if another connection tries to log on to its session."""
 
     probe_answer_s: int = 2
-    """How long it may take to give one. Longer: close, and the next attempt of the other succeeds."""
+    """Timeout for that TestRequest. The idle connection is then closed, so that the next Logon succeeds."""
 
     sending_time_skew_s: int = 120
-    """Largest distance of the peer's SendingTime(52) from our clock. Larger: Reject 373=10, Logout and close."""
+    """Maximum offset of SendingTime(52) from the venue's clock. More causes Reject 373=10 and a Logout."""
 
     heart_bt_int_min_s: int = 1
-    """Smallest HeartBtInt(108). Below: the logon is rejected with a Logout that says so."""
+    """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
 
     heart_bt_int_max_s: int = 300
-    """Largest HeartBtInt(108). Above: the logon is rejected with a Logout that says so."""
+    """Maximum HeartBtInt(108). A Logon with a higher value is rejected with a Logout."""
 
     identifier_bytes: int = 64
-    """Longest ClOrdID(11), OrigClOrdID(41), OrderID(37), OrdStatusReqID(790), Account(1) or Symbol(55).
+    """Maximum length of an identifier. A longer one causes Reject 373=5.
 
-    Of an order's or request's header: longest SenderSubID(50), OnBehalfOfCompID(115) and the like.
-    Of a drop copy: longest TradeRequestID(568) or ApplReqID(1346).
-
-    A longer one: Reject 373=5.
+    Applies to ClOrdID(11), OrigClOrdID(41), OrderID(37), OrdStatusReqID(790), Account(1) and Symbol(55); to routing
+    fields such as SenderSubID(50) and OnBehalfOfCompID(115); and to TradeRequestID(568) and ApplReqID(1346).
     """
 
     unsettled_numbers: int = 10_000
-    """Outbound numbers of a session used before the journal's disk has them. More: its reports wait for the disk.
+    """Maximum outbound sequence numbers used but not yet settled in the journal. Further reports wait for the disk.
 
-    So many are skipped when a session is taken over after the loss of both its gateway and what the disk lacked.
+    This many are skipped on failover if both the gateway and the unsettled journal records were lost.
     """
 
     connections: int = 1_000
-    """Open connections of a gateway's port, TLS handshakes among them. One more: an unauthenticated one is evicted."""
+    """Maximum connections per gateway port, including TLS handshakes. One more evicts an unauthenticated one."""
 
     pending_connections: int = 500
-    """Unauthenticated connections from one address to a port. One more: the oldest is closed, and logged."""
+    """Maximum unauthenticated connections per address and port. One more closes the oldest, which is logged."""
 
     connections_per_s: int = 1_000
-    """New connections from one address within a second. One more: closed at once, and logged."""
+    """Maximum new connections per address per second. Further ones are closed immediately and logged."""
 
     credential_checks: int = 2
-    """Passwords checked at the same time, one for each session. Further logons wait for their turn."""
+    """Maximum concurrent password checks, at most one per session. Further Logons are queued."""
 
     credential_queue: int = 500
-    """Sessions whose passwords are checked or wait for it. One more: closed at once, and logged; it may try again."""
+    """Maximum sessions undergoing or awaiting a password check. Further ones are closed and logged, and may retry."""
 
     outbound_bytes: int = 4_194_304
-    """Bytes written and not taken by the peer. More: nothing further is sent to it until it reads."""
+    """Maximum bytes buffered for a slow peer. Above it, sending pauses until the peer reads."""
 
     replay_loop_percent: int = 50
     """Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
 
     mass_answer_s: int = 5
-    """How long a mass cancel or mass status request waits for all partitions. Longer: it is answered in part first."""
+    """Time that a mass cancel or mass status request waits for all partitions before a partial reply is sent."""
 
     mass_status_requests: int = 5
-    """Mass status requests of a session being answered at once. More: rejected as THROTTLED."""
+    """Maximum concurrent mass status requests per session. Further ones are rejected as THROTTLED."""
 
     presence_answer_s: int = 2
-    """How long a Logon waits for partitions to agree on the last disconnect. Longer: silent ones follow the others."""
+    """Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
 
     throttle_orders: int = 100_000
-    """Orders and replacements that a session may send in each throttle_window_ms. More: rejected as THROTTLED."""
+    """Maximum orders and replaces per session per throttle_window_ms. Further ones are rejected as THROTTLED."""
 
     throttle_window_ms: int = 1_000
-    """The time for `throttle_orders`."""
+    """Length of the window for `throttle_orders`."""
 
     throttle_burst: int = 100_000
-    """Orders and replacements that may come at once. More: rejected as THROTTLED."""
+    """Maximum burst of orders and replaces. Further ones are rejected as THROTTLED."""
 
     throttle_mass_requests: int = 10
-    """Mass cancels and mass status requests in each throttle_window_ms. More: rejected as THROTTLED, never a Logout."""
+    """Maximum mass cancel and mass status requests per throttle_window_ms. Others are THROTTLED, without a Logout."""
 
     throttle_breaches: int = 1_000
-    """Orders rejected as THROTTLED without a throttle_window_ms between them. One more: Logout, saying so, and close."""
+    """Maximum THROTTLED orders without a pause of throttle_window_ms between them. One more causes a Logout."""
 
     throttle_ban_s: int = 10
-    """How long after such a Logout the session's Logons are rejected, saying so."""
+    """Time for which a session's Logons are rejected after it exceeds `throttle_breaches`."""
 
 
 DEFAULT_LIMITS = Limits()

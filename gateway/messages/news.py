@@ -1,7 +1,7 @@
-"""What a drop copy is told beside its copies: how much there has been, and what cannot be sent again. Pure.
+"""Builds feed heartbeats and the News(B) messages about resets and missing history. Sans-I/O.
 
-Totals are a fold over the records of a user stream, so that every gateway has the same: the state of the fold is kept
-with the session, and a gateway that takes the session over goes on from there.
+Totals are computed from the records of a user stream, so every gateway gets the same result. They are stored with the
+session, and the next gateway resumes from them after a failover.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -14,7 +14,7 @@ from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import NEWS
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.messages.application_sequencing import still_alive
+from gateway.messages.application_sequencing import build_heartbeat_report
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
 _MILLISECOND = 1_000_000
@@ -23,7 +23,7 @@ _WITHOUT_EXEC_ID = (int(Kind.CANCEL_REJECTED), int(Kind.REPLACE_REJECTED))
 
 
 class TotalsState(NamedTuple):
-    """RunningTotals as msgpack takes them; see there."""
+    """The serializable state of RunningTotals."""
 
     end: int = 0
     day: int = 0
@@ -34,14 +34,14 @@ class TotalsState(NamedTuple):
 
 
 class RunningTotals:
-    """What a drop copy has been sent of one user stream on the day of its latest copy.
+    """Totals of the drop copies sent from one user stream on the day of the latest one.
 
-    A day is that of TransactTime(60) in UTC. `reports` counts copies of ExecutionReports(8) and OrderCancelRejects(9),
-    `fills` those of trades; `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32. `first` is the place,
-    from 1, of the first copy that is counted: the day's first, unless counting began in the middle of it. `end` says
-    how far the stream has been read.
+    The day is the UTC date of TransactTime(60). `reports` counts ExecutionReports(8) and OrderCancelRejects(9), and
+    `fills` counts executions. `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32. `first` is the
+    1-based position of the first report counted, which is the day's first unless counting began later. `end` is the
+    next stream position to read.
 
-    To begin somewhere else than at the stream's first record, give a state that has nothing but its `end`.
+    To start in the middle of a stream, pass a state with only `end` set.
     """
 
     __slots__ = ("_day_end", "_symbol_partition", "day", "digest", "end", "fills", "first", "reports")
@@ -51,8 +51,8 @@ class RunningTotals:
         self.end, self.day, self.first, self.reports, self.fills, self.digest = state
         self._day_end = self.day + _DAY if self.day else 0
 
-    def take(self, fields: tuple[Any, ...], is_copied: bool) -> None:
-        """The record at `end`, kind first; `is_copied` says that the session has been sent a copy of it."""
+    def add(self, fields: tuple[Any, ...], is_copied: bool) -> None:
+        """Count the record (kind first) at `end`. `is_copied` is whether the session was sent a drop copy of it."""
         self.end += 1
         if not is_copied:
             return
@@ -69,35 +69,38 @@ class RunningTotals:
             self.digest = (self.digest + crc32(b"%b-%d-%d" % (self._symbol_partition, cause, ordinal))) & 0xFFFF_FFFF
 
     def state(self) -> TotalsState:
-        """What the constructor takes to go on from here."""
+        """Return the state from which a new instance can resume."""
         return TotalsState(self.end, self.day, self.first, self.reports, self.fills, self.digest)
 
 
-def beacon_news(totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int) -> Message:
-    """The beacon: a part for each user stream, behind `; `, or `none`. It is true of what was sent before it.
+def build_feed_heartbeat_news(totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int) -> Message:
+    """Build a feed heartbeat that covers all earlier messages: one part per user stream, joined by `; `, or `none`.
 
-    `last_ticks` says for each stream when its symbol partition last gave a sign of life; that and `now` in nanoseconds
-    UTC.
+    `last_ticks` gives the time of the last clock tick from each stream's symbol partition. Times are nanoseconds UTC.
     """
-    parts = [_beacon_part(stream, of, last_ticks.get(stream), now) for stream, of in totals.items()]
+    parts = [_format_totals(stream, total, last_ticks.get(stream), now) for stream, total in totals.items()]
     return news("BEACON", parts or ("none",))
 
 
-def beacon_report(totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int) -> Message:
-    """The beacon of the extended dialect: as beacon_news, in one ApplicationMessageReport(BY)."""
-    parts = (_beacon_part(stream, of, last_ticks.get(stream), now) for stream, of in totals.items())
-    return still_alive(timestamp_text(now), ((stream, of.end) for stream, of in totals.items()), "; ".join(parts))
+def build_feed_heartbeat_report(
+    totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int
+) -> Message:
+    """Build the extended dialect's feed heartbeat, an ApplicationMessageReport(BY); see build_feed_heartbeat_news."""
+    parts = (_format_totals(stream, total, last_ticks.get(stream), now) for stream, total in totals.items())
+    return build_heartbeat_report(
+        timestamp_text(now), ((stream, total.end) for stream, total in totals.items()), "; ".join(parts)
+    )
 
 
-BEACONS: Mapping[str, Callable[[Mapping[str, RunningTotals], Mapping[str, int], int], Message]] = {
-    Dialect.STRICT: beacon_news,
-    Dialect.EXTENDED: beacon_report,
+FEED_HEARTBEAT_BUILDERS: Mapping[str, Callable[[Mapping[str, RunningTotals], Mapping[str, int], int], Message]] = {
+    Dialect.STRICT: build_feed_heartbeat_news,
+    Dialect.EXTENDED: build_feed_heartbeat_report,
 }
-"""By dialect."""
+"""The feed heartbeat builder for each dialect."""
 
 
-def _beacon_part(stream: str, totals: RunningTotals, last_tick: int | None, now: int) -> str:
-    """The words behind the stream's name come in pairs of name and value."""
+def _format_totals(stream: str, totals: RunningTotals, last_tick: int | None, now: int) -> str:
+    """Format one stream's totals as the stream name followed by name-value pairs."""
     day = timestamp_text(totals.day)[:8].decode() if totals.day else "none"
     age = "none" if last_tick is None else str(max(0, now - last_tick) // _MILLISECOND)
     return (
@@ -106,36 +109,36 @@ def _beacon_part(stream: str, totals: RunningTotals, last_tick: int | None, now:
     )
 
 
-class Lost(NamedTuple):
-    """Stream positions `first` to `last`, both included, that are not kept any more."""
+class LostRange(NamedTuple):
+    """An inclusive range of stream positions that are no longer retained."""
 
     stream: str
     first: int
     last: int
 
 
-def history_removed_news(begin: int, end: int, lost: Iterable[Lost]) -> Message:
-    """What takes the place of the messages `begin` to `end`, which retention has removed, when they are asked for.
+def history_removed_news(begin: int, end: int, lost: Iterable[LostRange]) -> Message:
+    """Build the News that replaces messages `begin` to `end` in a resend, after retention has removed them.
 
-    It is sent under the number `begin`, as what was first sent there; a gap fill covers the rest.
+    It is sent as a resend of MsgSeqNum `begin`. A gap fill covers the rest.
     """
-    return news("HISTORY_REMOVED", (f"MsgSeqNum {begin} to {end}", *map(lost_part, lost)))
+    return news("HISTORY_REMOVED", (f"MsgSeqNum {begin} to {end}", *map(format_lost_range, lost)))
 
 
 def not_delivered_news() -> Message:
-    """What is said of a record that the operator had the venue's decoders pass over unread."""
-    return news("NOT_DELIVERED", ("what stands here could not be read: an event may be missing",))
+    """Build the News that reports a record which the operator quarantined."""
+    return news("NOT_DELIVERED", ("a quarantined record was skipped: an event may be missing",))
 
 
 def reset_news(reset: int, left_s: int) -> Message:
-    """The session's numbers begin again at `reset`, in seconds UTC, which is `left_s` seconds from now."""
+    """Build the News that announces a sequence reset at `reset` (seconds UTC), `left_s` seconds from now."""
     at = timestamp_text(reset * NANOSECONDS_PER_SECOND)[:17].decode()
-    return news("SESSION_RESET", (f"numbers begin again at {at} UTC, in {left_s} s",))
+    return news("SESSION_RESET", (f"sequence numbers reset at {at} UTC, in {left_s} s",))
 
 
-def never_sent_news(lost: Lost) -> Message:
-    """What is said of history that retention removed before the session was sent anything of it."""
-    return news("HISTORY_REMOVED", (lost_part(lost),))
+def never_sent_news(lost: LostRange) -> Message:
+    """Build the News for records that retention removed before they were sent to the session."""
+    return news("HISTORY_REMOVED", (format_lost_range(lost),))
 
 
 def journal_lost_news() -> Message:
@@ -143,8 +146,8 @@ def journal_lost_news() -> Message:
     return news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
 
 
-def lost_part(lost: Lost) -> str:
-    """An ApplID and its lost ApplSeqNums, in words."""
+def format_lost_range(lost: LostRange) -> str:
+    """Format an ApplID and its range of lost ApplSeqNums."""
     return f"{lost.stream} {lost.first + 1} to {lost.last + 1}"
 
 

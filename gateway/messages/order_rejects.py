@@ -6,14 +6,14 @@ from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.reject_reasons import OTHER, SessionRejectReason, format_reject_text
 
 UNKNOWN_ORDER: Final = 5
-"""OrdRejReason(103) of every status request that finds no order, whatever its code says."""
+"""OrdRejReason(103) for a status request that finds no order, regardless of the reject code."""
 
 
 class RejectMapping(NamedTuple):
-    """What a Rejection of the matcher is in FIX.
+    """The FIX representation of a RejectReason.
 
-    `ord_rej_reason` is 103 of a rejected order, `cxl_rej_reason` 102 of a rejected cancel or replacement; None where
-    that request is never rejected so.
+    `ord_rej_reason` is tag 103 for an order, and `cxl_rej_reason` is tag 102 for a cancel or replace. Each is None if
+    the reason does not apply to that request.
     """
 
     ord_rej_reason: int | None
@@ -26,17 +26,17 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.QUARANTINED: RejectMapping(
         OTHER,
         OTHER,
-        "the venue could not process the message, and has done nothing of it",
-        "Ask the operator before anything like it is sent again. Its ClOrdID was not used.",
+        "the venue could not process the message, which had no effect",
+        "Contact the operator before sending a similar message. The ClOrdID was not used.",
     ),
     RejectReason.THROTTLED: RejectMapping(
         None,
         None,
-        "more orders than the session may send in so short a time",
-        "Send it again later. Slow down: a session that goes on is logged out.",
+        "the session exceeded its rate limit",
+        "Reduce the rate and send the request again. A session that keeps exceeding the limit is logged out.",
     ),
     RejectReason.NOT_ENTITLED: RejectMapping(
-        None, None, "the session may not ask for this", "Ask the operator for the entitlement."
+        None, None, "the session lacks the entitlement", "Ask the operator for the entitlement."
     ),
     RejectReason.GATE_CLOSED: RejectMapping(
         None,
@@ -48,10 +48,13 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         OTHER,
         "the participant may not trade here",
-        "Ask the operator. No session of an unknown participant is opened.",
+        "Contact the operator. Sessions of an unknown participant cannot log on.",
     ),
     RejectReason.DUPLICATE_CL_ORD_ID: RejectMapping(
-        6, 6, "ClOrdID(11) was used before", "Send it again under an id that no session of the participant has used."
+        6,
+        6,
+        "ClOrdID(11) was used before",
+        "Send the request with a ClOrdID that is unique across the participant's sessions.",
     ),
     # OrdRejReason 8 is a stale order (FIX 4.4 vol. 6, field 103); CxlRejReason has nothing like it.
     RejectReason.LATE_ORDER: RejectMapping(
@@ -63,12 +66,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.STALE_ORDER: RejectMapping(
         8,
         OTHER,
-        "sent again too long after OrigSendingTime(122), or after the session's orders were canceled on disconnect",
-        "If it is still meant, send it as a new message under another ClOrdID. An engine may have sent it by itself.",
+        "resent too long after OrigSendingTime(122), or after the session's orders were canceled on disconnect",
+        "The FIX engine may have resent the order automatically. If it is still wanted, send it with a new ClOrdID.",
     ),
-    # Not 0 or 1 in 102, on which engines give the order up: it may live, under its true symbol.
+    # CxlRejReason 0 or 1 would make clients treat the order as closed, but it may be open under its correct symbol.
     RejectReason.UNKNOWN_SYMBOL: RejectMapping(
-        1, OTHER, "Symbol(55) is no instrument of this venue", "Use a symbol that the venue trades."
+        1, OTHER, "Symbol(55) is not listed on this venue", "Use a symbol that the venue trades."
     ),
     RejectReason.UNSUPPORTED_SCOPE: RejectMapping(
         None,
@@ -80,22 +83,22 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.UNSUPPORTED_ORDER_TYPE: RejectMapping(
         11,
         OTHER,
-        "OrdType(40) is neither market nor limit, or a replacement's is not limit",
-        "Send 40=1 or 40=2; with a replacement 40=2.",
+        "OrdType(40) is not supported for this request",
+        "Send 40=1 or 40=2. A replace requires 40=2.",
     ),
     RejectReason.UNSUPPORTED_TIME_IN_FORCE: RejectMapping(
         11,
         OTHER,
-        "TimeInForce(59) is not offered, or not for a replacement",
-        "Send 59=0, 1, 3 or 4 or none; with a replacement 59=0 or 1 or none.",
+        "TimeInForce(59) is not supported for this request",
+        "Send 59=0, 1, 3 or 4, or omit the tag. A replace allows only 0 and 1.",
     ),
     RejectReason.UNSUPPORTED_TERM: RejectMapping(
         11,
         OTHER,
         "the request has a field that the venue does not support",
-        "Leave out the tag that is named; without it the order is another, so the venue does not do that by itself.",
+        "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order.",
     ),
-    RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send 44."),
+    RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send Price(44)."),
     RejectReason.PRICE_MALFORMED: RejectMapping(
         OTHER,
         OTHER,
@@ -103,9 +106,9 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "Send digits with at most one point, no sign and no exponent.",
     ),
     RejectReason.PRICE_OFF_TICK: RejectMapping(
-        OTHER, OTHER, "Price(44) is not a multiple of the tick", "Round the price to the instrument's tick."
+        OTHER, OTHER, "Price(44) is not a multiple of the tick", "Round the price to the instrument's tick size."
     ),
-    RejectReason.QUANTITY_MISSING: RejectMapping(13, None, "OrderQty(38) is missing", "Send 38."),
+    RejectReason.QUANTITY_MISSING: RejectMapping(13, None, "OrderQty(38) is missing", "Send OrderQty(38)."),
     RejectReason.QUANTITY_MALFORMED: RejectMapping(
         13,
         OTHER,
@@ -113,48 +116,57 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "Send digits with at most one point, no sign and no exponent.",
     ),
     RejectReason.QUANTITY_OFF_LOT: RejectMapping(
-        13, OTHER, "OrderQty(38) is not a multiple of the lot", "Round the quantity to the instrument's lot."
+        13, OTHER, "OrderQty(38) is not a multiple of the lot", "Round the quantity to the instrument's lot size."
     ),
     RejectReason.QUANTITY_TOO_LARGE: RejectMapping(
-        3, OTHER, "OrderQty(38) is above the largest order", "Split the order."
+        3, OTHER, "OrderQty(38) exceeds the maximum size", "Split the order."
     ),
     RejectReason.UNKNOWN_ACCOUNT: RejectMapping(
-        15, None, "Account(1) is none of the participant's", "Name one of its accounts, or ask the operator to add it."
+        15,
+        None,
+        "the participant has no such Account(1)",
+        "Use one of the participant's accounts, or ask the operator to add this one.",
     ),
     RejectReason.UNKNOWN_ORDER: RejectMapping(
         None,
         1,
-        "no such order is remembered",
-        "Check OrderID(37), or the id that the request names; an order that ended long ago is forgotten.",
+        "order not found",
+        "Check OrderID(37), OrigClOrdID(41) or ClOrdID(11). The venue does not retain terminal orders indefinitely.",
     ),
     RejectReason.ORDER_MISMATCH: RejectMapping(
-        None, OTHER, "Symbol(55), Side(54) or Account(1) differs from the order's", "Repeat what the order has."
+        None,
+        OTHER,
+        "Symbol(55), Side(54) or Account(1) differs from the order's",
+        "Send the same values as in the original order.",
     ),
     RejectReason.ORDER_ENDED: RejectMapping(
-        None, 0, "the order has ended", "Nothing: OrdStatus(39) says how it ended, and its last report has come."
+        None,
+        0,
+        "the order is no longer open",
+        "No action is needed. OrdStatus(39) gives the final state, which has already been reported.",
     ),
-    # As with UNKNOWN_SYMBOL, neither 0 nor 1: the order lives.
+    # As with UNKNOWN_SYMBOL, neither 0 nor 1: the order is still open.
     RejectReason.SUPERSEDED_CL_ORD_ID: RejectMapping(
         None,
         OTHER,
         "the order was replaced and has another ClOrdID now",
-        "Name the id of the last ExecutionReport with 150=5, or OrderID(37).",
+        "Use the ClOrdID of the latest ExecutionReport with 150=5, or OrderID(37).",
     ),
     RejectReason.INSTRUMENT_HALTED: RejectMapping(
-        2, OTHER, "the instrument is halted", "Wait until it is resumed; cancels are taken meanwhile."
+        2, OTHER, "the instrument is halted", "Wait until trading resumes. Cancels are accepted during a halt."
     ),
     RejectReason.PRICE_OUTSIDE_BAND: RejectMapping(
-        OTHER, OTHER, "Price(44) is too far from the last trade's price", "Come nearer to the last price."
+        OTHER, OTHER, "Price(44) is too far from the last trade's price", "Send a price within the allowed range."
     ),
     RejectReason.NOTHING_TO_DO: RejectMapping(
-        None, None, "what is asked for is so already", "Only the operator's commands are rejected so."
+        None, None, "the command would change nothing", "No action is needed. This applies only to operator commands."
     ),
 }
-"""In order of precedence: when several hold, the first is given (docs/members/rules.md)."""
+"""In order of precedence: if several reasons apply, the first is reported (docs/members/rules.md)."""
 
 
-def request_rejection_text(reject_reason: int, detail: str) -> str:
-    """Text(58) of a rejected request; `detail` is the message's own text, or empty."""
+def format_request_reject(reject_reason: int, detail: str) -> str:
+    """Format Text(58) for a rejected request. `detail` describes the offending value and may be empty."""
     return format_reject_text(RejectReason(reject_reason).name, REJECT_MAPPINGS[reject_reason].sentence, detail)
 
 
@@ -162,4 +174,4 @@ CODES: Final = (
     *(reject_reason.name for reject_reason in RejectReason),
     *(reject_reason.name for reject_reason in SessionRejectReason),
 )
-"""Every code there is."""
+"""All reject codes."""

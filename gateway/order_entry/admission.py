@@ -1,7 +1,7 @@
-"""What becomes of a member's message before it is written: which partitions get which record, or why none does. Pure.
+"""Applies the throttle and stall checks to a request, and converts it to a record for its partitions. Sans-I/O.
 
-Whatever is rejected here could be judged differently when it comes again, so it is a record that the matcher rejects
-(architecture, sessions: rejections). Only a message that breaks FIX is answered by the session, with Reject(3).
+These checks could give a different result for a resend, so a failed request is still sequenced and the matcher rejects
+it (architecture, sessions: rejections). The session sends a Reject(3) only for a FIX protocol violation.
 """
 
 from collections.abc import Collection
@@ -9,48 +9,49 @@ from collections.abc import Collection
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import with_route
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.routing import routed_back
+from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
 from gateway.order_entry.converter import MASS_REQUEST_TYPES, OrderEntry, SessionReject
 from gateway.sessions.context import SessionContext
 from gateway.sessions.throttle import Verdict
 
 Record = tuple[tuple[str, ...], bytes]
-"""The symbol partitions that are to get it, and its payload."""
+"""(target symbol partitions, payload)."""
 
 
 def admit(
     order_entry: OrderEntry,
     session: SessionContext,
     message: ApplicationMessage,
-    asked_until: int,
+    resend_end: int,
     now: int,
     has_room: bool,
     stalled: Collection[str] = (),
 ) -> tuple[Record | SessionReject, bool]:
-    """What the message becomes, and whether the session is to be logged out behind it: it has sent far too much.
+    """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
-    Up to `asked_until` the member was asked to send again. `now` in monotonic nanoseconds. `has_room` is False for a
-    mass status request above `mass_status_requests`. Orders and replaces for `stalled` partitions are rejected.
+    `resend_end` is the last MsgSeqNum that the member was asked to resend. `now` is in monotonic nanoseconds.
+    `has_room` is False for a mass status request above `mass_status_requests`. Orders and replaces for `stalled`
+    partitions are rejected.
     """
-    verdict = Verdict.PASSES
+    verdict = Verdict.ADMITTED
     if session.throttle is not None:
-        # PossDupFlag(43) alone would let anybody through.
-        is_resend = message.msg_seq_num <= asked_until and message.fields.get(b"43") == b"Y"
-        verdict = session.throttle.judge(message.msg_type, is_resend, now)
-    passes = verdict is Verdict.PASSES and has_room
+        # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
+        is_resend = message.msg_seq_num <= resend_end and message.fields.get(b"43") == b"Y"
+        verdict = session.throttle.check(message.msg_type, is_resend, now)
+    passes = verdict is Verdict.ADMITTED and has_room
     reject_reason = None if passes else RejectReason.THROTTLED
     home = session.entry.home_partition
     if message.msg_type in MASS_REQUEST_TYPES:
-        of_all = session.entry.options.mass_cancel == "participant"
-        asked = order_entry.convert_mass_request(home, message, of_all, reject_reason)
-        return _with_way_back(order_entry, message, asked), False
+        whole_participant = session.entry.options.mass_cancel == "participant"
+        request = order_entry.convert_mass_request(home, message, whole_participant, reject_reason)
+        return _with_reply_routing(order_entry, message, request), False
     if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
         routed = order_entry.convert(home, message)
         if not isinstance(routed, SessionReject) and routed[0] in stalled:
             reject_reason = RejectReason.GATE_CLOSED
     if isinstance(message, SlowPathRequest):
-        outcome = order_entry.convert_unusual(home, message, session.entry.options.stale_after_s, reject_reason)
+        outcome = order_entry.convert_slow_path(home, message, session.entry.options.stale_after_s, reject_reason)
     elif reject_reason is not None:
         outcome = order_entry.reject(home, message, reject_reason)
     else:
@@ -58,15 +59,15 @@ def admit(
     if isinstance(outcome, SessionReject):
         return outcome, False
     record = (outcome[0],), outcome[1]
-    return _with_way_back(order_entry, message, record), verdict is Verdict.REJECTED_WITH_LOGOUT
+    return _with_reply_routing(order_entry, message, record), verdict is Verdict.REJECTED_WITH_LOGOUT
 
 
-def _with_way_back(
+def _with_reply_routing(
     order_entry: OrderEntry, message: ApplicationMessage, outcome: Record | SessionReject
 ) -> Record | SessionReject:
-    """Whoever is named in the message's header beside its session is to be named in what answers it."""
-    route = routed_back(message.fields)
+    """Add the reply routing fields from the message's header to the record, so that responses carry them."""
+    route = encode_reply_routing(message.fields)
     if not route or isinstance(outcome, SessionReject):
         return outcome
     targets, payload = outcome
-    return order_entry.fault_of_route(message.fields) or (targets, with_route(payload, route))
+    return order_entry.validate_routing(message.fields) or (targets, with_route(payload, route))

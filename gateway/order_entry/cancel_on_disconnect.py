@@ -1,7 +1,7 @@
-"""Cancel on disconnect, as far as gateways see to it: who is here is said in every symbol partition.
+"""The gateway's part of cancel on disconnect: publishes connects and disconnects to every symbol partition.
 
-What a disconnect costs is decided by matchers (exchange.symbol_partition.matching.connection_tracker); before a Logon is answered all
-partitions have to agree on it (gateway.sessions.connection_state).
+Matchers decide which orders to cancel (exchange.symbol_partition.matching.connection_tracker). All partitions must
+agree before a Logon is answered (gateway.sessions.connection_state).
 """
 
 import asyncio
@@ -15,105 +15,113 @@ from exchange.streams.local.stream_writer import OwnedWriter
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import Fields
 from gateway.reports.dispatcher import ReportDispatcher
-from gateway.sessions.connection_state import ConnectionEnd, DisconnectTerms, SessionConnectionState
+from gateway.sessions.connection_state import ConnectionEnd, DisconnectSettings, SessionConnectionState
 from gateway.sessions.context import OwnedSession, SessionContext
 
 _TICKS_PER_SECOND = 10
-_RENEWAL_S = 1.0
-"""How often a gateway says that it runs; after GATEWAY_LAPSE_TICKS without, its sessions count as disconnected."""
+_HEARTBEAT_INTERVAL_S = 1.0
+"""Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""
 log = logger()
 
 
 class CancelOnDisconnect:
-    """Those of one life of a gateway. Only once a session needs it does the gateway say that it runs."""
+    """Cancel on disconnect for one run of a gateway. Gateway heartbeats start when a session first needs them."""
 
-    def __init__(self, gateway: str, clients: Mapping[str, StreamClient], patience_s: int) -> None:
+    def __init__(self, gateway: str, clients: Mapping[str, StreamClient], timeout_s: int) -> None:
         self._gateway = gateway
-        self._life = time.time_ns() // 1_000_000
+        self._instance_id = time.time_ns() // 1_000_000
         self._clients = clients
-        self._patience_s = patience_s
-        self._renewing: dict[str, asyncio.Task[None]] = {}
+        self._timeout_s = timeout_s
+        self._heartbeat_tasks: dict[str, asyncio.Task[None]] = {}
 
     async def begin(
         self, session: SessionContext, owned: OwnedSession, logon: Fields, dispatcher: ReportDispatcher
     ) -> None:
-        """Say that the session is here, and wait until nothing of its last disconnect is undecided.
+        """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
 
-        A drop copy enters no orders, whatever its Logon says: it has no presence.
+        Drop copy sessions enter no orders and are skipped, regardless of their Logon.
         """
         if session.entry.purpose == "drop_copy":
             return
-        options, standing = session.entry.options, owned.journal.standing
-        terms = DisconnectTerms(
+        options, state = session.entry.options, owned.journal.state
+        settings = DisconnectSettings(
             options.cancel_on_disconnect, options.disconnect_grace_s * _TICKS_PER_SECOND,
             options.cancel_good_till_cancel, options.cancel_on_logout,
         ).at_logon(logon)  # fmt: skip
-        if not terms.cancels and not standing.cancels:
+        if not settings.cancels and not state.cancel_on_disconnect:
             return
-        standing.cancels = terms.cancels
-        self._say_that_we_run(owned.orders)
-        owned.presence = presence = SessionConnectionState(owned.orders, terms, owned.journal_writer.fencing_token)
-        self._write(owned, presence.begin(self._gateway, self._life, *owned.last_received))
+        state.cancel_on_disconnect = settings.cancels
+        self._start_heartbeats(owned.orders)
+        owned.connection_state = connection_state = SessionConnectionState(
+            owned.orders, settings, owned.journal_writer.fencing_token
+        )
+        self._write(owned, connection_state.begin(self._gateway, self._instance_id, *owned.last_received))
         with dispatcher.watched(session):
-            await self._agreed(session, owned, presence, dispatcher)
+            await self._wait_for_agreement(session, owned, connection_state, dispatcher)
 
-    async def _agreed(
+    async def _wait_for_agreement(
         self,
         session: SessionContext,
         owned: OwnedSession,
-        presence: SessionConnectionState,
+        connection_state: SessionConnectionState,
         dispatcher: ReportDispatcher,
     ) -> None:
         loop = asyncio.get_running_loop()
-        patience = loop.time() + self._patience_s
-        while not presence.agreed:
-            moved = dispatcher.next_move()
-            self._complete(owned, presence)
-            left = patience - loop.time()
+        deadline = loop.time() + self._timeout_s
+        while not connection_state.agreed:
+            updated = dispatcher.next_update()
+            self._complete(owned, connection_state)
+            left = deadline - loop.time()
             if left <= 0:
-                log.warning("presence not agreed on", session=session.name, silent=presence.silent)
-                self._complete(owned, presence, waited=True)
+                log.warning(
+                    "timed out waiting for partitions to confirm the connection state",
+                    session=session.name,
+                    unanswered=connection_state.unanswered,
+                )
+                self._complete(owned, connection_state, timed_out=True)
                 return
-            await asyncio.wait((moved,), timeout=left)
+            await asyncio.wait((updated,), timeout=left)
 
-    def _complete(self, owned: OwnedSession, presence: SessionConnectionState, waited: bool = False) -> None:
-        for partition, payload in presence.completions(*owned.last_received, waited):
+    def _complete(self, owned: OwnedSession, connection_state: SessionConnectionState, timed_out: bool = False) -> None:
+        for partition, payload in connection_state.completions(*owned.last_received, timed_out):
             self._clients[partition].stage(owned.orders[partition], [payload])
 
-    def extend(self, owned: OwnedSession, gained: Mapping[str, OwnedWriter]) -> None:
-        """Say that a session is here in symbol partitions that the venue has gained since its logon."""
-        if owned.presence is None:
+    def extend(self, owned: OwnedSession, added: Mapping[str, OwnedWriter]) -> None:
+        """Publish the connect to symbol partitions that were added after the logon."""
+        if owned.connection_state is None:
             return
-        self._say_that_we_run(gained)
-        payload = owned.presence.begin(self._gateway, self._life, *owned.last_received)
-        for partition, writer in gained.items():
-            owned.presence.extend(partition)
+        self._start_heartbeats(added)
+        payload = owned.connection_state.begin(self._gateway, self._instance_id, *owned.last_received)
+        for partition, writer in added.items():
+            owned.connection_state.extend(partition)
             self._clients[partition].stage(writer, [payload])
 
     def end(self, owned: OwnedSession, end: ConnectionEnd) -> None:
-        """Say that the session's connection has ended, and how."""
-        if owned.presence is not None:
-            self._write(owned, owned.presence.end(end, *owned.last_received))
+        """Publish the disconnect."""
+        if owned.connection_state is not None:
+            self._write(owned, owned.connection_state.end(end, *owned.last_received))
 
     def _write(self, owned: OwnedSession, payload: bytes) -> None:
         for partition, writer in owned.orders.items():
             self._clients[partition].stage(writer, [payload])
 
-    def _say_that_we_run(self, partitions: Iterable[str]) -> None:
+    def _start_heartbeats(self, partitions: Iterable[str]) -> None:
         for partition in partitions:
-            if partition not in self._renewing:
-                self._renewing[partition] = asyncio.get_running_loop().create_task(self._renew(partition))
+            if partition not in self._heartbeat_tasks:
+                self._heartbeat_tasks[partition] = asyncio.get_running_loop().create_task(
+                    self._send_heartbeats(partition)
+                )
 
-    async def _renew(self, partition: str) -> None:
-        """To each partition by itself: while one has no sequencer, the others must not take this gateway for dead."""
-        client, payload = self._clients[partition], encode(gateway_alive(self._life))
+    async def _send_heartbeats(self, partition: str) -> None:
+        """Send heartbeats to one partition. Each has its own task, so one sequencer outage cannot block the others."""
+        client, payload = self._clients[partition], encode(gateway_alive(self._instance_id))
         writer = client.writer(partition, gateway_stream(self._gateway), None, from_end=True)
         while True:
             await client.opened(writer)
             client.stage(writer, [payload])
-            await asyncio.sleep(_RENEWAL_S)
+            await asyncio.sleep(_HEARTBEAT_INTERVAL_S)
 
     def close(self) -> None:
-        """Say nothing any more."""
-        for renewing in self._renewing.values():
-            renewing.cancel()
+        """Stop sending gateway heartbeats."""
+        for task in self._heartbeat_tasks.values():
+            task.cancel()

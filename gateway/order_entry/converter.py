@@ -1,8 +1,8 @@
-"""Orders and requests on them (D, F, G and H) into records of a session's order streams. Pure.
+"""Converts orders and order requests (D, F, G and H) to records for a session's order streams. Sans-I/O.
 
-The gateway routes and converts, and never answers an order itself: what it cannot route or convert goes as a record to
-a symbol partition, whose matcher rejects it (architecture, rejections). Only a message that breaks FIX 4.4 is answered by
-the session, with Reject(3). Text travels byte for byte, one character a byte (Latin-1).
+The gateway never answers an order itself. A request that cannot be routed or converted is still sequenced, and a
+matcher rejects it (architecture, rejections). The session sends a Reject(3) only for a violation of FIX 4.4. Text is
+decoded as Latin-1, which preserves every byte.
 """
 
 import re
@@ -27,8 +27,8 @@ from exchange.records.trading.order_entry import (
     invalid_replace,
     mass_cancel,
     mass_status_request,
+    poss_dup_request,
     replace_order,
-    sent_again,
     status_request,
 )
 from exchange.records.trading.reference_data import Units
@@ -41,10 +41,10 @@ from gateway.fix.codec.fields import (
     OffUnitError,
     parse_timestamp,
     parse_units,
-    whole_number,
+    parse_unsigned,
 )
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.order_tags import ZERO, term_not_offered
+from gateway.fix.codec.order_tags import ZERO, describe_unsupported_field
 from gateway.fix.codec.routing import ROUTING_TAGS
 from gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
@@ -61,10 +61,10 @@ from gateway.fix.reject_reasons import SessionRejectReason
 APPLICATION_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
 )
-"""What an order-entry session takes that is about one order."""
+"""The message types that concern a single order."""
 
 MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
-"""What an order-entry session takes that is about many orders."""
+"""The message types that concern multiple orders."""
 
 _SIDES = {b"%d" % side: int(side) for side in Side}
 # Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
@@ -72,18 +72,18 @@ _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _ORDER_TYPES = {b"%d" % order_type: int(order_type) for order_type in OrderType}
 _TIMES_IN_FORCE = {b"%d" % time_in_force: int(time_in_force) for time_in_force in TimeInForce}
 _LIMIT = int(OrderType.LIMIT)
-# What is replaced rests: rejected here, another type or time comes before a fault of the price (docs/members/rules.md).
+# Only resting orders can be replaced. Checking this here gives it precedence over price errors (docs/members/rules.md).
 _RESTING_ORDER_TYPES = {b"%d" % _LIMIT: _LIMIT}
 _RESTING_TIMES_IN_FORCE = {b"%d" % time: int(time) for time in (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)}
 _NEW_ORDER = int(Kind.NEW_ORDER)
 _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
-_NUMBERS_KEPT = 16_384
+_MAX_CACHED_VALUES = 16_384
 
 
 @dataclass(frozen=True, slots=True)
 class SessionReject:
-    """The message breaks FIX 4.4: to be answered with Reject(3). `tag` is RefTagID(371); `detail` may be empty."""
+    """A FIX 4.4 violation, to be answered with Reject(3). `tag` is RefTagID(371); `detail` may be empty."""
 
     reject_reason: SessionRejectReason
     tag: bytes
@@ -91,15 +91,15 @@ class SessionReject:
 
 
 class ReferenceView(Protocol):
-    """What is known of one symbol partition's instruments. Entries are added and never changed."""
+    """The instruments of one symbol partition. Entries are added but never changed."""
 
     @property
     def instruments(self) -> Mapping[str, Units]:
-        """Symbol to units."""
+        """Tick and lot sizes by symbol."""
 
 
 class _Listing(NamedTuple):
-    """Where a symbol trades, its units, and the numbers of price and quantity texts that were read before."""
+    """A symbol's partition and units, with caches of parsed prices and quantities."""
 
     partition: str
     symbol: str
@@ -111,7 +111,7 @@ class _Listing(NamedTuple):
 
 
 class _NumberRejections(NamedTuple):
-    """What is said of a price or a quantity that cannot be converted."""
+    """The reject reasons for an invalid price or quantity."""
 
     missing: RejectReason
     malformed: RejectReason
@@ -134,8 +134,8 @@ _SCOPES = {
 _REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790")
 
 
-class _InvalidError(Exception):
-    """Leaves this file as a record."""
+class _InvalidRequestError(Exception):
+    """An invalid request. This module catches it and produces a record for the matcher to reject."""
 
     def __init__(self, reject_reason: RejectReason, value: bytes = b"", explanation: bytes = b"") -> None:
         super().__init__(reject_reason.name)
@@ -144,9 +144,9 @@ class _InvalidError(Exception):
 
 
 class OrderEntry:
-    """Routes orders by symbol, and requests by the OrderID that they name, if any.
+    """Converts requests to records, and routes them by OrderID if present, otherwise by symbol.
 
-    `references` maps each symbol partition to what is known of it, growing while we run.
+    `references` maps each symbol partition to its reference data, and may grow at run time.
     """
 
     def __init__(
@@ -157,57 +157,56 @@ class OrderEntry:
         self._listings: dict[bytes, _Listing] = {}
 
     def convert(
-        self, home_partition: str, message: ApplicationMessage, not_offered: bytes | None = None
+        self, home_partition: str, message: ApplicationMessage, unsupported: bytes | None = None
     ) -> tuple[str, bytes] | SessionReject:
-        """(symbol partition, record payload) of one of APPLICATION_TYPES, or the Reject(3) it deserves.
+        """Convert one of APPLICATION_TYPES to (symbol partition, payload), or to a session reject.
 
-        The session has checked that the required tags are there and that TransactTime(60) is one. An order or a
-        replacement with a term that is `not_offered` is rejected. Raises ValueError for another MsgType: the session has
-        none.
+        The session has already validated the required tags and TransactTime(60). If `unsupported` describes an
+        unsupported field, an order or replace is rejected. Raises ValueError for any other MsgType.
         """
         msg_type = message.msg_type
         if msg_type == NEW_ORDER_SINGLE:
-            return self._new_order(home_partition, message, not_offered)
+            return self._new_order(home_partition, message, unsupported)
         if msg_type not in APPLICATION_TYPES:
-            raise ValueError(f"MsgType {msg_type!r} is no order entry")
-        reject = self._fault_of_request(msg_type, message.fields)
+            raise ValueError(f"MsgType {msg_type!r} is not an order entry message")
+        reject = self._validate_request(msg_type, message.fields)
         if reject is not None:
             return reject
         if msg_type == ORDER_CANCEL_REQUEST:
             return self._cancel(home_partition, message)
         if msg_type == ORDER_CANCEL_REPLACE_REQUEST:
-            return self._replace(home_partition, message, not_offered)
+            return self._replace(home_partition, message, unsupported)
         return self._status(home_partition, message)
 
-    def convert_unusual(
+    def convert_slow_path(
         self, home_partition: str, order: SlowPathRequest, stale_after_s: int, reject_reason: RejectReason | None = None
     ) -> tuple[str, bytes] | SessionReject:
-        """As `convert`, of an order or a replacement that was sent before, or has terms that are not offered.
+        """Convert an order or replace that is a possible duplicate or has unsupported fields. See `convert`.
 
-        `stale_after_s` is the age in seconds above which the matcher rejects what comes again; 0: none. The session has
-        checked that this has an OrigSendingTime(122). With a `reject_reason` the gateway does not let it through, as in
-        `reject`: the matcher still has to know that it may have come before, and then tells what became of it.
+        The matcher rejects a resend older than `stale_after_s` seconds; 0 disables this. The session has checked that a
+        resend has OrigSendingTime(122). A `reject_reason` works as in `reject`, but the record is still flagged as a
+        possible duplicate, so that the matcher can report the status of the original.
         """
         fields = order.fields
-        is_again = fields.get(b"43") == b"Y"
-        first_sent = parse_timestamp(fields[b"122"]) if is_again else None
+        is_poss_dup = fields.get(b"43") == b"Y"
+        orig_sending_time = parse_timestamp(fields[b"122"]) if is_poss_dup else None
         if reject_reason is None:
-            routed = self.convert(home_partition, order, term_not_offered(order.msg_type, fields))
+            routed = self.convert(home_partition, order, describe_unsupported_field(order.msg_type, fields))
         else:
             routed = self.reject(home_partition, order, reject_reason)
-        may_be_known = order.msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
-        if isinstance(routed, SessionReject) or not (is_again or may_be_known):
+        poss_resend = order.msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
+        if isinstance(routed, SessionReject) or not (is_poss_dup or poss_resend):
             return routed
         partition, payload = routed
         account = fields.get(b"1")
         return partition, encode(
-            sent_again(
+            poss_dup_request(
                 None if account is None else account.decode("latin-1"),
                 fields[b"55"].decode("latin-1"),
-                first_sent,
+                orig_sending_time,
                 parse_timestamp(fields[b"52"]),
                 stale_after_s * NANOSECONDS_PER_SECOND,
-                may_be_known,
+                poss_resend,
                 decode(payload),
             )
         )
@@ -215,21 +214,21 @@ class OrderEntry:
     def reject(
         self, home_partition: str, message: ApplicationMessage, reject_reason: RejectReason, detail: str = ""
     ) -> tuple[str, bytes] | SessionReject:
-        """A NewOrderSingle(D) or a replacement (G) that the gateway does not let through, for the matcher to reject.
+        """Convert a NewOrderSingle(D) or replace (G) that failed admission to a record for the matcher to reject.
 
-        `reject_reason` is one of REJECTED_AT_THE_GATE. The record goes where the message itself would have gone: there a
-        resend of it, which might be let through, is found to be sequenced already (architecture, sessions).
-        Raises ValueError for another MsgType: nothing else is held up.
+        `reject_reason` is one of ADMISSION_REJECTS. The record goes to the message's normal partition, so that a
+        resend, which might pass admission, is recognized as already sequenced (architecture, sessions). Raises
+        ValueError for any other MsgType.
         """
         routed = self.convert(home_partition, message)
         if isinstance(routed, SessionReject):
             return routed
         partition, _ = routed
         if message.msg_type == ORDER_CANCEL_REPLACE_REQUEST:
-            return _rejected_by(partition, invalid_replace, message, reject_reason, detail)
+            return _rejected_request(partition, invalid_replace, message, reject_reason, detail)
         if message.msg_type == NEW_ORDER_SINGLE:
             return partition, _rejected_order(message, reject_reason, detail)
-        raise ValueError(f"MsgType {message.msg_type!r} is not rejected at the gate")
+        raise ValueError(f"MsgType {message.msg_type!r} is not subject to admission rejects")
 
     def convert_mass_request(
         self,
@@ -238,14 +237,14 @@ class OrderEntry:
         whole_participant: bool = False,
         reject_reason: RejectReason | None = None,
     ) -> tuple[tuple[str, ...], bytes] | SessionReject:
-        """(symbol partitions, the payload that each of them is to get) of one of MASS_REQUEST_TYPES, or its Reject(3).
+        """Convert one of MASS_REQUEST_TYPES to (symbol partitions, payload), or to a session reject.
 
-        `whole_participant` is the session's entitlement to speak for all of its participant's sessions. With `reject_reason`,
-        one of REJECTED_AT_THE_GATE, every partition rejects it that would have answered, for the reason that `reject`
-        gives; what cannot be routed is rejected by the home partition.
+        `whole_participant` entitles the session to act on all sessions of its participant. With a `reject_reason`, one
+        of ADMISSION_REJECTS, every target partition rejects the request; see `reject` for why. The home partition
+        rejects a request that cannot be routed.
         """
-        msg_seq_num, msg_type, fields, session_epoch = message
-        reject = self._fault_of_mass_request(msg_type, fields)
+        msg_seq_num, msg_type, fields, sequence_index = message
+        reject = self._validate_mass_request(msg_type, fields)
         if reject is not None:
             return reject
         cancels = msg_type == ORDER_MASS_CANCEL_REQUEST
@@ -255,18 +254,18 @@ class OrderEntry:
         targets, detail = tuple(self._references), ""
         try:
             if scope not in tuple(MassScope):
-                raise _InvalidError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
+                raise _InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
                 targets = ((self._listings.get(fields[b"55"]) or self._find(fields[b"55"])).partition,)
             _check_side(fields)
-            if not_offered := term_not_offered(msg_type, fields):
-                raise _InvalidError(RejectReason.UNSUPPORTED_TERM, explanation=not_offered)
-        except _InvalidError as error:
+            if unsupported := describe_unsupported_field(msg_type, fields):
+                raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
+        except _InvalidRequestError as error:
             targets = (home_partition,)
             if reject_reason is None:
                 reject_reason, detail = error.reject_reason, error.detail
         request = (mass_cancel if cancels else mass_status_request)(
-            session_epoch,
+            sequence_index,
             msg_seq_num,
             fields[b"11" if cancels else b"584"].decode("latin-1"),
             scope,
@@ -279,7 +278,7 @@ class OrderEntry:
         )
         return targets, encode(request)
 
-    def _fault_of_mass_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
+    def _validate_mass_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         tag, scopes = _SCOPES[msg_type]
         if fields[tag] not in scopes:
             return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, "1 or 7")
@@ -293,9 +292,9 @@ class OrderEntry:
         return None
 
     def _new_order(
-        self, home_partition: str, message: ApplicationMessage, not_offered: bytes | None
+        self, home_partition: str, message: ApplicationMessage, unsupported: bytes | None
     ) -> tuple[str, bytes] | SessionReject:
-        msg_seq_num, _, fields, session_epoch = message
+        msg_seq_num, _, fields, sequence_index = message
         cl_ord_id = fields[b"11"]
         account = fields.get(b"1")
         symbol = fields[b"55"]
@@ -309,51 +308,51 @@ class OrderEntry:
         account_text = None if account is None else account.decode("latin-1")
         try:
             listing = self._listings.get(symbol) or self._find(symbol)
-            # The usual case, a limit order whose numbers were read before, in as few steps as it takes.
+            # Fast path: a limit order whose price and quantity are cached.
             order_type = _ORDER_TYPES.get(fields[b"40"])
             time_in_force = _TIMES_IN_FORCE.get(fields.get(b"59", b"0"))
             quantity = listing.lots.get(fields.get(b"38", b""))
             price = listing.ticks.get(fields.get(b"44", b""))
             is_uncached = side is None or time_in_force is None or quantity is None or price is None
-            if order_type != _LIMIT or is_uncached or not_offered or (listing.base_currency and b"15" in fields):
-                order_type, time_in_force, quantity, price = _terms(
-                    fields, listing, _ORDER_TYPES, _TIMES_IN_FORCE, not_offered
+            if order_type != _LIMIT or is_uncached or unsupported or (listing.base_currency and b"15" in fields):
+                order_type, time_in_force, quantity, price = _parse_attributes(
+                    fields, listing, _ORDER_TYPES, _TIMES_IN_FORCE, unsupported
                 )
-        except _InvalidError as error:
+        except _InvalidRequestError as error:
             return home_partition, _rejected_order(message, error.reject_reason, error.detail)
         # The order of the fields is that of NewOrder.
         order = (
-            _NEW_ORDER, session_epoch, msg_seq_num, cl_ord_id_text, account_text, listing.symbol, side, order_type,
+            _NEW_ORDER, sequence_index, msg_seq_num, cl_ord_id_text, account_text, listing.symbol, side, order_type,
             time_in_force, quantity, price,
         )  # fmt: skip
         return listing.partition, encode(order)
 
-    def _fault_of_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
-        """What is wrong with a request on an order, whatever order it names."""
+    def _validate_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
+        """Validate the fields of a cancel, replace or status request that do not depend on the order."""
         if fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
         if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in _REQUEST_IDENTIFIERS):
             return self._too_long(fields, _REQUEST_IDENTIFIERS)
-        # FIX 4.4 requires OrigClOrdID, but an OrderID says all that it could.
+        # FIX 4.4 requires OrigClOrdID, but an OrderID is enough to identify the order.
         if msg_type != ORDER_STATUS_REQUEST and b"41" not in fields and b"37" not in fields:
             return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
         return None
 
     def _cancel(self, home_partition: str, message: ApplicationMessage) -> tuple[str, bytes]:
-        msg_seq_num, _, fields, session_epoch = message
+        msg_seq_num, _, fields, sequence_index = message
         symbol = fields[b"55"]
         partition = home_partition
         try:
             listing = self._listings.get(symbol) or self._find(symbol)
             partition = listing.partition
             _check_side(fields)
-        except _InvalidError as error:
+        except _InvalidRequestError as error:
             partition = self._partition_of(fields, partition)
-            return _rejected_by(partition, invalid_cancel, message, error.reject_reason, error.detail)
+            return _rejected_request(partition, invalid_cancel, message, error.reject_reason, error.detail)
         partition = self._partition_of(fields, listing.partition)
         return partition, encode(
             cancel_order(
-                session_epoch,
+                sequence_index,
                 msg_seq_num,
                 fields[b"11"].decode("latin-1"),
                 fields.get(b"41", b"").decode("latin-1"),
@@ -364,23 +363,23 @@ class OrderEntry:
         )
 
     def _replace(
-        self, home_partition: str, message: ApplicationMessage, not_offered: bytes | None
+        self, home_partition: str, message: ApplicationMessage, unsupported: bytes | None
     ) -> tuple[str, bytes]:
-        msg_seq_num, _, fields, session_epoch = message
+        msg_seq_num, _, fields, sequence_index = message
         symbol = fields[b"55"]
         partition = self._partition_of(fields, home_partition)
         try:
             listing = self._listings.get(symbol) or self._find(symbol)
             partition = self._partition_of(fields, listing.partition)
-            order_type, time_in_force, quantity, price = _terms(
-                fields, listing, _RESTING_ORDER_TYPES, _RESTING_TIMES_IN_FORCE, not_offered, is_replace=True
+            order_type, time_in_force, quantity, price = _parse_attributes(
+                fields, listing, _RESTING_ORDER_TYPES, _RESTING_TIMES_IN_FORCE, unsupported, is_replace=True
             )
-        except _InvalidError as error:
-            return _rejected_by(partition, invalid_replace, message, error.reject_reason, error.detail)
+        except _InvalidRequestError as error:
+            return _rejected_request(partition, invalid_replace, message, error.reject_reason, error.detail)
         account = fields.get(b"1")
         return partition, encode(
             replace_order(
-                session_epoch,
+                sequence_index,
                 msg_seq_num,
                 fields[b"11"].decode("latin-1"),
                 fields.get(b"41", b"").decode("latin-1"),
@@ -396,16 +395,16 @@ class OrderEntry:
         )
 
     def _status(self, home_partition: str, message: ApplicationMessage) -> tuple[str, bytes]:
-        msg_seq_num, _, fields, session_epoch = message
+        msg_seq_num, _, fields, sequence_index = message
         symbol, request_id = fields[b"55"], fields.get(b"790")
         try:
             partition = (self._listings.get(symbol) or self._find(symbol)).partition
-        except _InvalidError:
+        except _InvalidRequestError:
             partition = home_partition
         partition = self._partition_of(fields, partition)
         return partition, encode(
             status_request(
-                session_epoch,
+                sequence_index,
                 msg_seq_num,
                 None if request_id is None else request_id.decode("latin-1"),
                 fields[b"11"].decode("latin-1"),
@@ -416,15 +415,15 @@ class OrderEntry:
         )
 
     def _partition_of(self, fields: Fields, otherwise: str) -> str:
-        """The symbol partition that a request's OrderID names, if any: only there the order's true state is known."""
+        """Return the partition named in the request's OrderID, which holds the order's state, or `otherwise`."""
         order_id = fields.get(b"37")
         if order_id is None:
             return otherwise
         named = order_id.rpartition(b"-")[0].decode("latin-1")
         return named if named in self._references else otherwise
 
-    def fault_of_route(self, fields: Fields) -> SessionReject | None:
-        """What is wrong with whom a message names beside its session: an order keeps them as long as it lives."""
+    def validate_routing(self, fields: Fields) -> SessionReject | None:
+        """Check the length of the routing fields, which are stored for the life of the order."""
         if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in ROUTING_TAGS):
             return self._too_long(fields, sorted(ROUTING_TAGS))
         return None
@@ -434,7 +433,7 @@ class OrderEntry:
         return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {self._identifier_bytes} bytes")
 
     def _find(self, symbol: bytes) -> _Listing:
-        """Where a symbol trades. Only known symbols are remembered, so that strange ones cost no memory."""
+        """Look up a symbol's listing. Only known symbols are cached, so unknown ones use no memory."""
         text = symbol.decode("latin-1")
         for partition, reference in self._references.items():
             units = reference.instruments.get(text)
@@ -445,16 +444,16 @@ class OrderEntry:
         upper = symbol.upper()
         if any(upper.decode("latin-1") in reference.instruments for reference in self._references.values()):
             symbol = b"%b; %b is one" % (symbol, upper)
-        raise _InvalidError(RejectReason.UNKNOWN_SYMBOL, symbol)
+        raise _InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
 def _rejected_order(message: ApplicationMessage, reject_reason: RejectReason, detail: str) -> bytes:
-    """A NewOrderSingle(D) for a matcher to reject."""
-    msg_seq_num, _, fields, session_epoch = message
+    """Encode a NewOrderSingle(D) for a matcher to reject."""
+    msg_seq_num, _, fields, sequence_index = message
     account = fields.get(b"1")
     return encode(
         invalid_order(
-            session_epoch,
+            sequence_index,
             msg_seq_num,
             fields[b"11"].decode("latin-1"),
             None if account is None else account.decode("latin-1"),
@@ -466,18 +465,18 @@ def _rejected_order(message: ApplicationMessage, reject_reason: RejectReason, de
     )
 
 
-def _rejected_by(
+def _rejected_request(
     partition: str,
     invalid: Callable[..., InvalidRequest],
     message: ApplicationMessage,
     reject_reason: RejectReason,
     detail: str,
 ) -> tuple[str, bytes]:
-    """A cancel or a replacement for the matcher of `partition` to reject."""
-    msg_seq_num, _, fields, session_epoch = message
+    """Encode a cancel or replace for the matcher of `partition` to reject."""
+    msg_seq_num, _, fields, sequence_index = message
     return partition, encode(
         invalid(
-            session_epoch,
+            sequence_index,
             msg_seq_num,
             fields[b"11"].decode("latin-1"),
             fields.get(b"41", b"").decode("latin-1"),
@@ -490,42 +489,42 @@ def _rejected_by(
     )
 
 
-def _terms(
+def _parse_attributes(
     fields: Fields,
     listing: _Listing,
     order_types: Mapping[bytes, int],
     times_in_force: Mapping[bytes, int],
-    not_offered: bytes | None,
+    unsupported: bytes | None,
     is_replace: bool = False,
 ) -> tuple[int, int, int | None, int | None]:
-    """(order type, time in force, lots, ticks or None). Rejections come in the order of `RejectReason`'s members.
+    """Return (order type, time in force, lots, ticks or None). Checks run in the order of `RejectReason`.
 
     A replace request may omit Price(44) and OrderQty(38). An omitted value is returned as None.
     """
     _check_side(fields)
     order_type = order_types.get(fields[b"40"])
     if order_type is None:
-        raise _InvalidError(RejectReason.UNSUPPORTED_ORDER_TYPE, fields[b"40"], _list_allowed(order_types))
+        raise _InvalidRequestError(RejectReason.UNSUPPORTED_ORDER_TYPE, fields[b"40"], _list_allowed(order_types))
     # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
     time_in_force = times_in_force.get(fields.get(b"59", b"0"))
     if time_in_force is None:
-        raise _InvalidError(RejectReason.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"], _list_allowed(times_in_force))
-    not_offered = not_offered or _find_conflict(fields, listing, order_type)
-    if not_offered is not None:
-        raise _InvalidError(RejectReason.UNSUPPORTED_TERM, explanation=not_offered)
+        raise _InvalidRequestError(RejectReason.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"], _list_allowed(times_in_force))
+    unsupported = unsupported or _find_conflict(fields, listing, order_type)
+    if unsupported is not None:
+        raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
     mantissa, decimals, lot_mantissa, lot_decimals = listing.units
     price = quantity = None
     if order_type == _LIMIT and (b"44" in fields or not is_replace):
-        price = _units_of(fields.get(b"44"), mantissa, decimals, listing.ticks, _PRICE_REJECTIONS)
+        price = _to_units(fields.get(b"44"), mantissa, decimals, listing.ticks, _PRICE_REJECTIONS)
     if b"38" in fields or not is_replace:
-        quantity = _units_of(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REJECTIONS)
+        quantity = _to_units(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REJECTIONS)
     return order_type, time_in_force, quantity, price
 
 
 def _check_side(fields: Fields) -> None:
     side = fields.get(b"54")
     if side is not None and side not in _SIDES:
-        raise _InvalidError(RejectReason.UNSUPPORTED_SIDE, side, _list_allowed(_SIDES))
+        raise _InvalidRequestError(RejectReason.UNSUPPORTED_SIDE, side, _list_allowed(_SIDES))
 
 
 def _list_allowed(values: Mapping[bytes, int]) -> bytes:
@@ -543,40 +542,40 @@ def _find_conflict(fields: Fields, listing: _Listing, order_type: int) -> bytes 
     return None
 
 
-def _units_of(
+def _to_units(
     text: bytes | None, mantissa: int, decimals: int, known: dict[bytes, int], rejections: _NumberRejections
 ) -> int:
-    """A positive decimal text as a number of units; `known` holds what texts read before meant."""
+    """Convert a positive decimal to ticks or lots, using the cache `known`."""
     if text is None:
-        raise _InvalidError(rejections.missing)
+        raise _InvalidRequestError(rejections.missing)
     number = known.get(text)
     if number is not None:
         return number
     try:
         number = parse_units(text, mantissa, decimals)
     except NotANumberError:
-        raise _InvalidError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
+        raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
     except OffUnitError:
         unit_size = b"%b size %b" % (rejections.unit, decimal_text(mantissa, decimals))
-        raise _InvalidError(rejections.off_unit, text, unit_size) from None
+        raise _InvalidRequestError(rejections.off_unit, text, unit_size) from None
     if not number:
-        raise _InvalidError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
-    return _keep(known, text, number)
+        raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
+    return _cache_value(known, text, number)
 
 
-def _keep(numbers: dict[bytes, int], text: bytes, number: int) -> int:
-    """Remember what a sound text means, in a cache that is emptied when it is full."""
-    if len(numbers) >= _NUMBERS_KEPT:
+def _cache_value(numbers: dict[bytes, int], text: bytes, number: int) -> int:
+    """Cache and return a parsed value. The cache is cleared when it is full."""
+    if len(numbers) >= _MAX_CACHED_VALUES:
         numbers.clear()
     numbers[text] = number
     return number
 
 
 def order_position(order_id: bytes | None, symbol_partition: str) -> int | None:
-    """The position in an OrderID(37) `<symbol partition>-<position>`: None when absent, NO_ORDER for any other text."""
+    """Parse the position from OrderID(37), `<symbol partition>-<position>`: None if absent, NO_ORDER if invalid."""
     if order_id is None:
         return None
     partition, _, position = order_id.rpartition(b"-")
     if partition.decode("latin-1") != symbol_partition or (position.startswith(b"0") and position != b"0"):
         return NO_ORDER
-    return whole_number(position, DECIMAL_DIGITS)
+    return parse_unsigned(position, DECIMAL_DIGITS)

@@ -1,4 +1,4 @@
-"""Records of a user partition, read back for one session: a stretch of each stream at a time."""
+"""Reads past records of a user partition for one session, one range per stream at a time."""
 
 import asyncio
 from typing import Protocol
@@ -7,45 +7,45 @@ from exchange.records.positions import StreamPosition
 from exchange.streams.local.client import StreamClient
 from exchange.streams.local.protocol.block_reader import ReadGapError
 
-_NOTHING: tuple[StreamPosition, list[bytes]] = (StreamPosition(0), [])
+_EMPTY_RANGE: tuple[StreamPosition, list[bytes]] = (StreamPosition(0), [])
 
 
-class ReadPartition(Protocol):
-    """A partition that is being read all along."""
+class SubscribedPartition(Protocol):
+    """A partition with a live subscription."""
 
     partition: str
 
-    def next_move(self) -> asyncio.Future[None]:
-        """Done when the partition has been subscribed to again or has brought another block."""
+    def next_update(self) -> asyncio.Future[None]:
+        """Return a future for the next block or resubscription."""
 
 
-class ReadBack:
-    """The stretch read last is kept for each stream: records are asked for in order, a few streams in turns."""
+class HistoryReader:
+    """Caches the last range read from each stream, because callers read several streams sequentially in turn."""
 
-    def __init__(self, client: StreamClient, read: ReadPartition) -> None:
+    def __init__(self, client: StreamClient, read: SubscribedPartition) -> None:
         self._client = client
         self._read = read
-        self._stretches: dict[str, tuple[StreamPosition, list[bytes]]] = {}
+        self._ranges: dict[str, tuple[StreamPosition, list[bytes]]] = {}
 
-    def held(self, stream: str, position: StreamPosition) -> bytes | None:
-        """The payload at a position of a stretch that is kept, else None."""
-        start, payloads = self._stretches.get(stream, _NOTHING)
+    def cached(self, stream: str, position: StreamPosition) -> bytes | None:
+        """Return the cached payload at a position, or None."""
+        start, payloads = self._ranges.get(stream, _EMPTY_RANGE)
         return payloads[position - start] if start <= position < start + len(payloads) else None
 
     async def records(self, stream: str, first: StreamPosition, count: int) -> list[bytes]:
-        """Up to `count` payloads from `first` on, at least one."""
-        if self.held(stream, first) is None:
-            self._stretches[stream] = first, await self._stretch_from(stream, first)
-        start, payloads = self._stretches[stream]
+        """Return between 1 and `count` payloads, starting at `first`."""
+        if self.cached(stream, first) is None:
+            self._ranges[stream] = first, await self._read_range(stream, first)
+        start, payloads = self._ranges[stream]
         return payloads[first - start : first - start + count]
 
-    async def _stretch_from(self, stream: str, first: StreamPosition) -> list[bytes]:
-        """Outlives a sequencer: waits for the next one, and for records that a new epoch has not brought back yet.
+    async def _read_range(self, stream: str, first: StreamPosition) -> list[bytes]:
+        """Read a range, waiting for the sequencer to restart or for a new epoch to restore the records.
 
         A report that was sent before is never gap-filled (architecture, sessions).
         """
         while True:
-            moved = self._read.next_move()
+            updated = self._read.next_update()
             try:
                 runs, _ = await self._client.read_stream(self._read.partition, stream, first)
             except ConnectionError:
@@ -54,4 +54,4 @@ class ReadBack:
                 if runs[0][0] != first:
                     raise ReadGapError(f"{self._read.partition} {stream}: {runs[0][0]} read at {first}")
                 return [payload for _, payloads in runs for payload in payloads]
-            await asyncio.wait((moved,))
+            await asyncio.wait((updated,))

@@ -1,4 +1,4 @@
-"""How far committers have come in symbol partitions, for sessions that wait for more than the venue settles at."""
+"""Tracks commit levels of symbol partitions, for sessions that require more than the venue's settle level."""
 
 from collections.abc import Mapping
 
@@ -8,7 +8,7 @@ from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 
 
 class PartitionLevel:
-    """Follows one level of one partition, and reads nothing of it. `end` is an end, 0 until it is known."""
+    """Tracks one level of one partition without reading its records. `end` is 0 until it is known."""
 
     def __init__(self, partition: str, level: int, client: StreamClient) -> None:
         self.level = level
@@ -17,30 +17,30 @@ class PartitionLevel:
         self.end = 0
         client.subscribe(self)
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Levels never go back, so nothing changes."""
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Do nothing: a level never moves backwards."""
 
-    def cut(self, cut: Position) -> None:
-        """Nothing was read that could be lost."""
+    def on_truncated(self, cut: Position) -> None:
+        """Restart at the live edge. No records were read, so none are lost."""
         self.block_reader = BlockReader(self.block_reader.partition, None)
 
-    def received(self, run: ReadRun) -> None:
-        """Only the records that bind streams come along."""
+    def on_records(self, run: ReadRun) -> None:
+        """Ignore the records, which are only stream bindings."""
 
-    def level_passed(self, end: End) -> None:
-        """So far records are held by `level` committers."""
+    def on_level(self, end: End) -> None:
+        """Record that `level` committers hold the partition up to `end`."""
         self.end = max(self.end, end)
 
 
 class Levels:
-    """Those that sessions of this gateway wait for."""
+    """The partition levels that this gateway's sessions wait for."""
 
     def __init__(self, clients: Mapping[str, StreamClient]) -> None:
         self._clients = clients
         self._followed: dict[tuple[str, int], PartitionLevel] = {}
 
     def end(self, partition: str, level: int) -> int:
-        """How far a partition is held by `level` committers; 0 at first: it is known some time after it was asked."""
+        """Return the end held by `level` committers. The first call subscribes, so the result is initially 0."""
         followed = self._followed.get((partition, level))
         if followed is None:
             followed = self._followed[partition, level] = PartitionLevel(partition, level, self._clients[partition])

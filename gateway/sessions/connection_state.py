@@ -1,8 +1,9 @@
-"""What a gateway writes about its sessions' connections, and what it concludes from the answers. Pure.
+"""Builds a session's connect and disconnect records, and reconciles the matchers' responses. Sans-I/O.
 
-Matchers cancel on disconnect, each by its own sequence (exchange.symbol_partition.matching.connection_tracker). So one may have canceled
-for a presence that another holds for void, because the new logon came there first. Whoever owns the session finds that
-out before it answers the Logon, and has the others follow: canceled for in every partition, or in none.
+Each matcher decides cancel on disconnect from its own partition
+(exchange.symbol_partition.matching.connection_tracker). One may cancel while another sees the next logon in time and
+does not. The session's owner detects this before it answers the Logon and completes the cancel, so that a disconnect
+takes effect in every partition or in none.
 """
 
 from collections.abc import Iterable
@@ -23,21 +24,22 @@ class ConnectionEnd(Enum):
     """How a connection ended."""
 
     LOST = "lost"
-    """The socket broke, the peer was silent, or the gateway cut it off: too slow, or too many orders."""
+    """The socket failed, the peer timed out, or the gateway disconnected it as too slow or for sending too many orders.
+    """
     LOGOUT = "logout"
-    """The member said Logout."""
+    """The member sent a Logout."""
     RESET = "reset"
-    """A scheduled reset, or one by the operator."""
+    """A sequence reset, scheduled or commanded by the operator."""
     STOP = "stop"
-    """The venue or the gateway stops as planned."""
+    """A planned shutdown of the venue or the gateway."""
 
 
 @dataclass(frozen=True, slots=True)
-class DisconnectTerms:
-    """What is agreed with a session for its disconnects.
+class DisconnectSettings:
+    """A session's cancel on disconnect settings.
 
-    `cancels` turns cancel on disconnect on, `grace_ticks` after it; `good_till_cancel` includes such orders; `always`
-    has every end of a connection count as a disconnect, a Logout too.
+    `cancels` enables it, `grace_ticks` clock ticks after the disconnect. `good_till_cancel` includes GTC orders.
+    `always` treats every end of a connection as a disconnect, including a Logout.
     """
 
     cancels: bool = False
@@ -45,92 +47,95 @@ class DisconnectTerms:
     good_till_cancel: bool = False
     always: bool = False
 
-    def at_logon(self, fields: Fields) -> "DisconnectTerms":
-        """The terms of this connection: CancelOnDisconnect(8013) in the Logon turns them on or off."""
+    def at_logon(self, fields: Fields) -> "DisconnectSettings":
+        """Return the settings for one connection. CancelOnDisconnect(8013) in the Logon overrides `cancels`."""
         return replace(self, cancels=fields[b"8013"] == b"Y") if b"8013" in fields else self
 
 
 class SessionConnectionState:
-    """One presence of a session at this gateway, in all `partitions`. Payloads go to the session's order streams.
+    """The state of one connection across `partitions`. Payloads are for the session's order streams.
 
-    `fencing_token` is the session journal's; the session epoch and `last_number` are those of the last client message.
+    `fencing_token` is that of the session journal. The sequence index and `last_number` identify the last client
+    message.
     """
 
-    def __init__(self, partitions: Iterable[str], terms: DisconnectTerms, fencing_token: int) -> None:
-        self._terms = terms
+    def __init__(self, partitions: Iterable[str], settings: DisconnectSettings, fencing_token: int) -> None:
+        self._settings = settings
         self._fencing_token = fencing_token
-        self._told: dict[str, ConnectionStateReported | None] = dict.fromkeys(partitions)
+        self._reports: dict[str, ConnectionStateReported | None] = dict.fromkeys(partitions)
         self._completed: dict[str, int] = {}
 
-    def begin(self, gateway: str, life: int, session_epoch: int, last_number: int) -> bytes:
-        """What every partition gets before the Logon is answered."""
-        terms = self._terms
+    def begin(self, gateway: str, instance_id: int, sequence_index: int, last_number: int) -> bytes:
+        """Return the connect record, which goes to every partition before the Logon is answered."""
+        settings = self._settings
         return encode(
             session_connected(
-                session_epoch, last_number, self._fencing_token, gateway, life, terms.cancels, terms.grace_ticks,
-                terms.good_till_cancel,
+                sequence_index, last_number, self._fencing_token, gateway, instance_id, settings.cancels,
+                settings.grace_ticks, settings.good_till_cancel,
             )
         )  # fmt: skip
 
     def extend(self, symbol_partition: str) -> None:
-        """One more partition gets what `begin` gives."""
-        self._told.setdefault(symbol_partition, None)
+        """Track a new partition. The caller sends it the record from `begin`."""
+        self._reports.setdefault(symbol_partition, None)
 
-    def told(self, symbol_partition: str, fields: tuple[object, ...]) -> None:
-        """A ConnectionStateReported of this session. What was told to an earlier presence says nothing yet."""
-        told = ConnectionStateReported(*fields)  # type: ignore[arg-type]
-        if told.fencing_token >= self._fencing_token or told.canceled_for >= self._fencing_token:
-            self._told[symbol_partition] = told
+    def on_report(self, symbol_partition: str, fields: tuple[object, ...]) -> None:
+        """Handle a ConnectionStateReported for this session. Reports about earlier connections are ignored."""
+        report = ConnectionStateReported(*fields)  # type: ignore[arg-type]
+        if report.fencing_token >= self._fencing_token or report.canceled_for >= self._fencing_token:
+            self._reports[symbol_partition] = report
 
     @property
-    def silent(self) -> list[str]:
+    def unanswered(self) -> list[str]:
         """The partitions that have not answered."""
-        return [partition for partition, told in self._told.items() if told is None]
+        return [partition for partition, report in self._reports.items() if report is None]
 
     @property
     def agreed(self) -> bool:
-        """Whether all partitions have canceled for the same disconnects: the Logon may be answered."""
-        return not self.silent and not self._behind()
+        """Whether all partitions have canceled for the same disconnects, so the Logon may be answered."""
+        return not self.unanswered and not self._lagging()
 
     @property
-    def is_void(self) -> bool:
-        """Whether a partition has canceled for this very presence: it took the gateway for dead.
+    def is_canceled(self) -> bool:
+        """Whether a partition considered the gateway dead and canceled this connection's orders.
 
-        The connection is to be ended as LOST, so that the others do the same.
+        The connection must then end as LOST, so that the other partitions cancel too.
         """
         latest = self._latest()
         return latest is not None and latest.canceled_for >= self._fencing_token
 
-    def completions(self, session_epoch: int, last_number: int, waited: bool = False) -> list[tuple[str, bytes]]:
-        """(partition, payload) to write where orders still live that have been canceled elsewhere; each is given once.
+    def completions(self, sequence_index: int, last_number: int, timed_out: bool = False) -> list[tuple[str, bytes]]:
+        """Return (partition, payload), once, for each partition that must complete a cancel done elsewhere.
 
-        `waited` says that no more is waited for silent partitions. They get theirs now, before anything newer.
+        With `timed_out`, partitions that have not answered are included, so that the cancel precedes newer requests.
         """
         latest = self._latest()
         if latest is None:
             return []
-        payload = encode(disconnect_completed(session_epoch, last_number, latest.canceled_for, latest.good_till_cancel))
-        behind = [*self._behind(), *(self.silent if waited else ())]
-        due = [partition for partition in behind if self._completed.get(partition, 0) < latest.canceled_for]
+        payload = encode(
+            disconnect_completed(sequence_index, last_number, latest.canceled_for, latest.good_till_cancel)
+        )
+        lagging = [*self._lagging(), *(self.unanswered if timed_out else ())]
+        due = [partition for partition in lagging if self._completed.get(partition, 0) < latest.canceled_for]
         self._completed |= dict.fromkeys(due, latest.canceled_for)
         return [(partition, payload) for partition in due]
 
-    def end(self, end: ConnectionEnd, session_epoch: int, last_number: int) -> bytes:
-        """What every partition gets when the connection has ended."""
-        cancels = self._terms.cancels and (end is ConnectionEnd.LOST or self._terms.always)
-        return encode(session_disconnected(session_epoch, last_number, self._fencing_token, cancels))
+    def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> bytes:
+        """Return the disconnect record, which goes to every partition."""
+        cancels = self._settings.cancels and (end is ConnectionEnd.LOST or self._settings.always)
+        return encode(session_disconnected(sequence_index, last_number, self._fencing_token, cancels))
 
     def _latest(self) -> ConnectionStateReported | None:
-        """What the partition says that has canceled for the latest presence, None if none has for any."""
-        told = [told for told in self._told.values() if told is not None and told.canceled_for]
-        return max(told, key=lambda told: told.canceled_for, default=None)
+        """Return the report with the most recent cancel on disconnect, or None if no partition has canceled."""
+        report = [report for report in self._reports.values() if report is not None and report.canceled_for]
+        return max(report, key=lambda report: report.canceled_for, default=None)
 
-    def _behind(self) -> list[str]:
+    def _lagging(self) -> list[str]:
         latest = self._latest()
         if latest is None:
             return []
         return [
             partition
-            for partition, told in self._told.items()
-            if told is not None and told.canceled_for < latest.canceled_for
+            for partition, report in self._reports.items()
+            if report is not None and report.canceled_for < latest.canceled_for
         ]

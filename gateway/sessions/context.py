@@ -1,7 +1,7 @@
-"""One FIX session as this gateway serves it: its numbers and journal while it is here, and what it is owed.
+"""A gateway's state for one FIX session: sequence numbers, journal and report backlog.
 
-Reports owed to a session that is not served live are read positions in its participant's streams, not a queue: nothing
-owed sits in memory (architecture, sessions).
+The backlog is a set of read positions in the participant's streams, so pending reports use no memory (architecture,
+sessions).
 """
 
 import asyncio
@@ -26,67 +26,78 @@ from gateway.sessions.throttle import Throttle
 
 
 class Connection(Protocol):
-    """The socket of a session, as far as delivery needs it."""
+    """The operations on a session's connection that report delivery needs."""
 
-    def write_out(self) -> None:
-        """Send what the FIX session has rendered, and close if it says so."""
+    def flush(self) -> None:
+        """Send the FIX session's output, and close the connection if the session requires it."""
 
     def check_in_flight(self) -> None:
-        """Stop or go on reading the client, by how many of its orders are unanswered."""
+        """Pause or resume reading, depending on the number of unanswered requests."""
 
     def serve(self) -> None:
-        """Have what is owed sent, and then what arrives."""
+        """Start sending the backlog, followed by live reports."""
 
-    def ask_for_orders(self) -> None:
-        """Have the session's live orders listed, as is due after its Logon."""
+    def request_order_list(self) -> None:
+        """Request the list of live orders that follows a Logon."""
 
     async def drained(self) -> None:
-        """Wait until the socket takes more."""
+        """Wait until the connection can accept more output."""
 
     def probe(self) -> None:
-        """Find out whether the client is still there, if it has been silent: another connection wants the session."""
+        """Check whether an idle client is alive, because another connection wants the session."""
 
     def abort(self) -> None:
-        """End the connection with whatever is unsent."""
+        """Close the connection and discard unsent data."""
 
     def log_out(self, text: str, end: ConnectionEnd) -> None:
-        """Say Logout if the session is established, else just close; `end` is what that is to its orders."""
+        """Send a Logout if the session is established, otherwise close. `end` determines cancel on disconnect."""
 
 
-class Serving(Protocol):
-    """Whoever sends a session what arrives for it."""
+class LiveDispatcher(Protocol):
+    """Delivers live reports to sessions."""
 
     def suspend(self, session: "SessionContext") -> None:
-        """From here on the session is not served live; what comes is owed as read positions."""
+        """Stop live delivery to the session. Later reports become its backlog."""
 
 
-class _Unsettled(NamedTuple):
-    """Records staged for an order stream: their numbering, the first of their MsgSeqNums, and where they end."""
+class _UnsettledBatch(NamedTuple):
+    """A batch staged for an order stream: its sequence index, first MsgSeqNum and end position."""
 
-    session_epoch: int
+    sequence_index: int
     first_number: int
     writer: OwnedWriter
     end: int
 
 
 class OwnedSession:
-    """What a gateway has of a session from the claim to its journal on until it yields it.
+    """The state that a gateway holds from acquiring a session until releasing it.
 
-    `presence` is there for a session whose orders go when it is disconnected.
+    `connection_state` is set for sessions that use cancel on disconnect.
 
-    `sequenced` are the inbound numbers behind the journal's mark that stand in order streams already: sent again by the
-    member, they are passed over.
+    `sequenced` holds the inbound MsgSeqNums above `settled_inbound_seq_num` that are already in order streams. They are
+    skipped if the member resends them.
 
-    `acting_from` is the first of the inbound numbers that are being acted on, None while none is. What an error of ours
-    leaves there is no more than received: the member is asked to send it again.
+    `processing_from` is the first inbound MsgSeqNum being processed, or None. If processing fails, these messages do
+    not count as settled, so the member is asked to resend them.
 
-    `orders_due`: the last Logon is to be followed by the state of the session's live orders, which nobody has asked for
-    yet.
+    `orders_due` is true until the list of live orders that follows a Logon has been requested.
     """
 
     __slots__ = (
-        "_said_in_part", "_settled_out", "_taken_in", "_unjournalled", "_unsettled", "acting_from", "fix", "journal",
-        "journal_writer", "mass_requests", "orders", "orders_due", "presence", "sequenced",
+        "_control_record_ends",
+        "_sent_partial_response",
+        "_settled_out",
+        "_unjournalled",
+        "_unsettled",
+        "connection_state",
+        "fix",
+        "journal",
+        "journal_writer",
+        "mass_requests",
+        "orders",
+        "orders_due",
+        "processing_from",
+        "sequenced",
     )  # fmt: skip
 
     def __init__(
@@ -104,130 +115,135 @@ class OwnedSession:
         self.orders = orders
         self.sequenced = sequenced
         self.mass_requests = mass_requests
-        self.presence: SessionConnectionState | None = None
-        self.acting_from: int | None = None
+        self.connection_state: SessionConnectionState | None = None
+        self.processing_from: int | None = None
         self.orders_due = False
-        self._taken_in: dict[str, int] = {}
-        self._said_in_part = False
+        self._control_record_ends: dict[str, int] = {}
+        self._sent_partial_response = False
         self._unjournalled: deque[tuple[int, int]] = deque()
         self._settled_out = fix.next_out
-        self._unsettled: deque[_Unsettled] = deque()
+        self._unsettled: deque[_UnsettledBatch] = deque()
 
     @property
     def last_received(self) -> tuple[int, int]:
-        """The numbering and the last number of what the member has sent: what records of our own carry."""
-        return self.fix.epoch, max(self.fix.next_in - 1, *self.sequenced, 0) if self.sequenced else self.fix.next_in - 1
+        """The sequence index and MsgSeqNum of the last inbound message. Gateway-generated records carry these."""
+        return self.fix.sequence_index, max(
+            self.fix.next_in - 1, *self.sequenced, 0
+        ) if self.sequenced else self.fix.next_in - 1
 
-    def published(self, session_epoch: int, first_number: int, writer: OwnedWriter) -> None:
-        """Messages from this number on were staged for an order stream."""
-        self._unsettled.append(_Unsettled(session_epoch, first_number, writer, writer.next))
+    def on_published(self, sequence_index: int, first_number: int, writer: OwnedWriter) -> None:
+        """Track a batch staged for an order stream, starting at MsgSeqNum `first_number`."""
+        self._unsettled.append(_UnsettledBatch(sequence_index, first_number, writer, writer.next))
 
-    def use_numbers(self, feeds: Sequence[str]) -> list[bytes]:
-        """The journal's records of the outbound numbers used since last asked, with the inbound mark."""
-        used = self.fix.take_used()
-        # The first word under a numbering that began without the member: nobody is to tell it of the reset again.
-        is_first_word = not used and not self.journal.standing.mark and self.fix.next_in > 1
-        if not used and not self._taken_in and not is_first_word:
+    def journal_used_numbers(self, feeds: Sequence[str]) -> list[bytes]:
+        """Return journal records for the sequence numbers used since the last call, and for inbound progress."""
+        used = self.fix.drain_sent()
+        # Journal the first inbound message after a venue-side reset, so the reset is not announced again.
+        is_first_inbound = not used and not self.journal.state.settled_inbound_seq_num and self.fix.next_in > 1
+        if not used and not self._control_record_ends and not is_first_inbound:
             return []
-        self.move_mark()
-        payloads = self.journal.use(used, feeds)
-        self.journal.prove(self.fix.proven)
-        if self._taken_in or self._said_in_part or is_first_word:
-            payloads.append(self._say_what_was_taken_in())
-        self._unjournalled.append((self.journal.place, self.fix.next_out))
+        self.update_settled_inbound()
+        payloads = self.journal.record_used(used, feeds)
+        self.journal.acknowledge(self.fix.acked_seq_num)
+        if self._control_record_ends or self._sent_partial_response or is_first_inbound:
+            payloads.append(self._record_progress())
+        self._unjournalled.append((self.journal.position, self.fix.next_out))
         return payloads
 
     @property
     def unsettled_numbers(self) -> int:
-        """How many outbound numbers are used that the journal's disk may still lose."""
+        """The count of used outbound sequence numbers whose journal records are not settled."""
         while self._unjournalled and self._unjournalled[0][0] <= self.journal_writer.settled:
             _, self._settled_out = self._unjournalled.popleft()
         return self.fix.next_out - self._settled_out
 
-    def take_in(self, feed: str, position: int, symbol_partition: str, fields: tuple[Any, ...], now: Instant) -> None:
-        """A record of a user stream that is no report: what it means for this session, and what follows from it.
+    def on_control_record(
+        self, feed: str, position: int, symbol_partition: str, fields: tuple[Any, ...], now: Instant
+    ) -> None:
+        """Handle a user stream record that updates the connection state or a mass request.
 
-        Its own reports have been numbered before.
+        The reports that precede it must already have sequence numbers.
         """
         if fields[0] == Kind.CONNECTION_STATE_REPORTED:
-            if self.presence is not None:
-                self.presence.told(symbol_partition, fields)
+            if self.connection_state is not None:
+                self.connection_state.on_report(symbol_partition, fields)
             return
-        if position < self.journal.standing.repeated.get(feed, 0):
-            return  # counted before a reset, which sends the answer again as it was
-        answer = self.mass_requests.take(symbol_partition, fields, now.monotonic)
+        if position < self.journal.state.poss_resend_below_position.get(feed, 0):
+            return  # counted before a reset, which requeues the original response
+        answer = self.mass_requests.on_record(symbol_partition, fields, now.monotonic)
         if answer is not None:
             msg_type, body = answer
-            is_doubtful = fields[1] < self.journal.standing.doubtful.get(symbol_partition, 0)
-            self.fix.send_stored(msg_type, POSS_RESEND + body if is_doubtful else body, now)
-        self._taken_in[feed] = position + 1
+            is_poss_resend = fields[1] < self.journal.state.poss_resend_below_cause.get(symbol_partition, 0)
+            self.fix.send_stored(msg_type, POSS_RESEND + body if is_poss_resend else body, now)
+        self._control_record_ends[feed] = position + 1
 
-    def ask_for_orders(self, now: Instant) -> bytes:
-        """What each symbol partition is to be asked for the session's live orders."""
+    def request_order_list(self, now: Instant) -> bytes:
+        """Return the mass status request for the session's live orders, to be sent to every symbol partition."""
         self.orders_due = False
         epoch, number = self.last_received
         request_id = f"LOGON-{epoch}-{self.journal_writer.fencing_token}"
         targets = tuple(self.orders)
         request = mass_status_request(epoch, number, request_id, MassScope.AT_LOGON, None, None, False, targets)
-        self.mass_requests.ask_at_logon(request, now.monotonic)
+        self.mass_requests.track_logon_request(request, now.monotonic)
         return encode(request)
 
-    def answer_in_part(self, now: Instant) -> None:
-        """Say of mass requests that have waited too long what is known by now, once."""
+    def send_partial_responses(self, now: Instant) -> None:
+        """Send one partial response for each mass request that has timed out."""
         for answer in self.mass_requests.overdue(now.monotonic):
             self.fix.send_stored(*answer, now)
-            self._said_in_part = True
+            self._sent_partial_response = True
 
-    def _say_what_was_taken_in(self) -> bytes:
-        """Whoever takes the session over must not count an answer twice, nor miss one."""
-        standing = self.journal.standing
-        for feed, end in self._taken_in.items():
-            standing.read[feed] = max(end, standing.read.get(feed, 0))
-        self._taken_in.clear()
-        self._said_in_part = False
-        standing.mass_requests = self.mass_requests.state()
-        _, standing.asked = self.last_received
-        return self.journal.say(StateChangeReason.KEPT)
+    def _record_progress(self) -> bytes:
+        """Return a state record, so that the next owner counts each partition's response exactly once."""
+        state = self.journal.state
+        for feed, end in self._control_record_ends.items():
+            state.read[feed] = max(end, state.read.get(feed, 0))
+        self._control_record_ends.clear()
+        self._sent_partial_response = False
+        state.mass_requests = self.mass_requests.state()
+        _, state.mass_requests_seq_num = self.last_received
+        return self.journal.record_state(StateChangeReason.UPDATED)
 
     @property
     def next_deadline(self) -> int | None:
-        """When something is due, in monotonic nanoseconds."""
+        """The next timer deadline, in monotonic nanoseconds."""
         deadlines = [due for due in (self.fix.next_deadline, self.mass_requests.next_deadline()) if due is not None]
         return min(deadlines, default=None)
 
-    def move_mark(self) -> None:
-        """Say up to which number all that came in is settled."""
+    def update_settled_inbound(self) -> None:
+        """Recompute the MsgSeqNum up to which all inbound messages are settled."""
         unsettled = self._unsettled
         while unsettled and (
-            unsettled[0].end <= unsettled[0].writer.settled or unsettled[0].session_epoch < self.fix.epoch
+            unsettled[0].end <= unsettled[0].writer.settled or unsettled[0].sequence_index < self.fix.sequence_index
         ):
             unsettled.popleft()
         expected = unsettled[0].first_number if unsettled else self.fix.next_in
-        if self.acting_from is not None:
-            expected = min(expected, self.acting_from)
-        self.journal.standing.mark = expected - 1
+        if self.processing_from is not None:
+            expected = min(expected, self.processing_from)
+        self.journal.state.settled_inbound_seq_num = expected - 1
 
 
 @dataclass(slots=True, eq=False)
 class SessionContext:
-    """`live` says whether reports go out as they arrive; otherwise the journal's standing says what was not sent yet.
+    """A configured session, whether or not this gateway currently owns it.
 
-    `owned` is None while the session is not here. `leaving` is done when this gateway has yielded it, which it last had
-    as `fencing_token`; (next_in, next_out) were then `last_numbers`.
-    `in_flight` counts the orders and requests that this gateway has published and not read the answer of, over all
-    connections and numberings: neither logging on again nor a reset makes room for more.
-    `rejections` counts the requests that matchers rejected, by code; what the FIX session rejects it counts itself.
-    `announced_reset` is the last that the client was told of beforehand, in seconds UTC.
-    `authentication_failed` is set by a Logon with invalid credentials and cleared by a successful Logon.
-    Logons take a `turn` each: one that is rejected has the session while its Logout takes a number.
-    `throttle` counts over all connections, too. `level`: so many committers must hold what a report tells of, where
-    that is more than the venue settles at.
+    `live`: reports are sent as they arrive. Otherwise the journal state defines the backlog.
+    `owned`: None unless this gateway owns the session.
+    `releasing`: the task that releases it. `fencing_token` and `last_numbers`, which is (next_in, next_out), are from
+    the last time this gateway owned it.
+    `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it.
+    `rejections`: matcher rejects by code. The FIX session counts its own rejects.
+    `announced_reset`: the last reset announced to the client in advance, in seconds UTC.
+    `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
+    `logon_lock`: serializes Logons, because a rejected one also owns the session while its Logout is journalled.
+    `throttle`: shared by all connections of the session.
+    `level`: how many committers must hold a report's cause, if that is above the venue's settle level.
     """
 
     entry: SessionEntry
     user_partition: str
     owned: OwnedSession | None = None
-    leaving: asyncio.Task[None] | None = None
+    releasing: asyncio.Task[None] | None = None
     fencing_token: int = 0
     last_numbers: tuple[int, int] | None = None
     connection: Connection | None = None
@@ -238,7 +254,7 @@ class SessionContext:
     rejections: Counter[str] = field(default_factory=Counter)
     announced_reset: int = 0
     authentication_failed: bool = False
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    logon_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
     def default_account(self) -> bytes | None:
@@ -248,7 +264,7 @@ class SessionContext:
 
     @property
     def name(self) -> str:
-        """The SenderCompID of the member's end, by which records name the session."""
+        """The member's SenderCompID, which identifies the session in records."""
         return self.entry.comp_id
 
     @property
@@ -258,12 +274,12 @@ class SessionContext:
             return self.owned.fix.next_in, self.owned.fix.next_out
         return self.last_numbers or (None, None)
 
-    def repeated_below(self, stream: str) -> int:
-        """Below this position of a user stream everything was sent before, under numbers that a reset has taken."""
+    def poss_resend_end(self, stream: str) -> int:
+        """Return the user stream position below which reports were already sent before a reset."""
         assert self.owned is not None
-        return self.owned.journal.standing.repeated.get(stream, 0)
+        return self.owned.journal.state.poss_resend_below_position.get(stream, 0)
 
-    def answered(self) -> None:
-        """A request of this session has its answer."""
+    def on_response(self) -> None:
+        """Record that one in-flight request has been answered."""
         if self.in_flight:
             self.in_flight -= 1

@@ -1,4 +1,4 @@
-"""Passwords of FIX sessions: argon2 hashes, made and checked in threads, a few at a time."""
+"""Hashes and verifies FIX session passwords with argon2, in a small thread pool."""
 
 import asyncio
 import hmac
@@ -19,27 +19,27 @@ from exchange.hosting.process_config import SessionEntry
 from gateway.fix.reject_reasons import SessionRejectReason
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
-"""At a cost that suits a gateway: 19 MiB and two passes. Hashes say themselves what checking them costs."""
+"""19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
 _NICE = 10
 _Outcome = TypeVar("_Outcome")
 
 
 @dataclass(frozen=True, slots=True)
 class LogonLimits:
-    """How often a password may be guessed. The name of a field is its key in `[limits]` of the config."""
+    """Limits on passwords and failed logons. Each field name is a key in the config's `[limits]` table."""
 
     failed_logons: int = 30
-    """Wrong passwords that one address may send for one session in each failed_logons_s. More: not checked."""
+    """Maximum wrong passwords per address and session in each failed_logons_s. Further ones are not checked."""
 
     failed_logons_s: int = 60
-    """The time for `failed_logons`."""
+    """The window for `failed_logons`, in seconds."""
 
     new_password_bytes: int = 8
-    """Fewest bytes of a NewPassword(925). Fewer: the Logon is rejected."""
+    """Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""
 
 
 class NotCheckedError(Exception):
-    """The password was not looked at; `reject_reason` says why."""
+    """The password was not verified, for the given `reject_reason`."""
 
     def __init__(self, reject_reason: SessionRejectReason) -> None:
         super().__init__(reject_reason.name)
@@ -47,24 +47,24 @@ class NotCheckedError(Exception):
 
 
 def hashed_password(password: str | bytes) -> str:
-    """The argon2id hash of a password."""
+    """Return the argon2id hash of a password."""
     return _hasher.hash(password)
 
 
-def may_come_from(address: str, networks: Sequence[str]) -> bool:
-    """Whether a session with these SessionOptions.addresses may be served at an address."""
+def is_address_allowed(address: str, networks: Sequence[str]) -> bool:
+    """Return whether `address` is in `networks` (SessionOptions.addresses). An empty list allows any address."""
     if not networks:
         return True
     peer = ip_address(address)
-    if isinstance(peer, IPv6Address) and peer.ipv4_mapped is not None:  # of a port that takes both
+    if isinstance(peer, IPv6Address) and peer.ipv4_mapped is not None:  # an IPv4 client on a dual-stack port
         peer = peer.ipv4_mapped
     return any(peer in ip_network(network) for network in networks)
 
 
 class FailedLogons:
-    """Counts wrong passwords by the address that they came from and the session that they were for.
+    """Counts wrong passwords by source address and session.
 
-    By both, so that a stranger who guesses keeps no member out who comes from elsewhere.
+    Counting by both prevents an attacker from locking out a member that connects from another address.
     """
 
     def __init__(self, limits: LogonLimits) -> None:
@@ -73,7 +73,7 @@ class FailedLogons:
         self._failed: Counter[tuple[str | int, str]] = Counter()
 
     def is_too_many(self, address: str, session: str, now_s: float) -> bool:
-        """Whether no more passwords for the session are to be checked from there. `now_s` is monotonic."""
+        """Return whether the address has reached `failed_logons` for the session. `now_s` is monotonic."""
         window = int(now_s // self._limits.failed_logons_s)
         if window > self._window:
             self._window = window
@@ -81,12 +81,12 @@ class FailedLogons:
         return self._failed[site_of(address), session] >= self._limits.failed_logons
 
     def count(self, address: str, session: str) -> None:
-        """One more was wrong."""
+        """Count one wrong password."""
         self._failed[site_of(address), session] += 1
 
 
 def site_of(address: str) -> str | int:
-    """Whoever has one address of IPv6 has the 2**64 beside it."""
+    """Return the key for per-address limits: the IPv4 address, or the IPv6 /64, which one host can control."""
     try:
         peer = IPv6Address(address)
     except ValueError:
@@ -95,25 +95,25 @@ def site_of(address: str) -> str | int:
 
 
 class Authenticator:
-    """At most `threads` checks run at once, and one for a session: each costs tens of milliseconds by design of argon2.
+    """Verifies passwords, at most `threads` at once and one per session. Each check takes tens of milliseconds.
 
-    So guesses at one session's password keep no other session waiting; at most `most` sessions are checked or wait. The
-    password that held last is remembered as a keyed digest, and holds at once: guesses at a session do not keep its own
-    member out either, though they come from the same address.
+    An attack on one session therefore does not delay the others. At most `max_pending` checks run or wait. The last
+    valid password is cached as a keyed digest and accepted immediately, so an attacker cannot lock out the member even
+    from the same address.
     """
 
-    def __init__(self, threads: int, most: int, limits: LogonLimits) -> None:
-        self.executor = ThreadPoolExecutor(threads, "credentials", _step_back)
-        self._turns = asyncio.Semaphore(threads)
-        self._most = most
+    def __init__(self, threads: int, max_pending: int, limits: LogonLimits) -> None:
+        self.executor = ThreadPoolExecutor(threads, "credentials", _lower_thread_priority)
+        self._slots = asyncio.Semaphore(threads)
+        self._max_pending = max_pending
         self.limits = limits
         self._failed = FailedLogons(limits)
         self._waiting = 0
-        self._of_session: dict[str, asyncio.Lock] = {}
+        self._session_locks: dict[str, asyncio.Lock] = {}
         self._key = secrets.token_bytes(32)
-        self._held: dict[str, bytes] = {}
+        self._valid_digests: dict[str, bytes] = {}
 
-    async def find_fault(
+    async def verify(
         self,
         entry: SessionEntry,
         username: bytes | None,
@@ -123,10 +123,9 @@ class Authenticator:
     ) -> str:
         """Check Username(553), which is absent or the SenderCompID, and Password(554), sent from `address`.
 
-        Return what is wrong, for the operator only, or an empty string if the credentials are valid.
-        What is wrong does not show in the time it takes: an absent password is checked like any other. `queued` is
-        called once it waits for nothing but our own threads. Raises NotCheckedError when too many do, or when too many
-        were wrong from there.
+        Return an error text for the operator only, or an empty string if the credentials are valid. A missing password
+        is hashed like any other, so timing does not reveal the error. `queued` is called when the check enters the
+        thread pool's queue. Raises NotCheckedError if that queue is full or the address has failed too often.
         """
         name = entry.comp_id
         fault = ""
@@ -135,42 +134,42 @@ class Authenticator:
         elif username not in (None, name.encode("latin-1")):
             fault = "Username(553) is not the SenderCompID"
         digest = hmac.digest(self._key, entry.password_hash.encode() + b"\0" + (password or b""), "sha256")
-        if not self._held_before(name, digest):
-            async with self._of_session.setdefault(name, asyncio.Lock()):
-                if not self._held_before(name, digest):
+        if not self._is_cached(name, digest):
+            async with self._session_locks.setdefault(name, asyncio.Lock()):
+                if not self._is_cached(name, digest):
                     if self._failed.is_too_many(address, name, asyncio.get_running_loop().time()):
                         raise NotCheckedError(SessionRejectReason.TOO_MANY_FAILED_LOGONS)
-                    if self._waiting >= self._most:
+                    if self._waiting >= self._max_pending:
                         raise NotCheckedError(SessionRejectReason.TOO_MANY_LOGONS)
                     queued()
-                    if not await self._in_turn(_verify, entry.password_hash, password or b""):
+                    if not await self._run_in_pool(_verify, entry.password_hash, password or b""):
                         self._failed.count(address, name)
                         return fault or "Password(554) is wrong"
-                    self._held[name] = digest
+                    self._valid_digests[name] = digest
         return fault
 
-    async def hashed(self, password: bytes) -> str:
-        """The hash of a new password."""
-        return await self._in_turn(hashed_password, password)
+    async def hash_new_password(self, password: bytes) -> str:
+        """Hash a new password in the thread pool."""
+        return await self._run_in_pool(hashed_password, password)
 
-    def _held_before(self, name: str, digest: bytes) -> bool:
-        return hmac.compare_digest(self._held.get(name, b""), digest)
+    def _is_cached(self, name: str, digest: bytes) -> bool:
+        return hmac.compare_digest(self._valid_digests.get(name, b""), digest)
 
-    async def _in_turn(self, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
+    async def _run_in_pool(self, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
         self._waiting += 1
         try:
-            async with self._turns:
+            async with self._slots:
                 return await asyncio.get_running_loop().run_in_executor(self.executor, work, *arguments)
         finally:
             self._waiting -= 1
 
     def close(self) -> None:
-        """Let the threads go."""
+        """Shut down the thread pool."""
         self.executor.shutdown(wait=False)
 
 
-def _step_back() -> None:
-    """The loop's thread and the venue's other processes go first: a storm of logons must not hold up whoever trades."""
+def _lower_thread_priority() -> None:
+    """Lower this thread's priority, so that a burst of logons does not delay trading."""
     os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _NICE)
 
 

@@ -1,7 +1,7 @@
-"""What a gateway knows of a FIX session that it owns, and the records that let another one go on with it. Pure.
+"""The journalled state of an owned FIX session, and the records from which another gateway recovers it. Sans-I/O.
 
-The records are those of exchange.records.platform.session_journal. `feeds` are the names of user-partition streams by the
-numbers that the FIX session was given for them.
+The records are defined in exchange.records.platform.session_journal. `feeds` maps the stream numbers that the FIX
+session uses to user stream names.
 """
 
 from collections import deque
@@ -15,261 +15,282 @@ from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import (
     STATE_EVERY,
     NumbersUsed,
+    RunType,
     SessionState,
     StateChangeReason,
-    Use,
-    numbers_of,
     numbers_used,
+    run_length,
     session_state,
 )
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
-from gateway.fix.session.sent_messages import MessageMade, NumberingBegan, ReportsSent, UsedNumbers
-from gateway.fix.session.session import Numbers
+from gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
+from gateway.fix.session.session import SequenceState
 
-_RUNS_BYTES = 65_536
-"""Most bytes of runs in one record, but for a longer run, which has one of its own."""
+_MAX_RUNS_BYTES = 65_536
+"""Maximum bytes of runs per record. A longer run gets a record of its own."""
 _POSITION_BYTES = 9
-"""Most that one takes in a record."""
-_UNPROVEN_KEPT = 4_096
-"""Places between proofs that are told apart. With more, a reset sends a little more again than it must."""
+"""Maximum encoded size of one stream position."""
+_MAX_UNACKED_RECORDS = 4_096
+"""Maximum unacknowledged records tracked individually. Beyond that, a reset may resend more than necessary."""
 
 
 Resets = Mapping[str, int]
-"""The last of each cause that has a session begin its numbers again.
+"""The latest sequence reset of a session, by cause.
 
-Of the operator's commands it is the position, by symbol partition; of the schedule the instant, as `SCHEDULE`.
+An operator command maps its symbol partition to its stream position. The key `SCHEDULE` maps to the scheduled time.
 """
 SCHEDULE = "schedule"
 
 
 @dataclass(slots=True)
 class JournalState:
-    """Where a session stands; the fields are those of SessionState."""
+    """The mutable form of SessionState, which documents the fields."""
 
-    session_epoch: int = 0
+    sequence_index: int = 0
     next_out: int = 1
     last_application: int = 0
-    mark: int = 0
-    proven: int = 0
+    settled_inbound_seq_num: int = 0
+    acked_seq_num: int = 0
     read: dict[str, int] = field(default_factory=dict)
-    proven_read: dict[str, int] = field(default_factory=dict)
-    proven_place: int = 0
-    repeated: dict[str, int] = field(default_factory=dict)
-    doubtful: dict[str, int] = field(default_factory=dict)
-    made: tuple[int, int] | None = None
-    obeyed: dict[str, int] = field(default_factory=dict)
-    cancels: bool = False
+    acked_read: dict[str, int] = field(default_factory=dict)
+    acked_position: int = 0
+    poss_resend_below_position: dict[str, int] = field(default_factory=dict)
+    poss_resend_below_cause: dict[str, int] = field(default_factory=dict)
+    requeued_range: tuple[int, int] | None = None
+    applied_resets: dict[str, int] = field(default_factory=dict)
+    cancel_on_disconnect: bool = False
     mass_requests: Sequence[Any] = ()
     wire_format: WireFormat = CANONICAL
-    copies: tuple[Any, ...] = ()
-    asked: int = 0
-    due: dict[str, int] = field(default_factory=dict)
+    drop_copy_state: tuple[Any, ...] = ()
+    mass_requests_seq_num: int = 0
+    announced_resets: dict[str, int] = field(default_factory=dict)
 
     @classmethod
     def of(cls, state: SessionState) -> "JournalState":
-        """Where a session stood when this was written."""
+        """Create the state from a record."""
         return cls(
-            state.session_epoch, state.next_out, state.last_application, state.mark, state.proven, dict(state.read),
-            dict(state.proven_read), state.proven_place, dict(state.repeated), dict(state.doubtful), state.made,
-            dict(state.obeyed), state.cancels, state.mass_requests, WireFormat(*state.wire_format), state.copies,
-            state.asked, dict(state.due),
+            state.sequence_index, state.next_out, state.last_application, state.settled_inbound_seq_num,
+            state.acked_seq_num, dict(state.read), dict(state.acked_read), state.acked_position,
+            dict(state.poss_resend_below_position), dict(state.poss_resend_below_cause), state.requeued_range,
+            dict(state.applied_resets), state.cancel_on_disconnect, state.mass_requests, WireFormat(*state.wire_format),
+            state.drop_copy_state, state.mass_requests_seq_num, dict(state.announced_resets),
         )  # fmt: skip
 
-    def state(self, occasion: StateChangeReason, partition_epoch: int) -> SessionState:
-        """The record that says all this."""
+    def to_record(self, reason: StateChangeReason, partition_epoch: int) -> SessionState:
+        """Return the state as a record."""
         return session_state(
-            int(occasion), partition_epoch, self.session_epoch, self.next_out, self.last_application, self.mark,
-            self.proven, _places(self.read), _places(self.proven_read), self.proven_place, _places(self.repeated),
-            _places(self.doubtful), self.made, _places(self.obeyed), self.cancels, self.mass_requests,
-            self.wire_format, self.copies, self.asked, _places(self.due),
+            int(reason), partition_epoch, self.sequence_index, self.next_out, self.last_application,
+            self.settled_inbound_seq_num, self.acked_seq_num, _to_pairs(self.read), _to_pairs(self.acked_read),
+            self.acked_position, _to_pairs(self.poss_resend_below_position), _to_pairs(self.poss_resend_below_cause),
+            self.requeued_range, _to_pairs(self.applied_resets), self.cancel_on_disconnect, self.mass_requests,
+            self.wire_format, self.drop_copy_state, self.mass_requests_seq_num, _to_pairs(self.announced_resets),
         )  # fmt: skip
 
-    def use(self, record: NumbersUsed) -> None:
-        """Take in what numbers were used for."""
-        self.mark = record.mark
+    def apply(self, record: NumbersUsed) -> None:
+        """Update the state from a NumbersUsed record."""
+        self.settled_inbound_seq_num = record.settled_inbound_seq_num
         for run in record.runs:
-            self.next_out += numbers_of(run)
-            if run[0] == Use.REPORTS:
+            self.next_out += run_length(run)
+            if run[0] == RunType.REPORTS:
                 self.read[run[1]] = max(run[2][-1] + 1, self.read.get(run[1], 0))
-            if run[0] != Use.ADMINISTRATIVE:
+            if run[0] != RunType.ADMINISTRATIVE:
                 self.last_application = self.next_out - 1
 
-    def obey(self, resets: Resets) -> None:
-        """These are carried out, or were before there was anything to reset."""
+    def mark_resets_applied(self, resets: Resets) -> None:
+        """Mark resets as applied, including those that predate the session."""
         for cause, number in resets.items():
-            self.obeyed[cause] = max(number + 1, self.obeyed.get(cause, 0))
+            self.applied_resets[cause] = max(number + 1, self.applied_resets.get(cause, 0))
 
     @property
     def is_fresh(self) -> bool:
         """Whether nothing was received and nothing could be resent. The Logout for a failed Logon does not count."""
-        return not self.last_application and not self.mark
+        return not self.last_application and not self.settled_inbound_seq_num
 
     @property
-    def numbers(self) -> Numbers:
-        """What the FIX session goes on with."""
-        return Numbers(self.session_epoch, self.mark + 1, self.next_out, self.proven, self.last_application)
+    def numbers(self) -> SequenceState:
+        """The sequence numbers with which the FIX session resumes."""
+        return SequenceState(
+            self.sequence_index,
+            self.settled_inbound_seq_num + 1,
+            self.next_out,
+            self.acked_seq_num,
+            self.last_application,
+        )
 
 
 def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool]:
-    """Where a session stands after these records, the first of which is a SessionState.
+    """Replay journal records, the first of which is a SessionState.
 
-    Also the last SessionState, and whether it is the very last record.
+    Return the resulting state, the last SessionState, and whether that is the final record.
     """
-    standing, state, last = JournalState(), None, False
+    state, last_state, last = JournalState(), None, False
     for payload in payloads:
         fields = decode(payload)
         last = fields[0] == Kind.SESSION_STATE
         if last:
-            state = SessionState(*fields)
-            standing = JournalState.of(state)
+            last_state = SessionState(*fields)
+            state = JournalState.of(last_state)
         else:
-            standing.use(NumbersUsed(*fields))
-    assert state is not None, "a journal begins with a state"
-    return standing, state, last
+            state.apply(NumbersUsed(*fields))
+    assert last_state is not None, "a journal begins with a state"
+    return state, last_state, last
 
 
 class SessionJournal:
-    """Keeps `standing` as the records say it, which are given out to be written at `place` and on."""
+    """Produces journal records and keeps `state` consistent with them. The next record belongs at `position`."""
 
-    def __init__(self, standing: JournalState, place: int, partition_epoch: int) -> None:
-        self.standing = standing
-        self.place = place
+    def __init__(self, state: JournalState, position: int, partition_epoch: int) -> None:
+        self.state = state
+        self.position = position
         self.partition_epoch = partition_epoch
-        self.copies: Callable[[], tuple[Any, ...]] | None = None
-        """Tells what a drop copy has been sent by now."""
-        self._unproven: deque[tuple[int, int, dict[str, int]]] = deque()
-        """(last number, place behind its record, what had been read of each stream in it), oldest first."""
-        if standing.next_out - 1 > standing.proven:
-            self._remember(dict(standing.read))
+        self.drop_copy_state: Callable[[], tuple[Any, ...]] | None = None
+        """Returns the current feed state of a drop copy session."""
+        self._unacked: deque[tuple[int, int, dict[str, int]]] = deque()
+        """Per record, oldest first: (last MsgSeqNum, next journal position, read position of each stream in it)."""
+        if state.next_out - 1 > state.acked_seq_num:
+            self._track_unacked(dict(state.read))
 
-    def has_obeyed(self, resets: Resets) -> bool:
-        """Whether the numbers have begun again since all of these, and since those that the member was told of."""
-        asked = (*resets.items(), *self.standing.due.items())
-        return all(number < self.standing.obeyed.get(cause, 0) for cause, number in asked)
+    def has_applied_resets(self, resets: Resets) -> bool:
+        """Return whether `resets` and all resets announced to the member have been applied."""
+        required = (*resets.items(), *self.state.announced_resets.items())
+        return all(number < self.state.applied_resets.get(cause, 0) for cause, number in required)
 
-    def announce(self, resets: Resets) -> bytes:
-        """The record to write before the member is told of these."""
-        self.standing.due = dict(resets)
-        return self.say(StateChangeReason.KEPT)
+    def announce_resets(self, resets: Resets) -> bytes:
+        """Return the record to write before the member is notified of `resets`."""
+        self.state.announced_resets = dict(resets)
+        return self.record_state(StateChangeReason.UPDATED)
 
-    def obey(self, resets: Resets) -> list[bytes]:
-        """The record of a reset, if one is due."""
-        if self.has_obeyed(resets):
+    def apply_resets(self, resets: Resets) -> list[bytes]:
+        """Apply outstanding resets. Return the reset record, or an empty list if none was due."""
+        if self.has_applied_resets(resets):
             return []
-        self.standing.obey(resets)
-        self.standing.obey(self.standing.due)
-        return [self.reset(self.standing.session_epoch + 1)]
+        self.state.mark_resets_applied(resets)
+        self.state.mark_resets_applied(self.state.announced_resets)
+        return [self.reset(self.state.sequence_index + 1)]
 
-    def say(self, occasion: StateChangeReason) -> bytes:
-        """The record of where the session stands."""
-        self.place += 1
-        if self.copies is not None:
-            self.standing.copies = self.copies()
-        return encode(self.standing.state(occasion, self.partition_epoch))
+    def record_state(self, reason: StateChangeReason) -> bytes:
+        """Return a record of the current state, and advance `position`."""
+        self.position += 1
+        if self.drop_copy_state is not None:
+            self.state.drop_copy_state = self.drop_copy_state()
+        return encode(self.state.to_record(reason, self.partition_epoch))
 
-    def use(self, used: Sequence[UsedNumbers], feeds: Sequence[str]) -> list[bytes]:
-        """The records of what outbound numbers were used for: at least one for each moment of sending."""
+    def record_used(self, used: Sequence[SentEntry], feeds: Sequence[str]) -> list[bytes]:
+        """Return the records for used outbound sequence numbers, at least one per sending time."""
         payloads: list[bytes] = []
-        for sending_time, of_a_moment in groupby(used, _sending_time):
+        for sending_time, batch in groupby(used, _sending_time):
             if sending_time is None:
-                payloads += map(self._reset, of_a_moment)
+                payloads += map(self._reset, batch)
                 continue
-            all_runs = _runs_of(of_a_moment, feeds)
-            for runs in (all_runs,) if len(all_runs) == 1 else _by_record(all_runs):
-                if self.place % STATE_EVERY == 0:
-                    payloads.append(self.say(StateChangeReason.KEPT))
-                record = numbers_used(self.standing.next_out, sending_time, self.standing.mark, runs)
+            all_runs = _runs_of(batch, feeds)
+            for runs in (all_runs,) if len(all_runs) == 1 else _split_runs(all_runs):
+                if self.position % STATE_EVERY == 0:
+                    payloads.append(self.record_state(StateChangeReason.UPDATED))
+                record = numbers_used(self.state.next_out, sending_time, self.state.settled_inbound_seq_num, runs)
                 payloads.append(encode(record))
-                self.standing.use(record)
-                self.place += 1
-                self._remember({run[1]: run[2][-1] + 1 for run in runs if run[0] == Use.REPORTS})
+                self.state.apply(record)
+                self.position += 1
+                self._track_unacked({run[1]: run[2][-1] + 1 for run in runs if run[0] == RunType.REPORTS})
         return payloads
 
     def _reset(self, began: Any) -> bytes:
-        self.prove(began.proven)
-        return self.reset(began.epoch, self.standing.mark)
+        self.acknowledge(began.acked_seq_num)
+        return self.reset(began.sequence_index, self.state.settled_inbound_seq_num)
 
-    def _remember(self, read: dict[str, int]) -> None:
-        if len(self._unproven) >= _UNPROVEN_KEPT:
-            _, _, first = self._unproven.popleft()
-            number, place, second = self._unproven[0]
-            self._unproven[0] = (number, place, first | second)
-        self._unproven.append((self.standing.next_out - 1, self.place, read))
+    def _track_unacked(self, read: dict[str, int]) -> None:
+        if len(self._unacked) >= _MAX_UNACKED_RECORDS:
+            _, _, first = self._unacked.popleft()
+            number, position, second = self._unacked[0]
+            self._unacked[0] = (number, position, first | second)
+        self._unacked.append((self.state.next_out - 1, self.position, read))
 
-    def prove(self, number: int) -> None:
-        """The member has everything up to this number."""
-        standing = self.standing
-        while self._unproven and self._unproven[0][0] <= number:
-            standing.proven, standing.proven_place, read = self._unproven.popleft()
-            standing.proven_read.update(read)
-        if not self._unproven:
-            standing.proven_read = dict(standing.read)
+    def acknowledge(self, number: int) -> None:
+        """Record that the member has received every message up to MsgSeqNum `number`."""
+        state = self.state
+        while self._unacked and self._unacked[0][0] <= number:
+            state.acked_seq_num, state.acked_position, read = self._unacked.popleft()
+            state.acked_read.update(read)
+        if not self._unacked:
+            state.acked_read = dict(state.read)
 
-    def reset(self, session_epoch: int, mark: int = 0) -> bytes:
-        """Both numberings begin again: what was not proven is owed once more, under new numbers.
+    def reset(self, sequence_index: int, settled_inbound_seq_num: int = 0) -> bytes:
+        """Reset both sequence numbers and requeue unacknowledged messages. Return the record.
 
-        `mark` is that of the new numbering: 1 after a Logon that has begun it, 0 as long as the member has not.
+        `settled_inbound_seq_num` is 1 if the member's Logon requested the reset, otherwise 0.
         """
-        self._owe_what_is_not_proven()
-        standing = self.standing
-        standing.session_epoch = session_epoch
-        standing.next_out, standing.last_application, standing.mark, standing.proven = 1, 0, mark, 0
-        standing.asked = 0
-        standing.proven_read, standing.proven_place = dict(standing.read), self.place
-        self._unproven.clear()
-        return self.say(StateChangeReason.RESET)
+        self._rewind_to_acked()
+        state = self.state
+        state.sequence_index = sequence_index
+        state.next_out, state.last_application, state.settled_inbound_seq_num, state.acked_seq_num = (
+            1,
+            0,
+            settled_inbound_seq_num,
+            0,
+        )
+        state.mass_requests_seq_num = 0
+        state.acked_read, state.acked_position = dict(state.read), self.position
+        self._unacked.clear()
+        return self.record_state(StateChangeReason.RESET)
 
-    def owe_again(self) -> bytes:
-        """What was not proven is owed once more, under further numbers: the member may have miscounted ours."""
-        self._owe_what_is_not_proven()
-        self._unproven.clear()
-        self.standing.proven_place = self.place  # or what comes once more would be owed beside its copies the next time
-        self._remember(dict(self.standing.read))
-        return self.say(StateChangeReason.KEPT)
+    def requeue_unacked(self) -> bytes:
+        """Requeue unacknowledged messages under new sequence numbers, because the member may have skipped one."""
+        self._rewind_to_acked()
+        self._unacked.clear()
+        self.state.acked_position = self.position  # or a second requeue would send each message twice
+        self._track_unacked(dict(self.state.read))
+        return self.record_state(StateChangeReason.UPDATED)
 
-    def _owe_what_is_not_proven(self) -> None:
-        standing = self.standing
-        for stream, read in standing.read.items():
-            standing.repeated[stream] = max(read, standing.repeated.get(stream, 0))
-        if standing.last_application > standing.proven:
-            first = standing.proven_place if standing.made is None else min(standing.proven_place, standing.made[0])
-            standing.made = (first, self.place)
-            standing.read = {stream: standing.proven_read.get(stream, 0) for stream in standing.read}
+    def _rewind_to_acked(self) -> None:
+        state = self.state
+        for stream, read in state.read.items():
+            state.poss_resend_below_position[stream] = max(read, state.poss_resend_below_position.get(stream, 0))
+        if state.last_application > state.acked_seq_num:
+            first = (
+                state.acked_position
+                if state.requeued_range is None
+                else min(state.acked_position, state.requeued_range[0])
+            )
+            state.requeued_range = (first, self.position)
+            state.read = {stream: state.acked_read.get(stream, 0) for stream in state.read}
 
 
-def _sending_time(used: UsedNumbers) -> int | None:
-    """When the numbers were used; None for a reset, which uses none."""
-    return None if isinstance(used, NumberingBegan) else used.sending_time
+def _sending_time(used: SentEntry) -> int | None:
+    """Return the sending time, or None for a reset, which sends nothing."""
+    return None if isinstance(used, SeqNumsReset) else used.sending_time
 
 
-def _runs_of(used: Iterable[UsedNumbers], feeds: Sequence[str]) -> list[tuple[Any, ...]]:
+def _runs_of(used: Iterable[SentEntry], feeds: Sequence[str]) -> list[tuple[Any, ...]]:
     runs: list[tuple[Any, ...]] = []
     for numbers in used:
         if isinstance(numbers, ReportsSent):
-            use = Use.REPLAYED if numbers.replayed else Use.REPORTS
-            runs.append((int(use), feeds[numbers.stream], tuple(numbers.positions), numbers.repeated))
-        elif isinstance(numbers, MessageMade):
-            runs.append((int(Use.MADE), numbers.msg_type, numbers.body))
-        elif runs and runs[-1][0] == Use.ADMINISTRATIVE:
-            runs[-1] = (int(Use.ADMINISTRATIVE), runs[-1][1] + 1)
+            run_type = RunType.REPLAYED if numbers.replayed else RunType.REPORTS
+            runs.append((int(run_type), feeds[numbers.stream], tuple(numbers.positions), numbers.poss_resend))
+        elif isinstance(numbers, StoredMessageSent):
+            runs.append((int(RunType.STORED), numbers.msg_type, numbers.body))
+        elif runs and runs[-1][0] == RunType.ADMINISTRATIVE:
+            runs[-1] = (int(RunType.ADMINISTRATIVE), runs[-1][1] + 1)
         else:
-            runs.append((int(Use.ADMINISTRATIVE), 1))
+            runs.append((int(RunType.ADMINISTRATIVE), 1))
     return runs
 
 
-def _by_record(runs: Iterable[tuple[Any, ...]]) -> Iterator[list[tuple[Any, ...]]]:
-    """As many runs at a time as a record has room for: at one moment thousands of orders may be rejected, or end."""
-    of_record: list[tuple[Any, ...]] = []
+def _split_runs(runs: Iterable[tuple[Any, ...]]) -> Iterator[list[tuple[Any, ...]]]:
+    """Split runs into groups that fit in a record. Thousands of orders may be rejected or canceled at once."""
+    group: list[tuple[Any, ...]] = []
     size = 0
     for run in runs:
-        of_run = 0 if run[0] == Use.ADMINISTRATIVE else len(run[2]) * (1 if run[0] == Use.MADE else _POSITION_BYTES)
-        if size + of_run > _RUNS_BYTES and of_record:
-            yield of_record
-            of_record, size = [], 0
-        of_record.append(run)
-        size += of_run
-    yield of_record
+        run_bytes = (
+            0
+            if run[0] == RunType.ADMINISTRATIVE
+            else len(run[2]) * (1 if run[0] == RunType.STORED else _POSITION_BYTES)
+        )
+        if size + run_bytes > _MAX_RUNS_BYTES and group:
+            yield group
+            group, size = [], 0
+        group.append(run)
+        size += run_bytes
+    yield group
 
 
-def _places(places: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
-    return tuple(places.items())
+def _to_pairs(positions: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
+    return tuple(positions.items())

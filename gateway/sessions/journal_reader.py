@@ -1,4 +1,4 @@
-"""A session's journal read back: where it stands, and what an outbound number was used for, without reading it all."""
+"""Reads a session's latest state, or the use of a sequence number, without scanning its whole journal."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -8,26 +8,26 @@ from typing import Any, NamedTuple
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import STATE_EVERY, NumbersUsed, SessionState, numbers_of
+from exchange.records.platform.session_journal import STATE_EVERY, NumbersUsed, SessionState, run_length
 from exchange.records.positions import StreamPosition
-from exchange.streams.local.client import StreamClient, persistently
+from exchange.streams.local.client import StreamClient, retry_until_connected
 from exchange.streams.log_error import HistoryRemovedError, RecordsLostError
 from gateway.clock import instant
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 
-_AGAIN_S = 0.02
-"""What is not there yet comes back with its owner's next publish, or with the next sequencer."""
+_RETRY_S = 0.02
+"""Retry interval for records that must first be republished by their owner or recovered by the sequencer."""
 
 
 UNKNOWN = -1
-"""Instead of a Use: the run (UNKNOWN, count) stands for numbers whose journal records are removed or lost."""
+"""A pseudo RunType: (UNKNOWN, count) covers sequence numbers whose journal records are removed or lost."""
 _ALL_REMAINING = 2**63
 
 
 class Run(NamedTuple):
-    """What consecutive numbers from `first` on were used for; `run` as in NumbersUsed, or of UNKNOWN use.
+    """Consecutive sequence numbers from `first`. `run` is an entry of NumbersUsed.runs, or has type UNKNOWN.
 
-    `wire_format` as in SessionState: how they were first sent.
+    `wire_format` is the format in which the messages were first sent.
     """
 
     first: int
@@ -37,15 +37,17 @@ class Run(NamedTuple):
 
 
 async def read_records(client: StreamClient, partition: str, stream: str, first: int, end: int) -> AsyncIterator[bytes]:
-    """The records [first, end) of a stream, which were all written: outlives a sequencer."""
+    """Yield a stream's records [first, end), which must have been published. Retries across sequencer restarts."""
     while first < end:
-        runs, _ = await persistently(partial(client.read_stream, partition, stream, StreamPosition(first), end - first))
+        runs, _ = await retry_until_connected(
+            partial(client.read_stream, partition, stream, StreamPosition(first), end - first)
+        )
         for _, payloads in runs:
             for payload in payloads[: end - first]:
                 yield payload
                 first += 1
         if not runs:
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
 
 
 async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes], int]:
@@ -58,7 +60,7 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
     while stop > 0:
         payloads: list[bytes] = []
         reached = 0
-        async for position, payload in _kept_records(client, session, start, stop):
+        async for position, payload in _read_retained(client, session, start, stop):
             if payload is not None and decode(payload)[0] == Kind.SESSION_STATE:
                 payloads, reached = [payload], position + 1
             elif payload is not None and payloads and position == reached:
@@ -72,26 +74,26 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
     return [], end
 
 
-async def used_from(
-    client: StreamClient, session: str, end: int, session_epoch: int, number: int
+async def read_runs_from(
+    client: StreamClient, session: str, end: int, sequence_index: int, number: int
 ) -> AsyncIterator[Run]:
-    """What the numbers of a numbering were used for, from the run that holds `number` on."""
-    place = await _place_before(client, session, end, session_epoch, number)
+    """Yield the runs of one sequence index, starting with the run that contains MsgSeqNum `number`."""
+    position = await _find_state_before(client, session, end, sequence_index, number)
     state: SessionState | None = None
     is_removed = False
-    async for _, payload in _kept_records(client, session, place, end):
+    async for _, payload in _read_retained(client, session, position, end):
         if payload is None:
-            is_removed = True  # keep `state`: if it has the current session epoch, the gap contains no reset
+            is_removed = True  # keep `state`: if it has the current sequence index, the gap contains no reset
             continue
         fields = decode(payload)
         if fields[0] == Kind.SESSION_STATE:
             state = SessionState(*fields)
-        elif state is not None and state.session_epoch == session_epoch:
+        elif state is not None and state.sequence_index == sequence_index:
             for run in _runs(NumbersUsed(*fields), WireFormat(*state.wire_format)):
                 if is_removed and run.first > number:
                     yield Run(number, run.sending_time, (UNKNOWN, run.first - number), run.wire_format)
                 is_removed = False
-                following = run.first + numbers_of(run.run)
+                following = run.first + run_length(run.run)
                 if following > number:
                     yield run
                     number = following
@@ -99,24 +101,24 @@ async def used_from(
         yield Run(number, instant().wall, (UNKNOWN, _ALL_REMAINING), CANONICAL)
 
 
-async def used_between(
+async def read_runs_between(
     client: StreamClient, session: str, first: int, end: int
 ) -> AsyncIterator[tuple[tuple[Any, ...], int]]:
-    """The runs that the records [first, end) of a session's journal tell of, in whatever numbering.
+    """Yield the runs in journal records [first, end), regardless of sequence index.
 
-    Each with the place from where on the journal tells of the runs behind it. Missing records are one UNKNOWN run.
+    Each comes with the journal position from which to read the remaining runs. Missing records are one UNKNOWN run.
     """
-    async for place, payload in _kept_records(client, session, first, end):
+    async for position, payload in _read_retained(client, session, first, end):
         if payload is None:
-            yield (UNKNOWN, 0), place + 1
+            yield (UNKNOWN, 0), position + 1
             continue
         fields = decode(payload)
         runs = NumbersUsed(*fields).runs if fields[0] == Kind.NUMBERS_USED else ()
         for number, run in enumerate(runs, 1):
-            yield run, place + (number == len(runs))
+            yield run, position + (number == len(runs))
 
 
-async def _kept_records(
+async def _read_retained(
     client: StreamClient, session: str, first: int, end: int
 ) -> AsyncIterator[tuple[int, bytes | None]]:
     """Yield (position, payload) of a journal's records [first, end); (last position, None) for each missing range."""
@@ -126,19 +128,19 @@ async def _kept_records(
                 yield first, payload
                 first += 1
         except HistoryRemovedError:
-            first = await first_kept(partial(_read_one, client, session), first, end)
+            first = await find_first_retained(partial(_read_one, client, session), first, end)
             yield first - 1, None
 
 
-async def _read_one(client: StreamClient, session: str, place: int) -> None:
-    async for _ in read_records(client, SESSION, session, place, place + 1):
+async def _read_one(client: StreamClient, session: str, position: int) -> None:
+    async for _ in read_records(client, SESSION, session, position, position + 1):
         pass
 
 
-async def first_kept(read: Callable[[int], Awaitable[object]], removed: int, end: int) -> int:
+async def find_first_retained(read: Callable[[int], Awaitable[object]], removed: int, end: int) -> int:
     """Return the position after the removed or lost range that holds `removed`, at most `end`.
 
-    `read` reads the record at a place, and raises HistoryRemovedError where there is none any more.
+    `read` reads the record at a position, and raises HistoryRemovedError if it no longer exists.
     """
     low, high, middle = removed, end, removed
     while low < high:
@@ -155,23 +157,23 @@ async def first_kept(read: Callable[[int], Awaitable[object]], removed: int, end
     return low
 
 
-async def _place_before(client: StreamClient, session: str, end: int, session_epoch: int, number: int) -> int:
-    """The place of a SessionState before the record that holds a number: mostly the last, else looked for backwards.
+async def _find_state_before(client: StreamClient, session: str, end: int, sequence_index: int, number: int) -> int:
+    """Return the position of a SessionState that precedes MsgSeqNum `number`, searching backwards from the end.
 
-    If retention has removed that: a place before what is left.
+    If retention has removed that state, return a position before the retained records.
     """
     block, step = max(0, end - 1) // STATE_EVERY, 1
     while block > 0:
-        place = block * STATE_EVERY
+        position = block * STATE_EVERY
         try:
-            async for payload in read_records(client, SESSION, session, place, place + 1):
+            async for payload in read_records(client, SESSION, session, position, position + 1):
                 state = SessionState(*decode(payload))
-                if (state.session_epoch, state.next_out) <= (session_epoch, number):
-                    return place
+                if (state.sequence_index, state.next_out) <= (sequence_index, number):
+                    return position
         except RecordsLostError:
             pass  # unlike retention, damage leaves the older states
         except HistoryRemovedError:
-            return place
+            return position
         block, step = block - step, step * 2
     return 0
 
@@ -180,5 +182,5 @@ def _runs(record: NumbersUsed, wire_format: WireFormat) -> list[Run]:
     runs, first = [], record.first
     for run in record.runs:
         runs.append(Run(first, record.sending_time, run, wire_format))
-        first += numbers_of(run)
+        first += run_length(run)
     return runs

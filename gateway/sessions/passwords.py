@@ -1,4 +1,4 @@
-"""The passwords that sessions have been given since the config: looked up where they stand, at every Logon."""
+"""Passwords that have replaced the configured ones. They are looked up in the session partition at every Logon."""
 
 import asyncio
 from dataclasses import replace
@@ -9,29 +9,29 @@ from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode, encode
 from exchange.records.partitions import SESSION
 from exchange.records.platform.passwords import PasswordSet, password_set, password_stream
-from exchange.streams.local.client import ClaimRejectedError, StreamClient, persistently
+from exchange.streams.local.client import ClaimRejectedError, StreamClient, retry_until_connected
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.sessions.journal_reader import read_records
 
-_CLAIM_AGAIN_S = 0.02
+_CLAIM_RETRY_S = 0.02
 _AT_LOGON = "NewPassword(925)"
 
 
 def first_password(entry: SessionEntry) -> str:
-    """Names the password that a session began with, and whose session it is, without giving either away."""
+    """Return an opaque fingerprint of the session's participant and initial password."""
     return sha256(f"{entry.participant} {entry.password_hash}".encode()).hexdigest()[:16]
 
 
 class Passwords:
-    """`client` is that of the session partition."""
+    """Reads and writes password changes. `client` is connected to the session partition."""
 
     def __init__(self, client: StreamClient) -> None:
         self._client = client
         self._known: dict[str, tuple[Any, PasswordSet | None]] = {}
-        """What a session was given last, with the epoch and the end of its stream then."""
+        """By session: the epoch and end of its password stream when last read, and the last record."""
 
-    async def present(self, entry: SessionEntry) -> SessionEntry:
-        """The session with the password that it has by now. Outlives a sequencer."""
+    async def current_entry(self, entry: SessionEntry) -> SessionEntry:
+        """Return `entry` with its current password hash. Retries across sequencer restarts."""
         changed = await self._last(entry.comp_id)
         if changed is None or changed.first_password != first_password(entry):
             return entry
@@ -39,19 +39,19 @@ class Passwords:
 
     async def _last(self, session: str) -> PasswordSet | None:
         stream = password_stream(session)
-        _, _, epochs, streams = await persistently(lambda: self._client.state(SESSION, (stream,)))
+        _, _, epochs, streams = await retry_until_connected(lambda: self._client.state(SESSION, (stream,)))
         end = next((end for _, _, end, _ in streams), 0)
-        place = epochs[-1:], end
+        version = epochs[-1:], end
         known, changed = self._known.get(session, (None, None))
-        if known != place:  # else strangers who knock would have the sequencer read its disk
+        if known != version:  # cached, so that unauthenticated Logons cannot cause disk reads
             changed = None  # the stream may have been lost with a disk
             async for payload in read_records(self._client, SESSION, stream, max(0, end - 1), end):
                 changed = PasswordSet(*decode(payload))
-            self._known[session] = place, changed
+            self._known[session] = version, changed
         return changed
 
     async def change(self, entry: SessionEntry, password_hash: str) -> None:
-        """The member has chosen another one: it holds once this returns, and every crash from there on."""
+        """Store a password chosen by the member. The change is effective and durable when this returns."""
         writer = await claim_passwords(self._client, entry.comp_id)
         try:
             record = password_set(entry.comp_id, password_hash, first_password(entry), entry.comp_id, _AT_LOGON)
@@ -62,9 +62,9 @@ class Passwords:
 
 
 async def claim_passwords(client: StreamClient, session: str) -> OwnedWriter:
-    """Be the only one who gives a session another password. Whoever is at it has done so in a moment."""
+    """Claim a session's password stream, retrying until it is free. Writers hold it only briefly."""
     while True:
         try:
             return await client.own(SESSION, password_stream(session))
         except ClaimRejectedError:
-            await asyncio.sleep(_CLAIM_AGAIN_S)
+            await asyncio.sleep(_CLAIM_RETRY_S)

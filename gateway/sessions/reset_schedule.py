@@ -1,7 +1,7 @@
-"""When the numbers of FIX sessions begin again by themselves. Pure: now is an argument.
+"""Schedules for automatic sequence resets. Sans-I/O: the current time is an argument.
 
-A schedule is a text such as `daily 17:00 America/New_York` or `sunday 17:00 America/New_York`. Instants are in seconds
-since 1970 UTC.
+A schedule is a string such as `daily 17:00 America/New_York` or `sunday 17:00 America/New_York`. Times are Unix
+seconds.
 """
 
 import re
@@ -16,7 +16,7 @@ _A_WEEK = 7
 
 
 class ResetSchedule(NamedTuple):
-    """Every day, or every week on `weekday` (0 is Monday), at a time of day somewhere."""
+    """A local time of day, either daily or weekly on `weekday` (0 is Monday)."""
 
     weekday: int | None
     time_of_day: time
@@ -24,19 +24,19 @@ class ResetSchedule(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "ResetSchedule":
-        """Raises ValueError, which says what is allowed, for a text that is no schedule here."""
+        """Parse a schedule. Raises ValueError with a description of the allowed values."""
         if not re.fullmatch(_PATTERN, text):
             raise ValueError(ALLOWED)
         day, time_of_day, zone = text.split()
         return cls(None if day == "daily" else _DAYS.index(day), time.fromisoformat(time_of_day), _zone(zone))
 
     def around(self, now: int) -> tuple[int, int]:
-        """The latest instant that is not after `now`, and the next one.
+        """Return the last reset time at or before `now`, and the next one.
 
-        Where clocks are set forward over the time of day, it is as much later; where they show it twice, it is the
-        first: what Python makes of such a time (PEP 495).
+        A time skipped by a clock change is delayed by the size of the change. A repeated time means its first
+        occurrence (PEP 495).
         """
-        # A day more than a week on both sides: clocks that are set back over midnight have shown some of tomorrow.
+        # Search a week plus a day each way: clocks set back over midnight have already shown part of tomorrow.
         today = datetime.fromtimestamp(now, self.zone).date()
         days = (today + timedelta(distance) for distance in range(-_A_WEEK - 1, _A_WEEK + 2))
         chosen = (day for day in days if self.weekday in (None, day.weekday()))
@@ -49,12 +49,12 @@ def _zone(name: str) -> ZoneInfo:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError) as error:
         if available_timezones():
-            raise ValueError("a time zone as the IANA names it, such as America/New_York or UTC") from error
-        raise ValueError("once this system has time zones: pip install tzdata") from error
+            raise ValueError("an IANA time zone name, such as America/New_York or UTC") from error
+        raise ValueError("an installed time zone, but this system has none: pip install tzdata") from error
 
 
 class ScheduledResets:
-    """The instants at which numbers have begun again, under all the schedules that there have been."""
+    """Tracks scheduled reset times across changes of the schedule."""
 
     def __init__(self) -> None:
         self._schedule: ResetSchedule | None = None
@@ -63,18 +63,18 @@ class ScheduledResets:
         self._around = 0, 0
 
     def set(self, schedule: str, now: int) -> None:
-        """Another schedule holds from now on, none if it is empty. What was due before stays due."""
+        """Replace the schedule from `now` on; an empty string disables it. Earlier resets remain due."""
         self._before, self._since = self.last(now), now
         self._schedule = ResetSchedule.parse(schedule) if schedule else None
         self._around = 0, 0
 
     def last(self, now: int) -> int:
-        """The latest instant that is not after `now`; 0 for none."""
+        """Return the last reset time at or before `now`, or 0 if there is none."""
         last, _ = self._instants(now)
         return last if last > self._since else self._before
 
     def following(self, now: int) -> int:
-        """The next instant; 0 for none."""
+        """Return the next reset time, or 0 if there is none."""
         return self._instants(now)[1]
 
     def _instants(self, now: int) -> tuple[int, int]:

@@ -1,8 +1,8 @@
-"""How many orders a session may send, and what happens to one that sends more. Pure.
+"""Limits the order rate of a session. Sans-I/O.
 
-Cancels and status requests are never counted: whoever is in trouble must be able to cancel and to ask. Nor is what is
-sent again, which has been counted before. Requests on many orders cost the venue as much as thousands of orders: they
-have a limit of their own, which leads to no Logout.
+Cancels and status requests are never throttled, because a member in trouble needs them. Resends are exempt because they
+were already counted. A mass request can cost as much as thousands of orders, so mass requests have a separate limit,
+which never causes a Logout.
 """
 
 from enum import Enum, auto
@@ -22,61 +22,61 @@ _SECOND = 1_000_000_000
 
 
 class Verdict(Enum):
-    """What becomes of a message."""
+    """The throttle's decision on a message."""
 
-    PASSES = auto()
+    ADMITTED = auto()
     REJECTED = auto()
-    """It goes to the matcher, to be rejected as THROTTLED."""
+    """The message goes to the matcher, to be rejected as THROTTLED."""
     REJECTED_WITH_LOGOUT = auto()
-    """The same, and the session is logged out with TOO_MANY_BREACHES."""
+    """As REJECTED, and the session is logged out with TOO_MANY_BREACHES."""
 
 
-class _Allowance:
-    """`count` messages pass in each `window`, evenly; up to `burst` may come at once, made up for by as much quiet."""
+class _LeakyBucket:
+    """A leaky bucket that admits `count` messages per `window`, in bursts of up to `burst`."""
 
-    __slots__ = ("_made_up", "_room", "_share")
+    __slots__ = ("_burst_tolerance", "_empty_at", "_interval")
 
     def __init__(self, count: int, burst: int, window: int) -> None:
-        self._share = window // count
-        self._room = self._share * (burst - 1)
-        self._made_up = 0
-        """When all that has passed is made up for."""
+        self._interval = window // count
+        self._burst_tolerance = self._interval * (burst - 1)
+        self._empty_at = 0
+        """The time at which the bucket will be empty."""
 
-    def has_room(self, now: int) -> bool:
-        made_up = self._made_up
-        if made_up < now:
-            made_up = now
-        elif made_up - now > self._room:
+    def try_acquire(self, now: int) -> bool:
+        empty_at = self._empty_at
+        if empty_at < now:
+            empty_at = now
+        elif empty_at - now > self._burst_tolerance:
             return False
-        self._made_up = made_up + self._share
+        self._empty_at = empty_at + self._interval
         return True
 
 
 class Throttle:
-    """One session's, over all of its connections. Times are monotonic nanoseconds.
+    """The throttle of one session, shared by all its connections. Times are monotonic nanoseconds.
 
-    Breaches are orders rejected. They add up until a `throttle_window_ms` has passed without one.
+    Each rejected order is a breach. The count restarts after `throttle_window_ms` without one.
     """
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         self._window = limits.throttle_window_ms * _MILLISECOND
-        self._orders = _Allowance(limits.throttle_orders, limits.throttle_burst, self._window)
-        self._mass_requests = _Allowance(limits.throttle_mass_requests, limits.throttle_mass_requests, self._window)
+        self._orders = _LeakyBucket(limits.throttle_orders, limits.throttle_burst, self._window)
+        self._mass_requests = _LeakyBucket(limits.throttle_mass_requests, limits.throttle_mass_requests, self._window)
         self._breaches_allowed = limits.throttle_breaches
         self._ban = limits.throttle_ban_s * _SECOND
         self._breaches = 0
         self._last_breach = 0
         self._ban_ends = 0
 
-    def judge(self, msg_type: bytes, is_resend: bool, now: int) -> Verdict:
-        """Count a message and say what becomes of it. `is_resend`: it has PossDupFlag(43)=Y."""
+    def check(self, msg_type: bytes, is_resend: bool, now: int) -> Verdict:
+        """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y."""
         if is_resend:
-            return Verdict.PASSES
+            return Verdict.ADMITTED
         if msg_type in _ORDERS:
-            return Verdict.PASSES if self._orders.has_room(now) else self._breach(now)
-        if msg_type in _MASS_REQUESTS and not self._mass_requests.has_room(now):
+            return Verdict.ADMITTED if self._orders.try_acquire(now) else self._breach(now)
+        if msg_type in _MASS_REQUESTS and not self._mass_requests.try_acquire(now):
             return Verdict.REJECTED
-        return Verdict.PASSES
+        return Verdict.ADMITTED
 
     def _breach(self, now: int) -> Verdict:
         if now - self._last_breach > self._window:
@@ -90,5 +90,5 @@ class Throttle:
         return Verdict.REJECTED_WITH_LOGOUT
 
     def ban_left_s(self, now: int) -> int:
-        """Seconds, rounded up, for which a Logon is rejected as BANNED_FOR_BREACHES; 0 for none."""
+        """Return the seconds, rounded up, for which a Logon is still rejected as BANNED_FOR_BREACHES, or 0."""
         return max(0, -(-(self._ban_ends - now) // _SECOND))

@@ -1,4 +1,4 @@
-"""The FIX port of order entry: what its connections share."""
+"""The FIX acceptor for the order entry port."""
 
 import asyncio
 import contextlib
@@ -27,7 +27,7 @@ from gateway.reports.replay_pacer import ReplayPacer
 from gateway.reports.replayer import Replayer
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.connection_state import ConnectionEnd
-from gateway.sessions.context import Connection, OwnedSession, Serving, SessionContext
+from gateway.sessions.context import Connection, LiveDispatcher, OwnedSession, SessionContext
 from gateway.sessions.credentials import Authenticator, LogonLimits
 from gateway.sessions.journal import Resets
 from gateway.sessions.passwords import Passwords
@@ -35,16 +35,16 @@ from gateway.transport.fix_connection import FixConnection
 from gateway.transport.pending_connections import PendingConnections
 from gateway.transport.tls_handshake import TlsHandshake
 
-_REJECTED_LOGONS_REMEMBERED = 100
+_MAX_REJECTED_LOGONS = 100
 _BACKLOG = 1_024
-"""Connections that the kernel keeps until the loop takes them: when a venue opens, all its members come at once."""
+"""The listen backlog. All members connect at once when a venue opens."""
 _SPARE_DESCRIPTORS = 8
 """Kept free for the next connections, the status socket and reconnects to sequencers."""
 log = logger()
 
 
 class Acceptor:
-    """Everything the connections of one FIX port share."""
+    """Listens on one FIX port and holds the state that its connections share."""
 
     def __init__(
         self,
@@ -53,9 +53,9 @@ class Acceptor:
         dispatchers: Mapping[str, ReportDispatcher],
         feed_names: Sequence[str],
         clients: Mapping[str, StreamClient],
-        taker: SessionAcquirer,
+        acquirer: SessionAcquirer,
         order_entry: OrderEntry,
-        presences: CancelOnDisconnect,
+        cancel_on_disconnect: CancelOnDisconnect,
         limits: Limits,
         logon_limits: LogonLimits,
         in_flight_orders: int,
@@ -69,47 +69,47 @@ class Acceptor:
         self.clients = clients
         self.journal_client = clients[SESSION]
         self.levels = Levels(clients)
-        self.taker = taker
+        self.acquirer = acquirer
         self.order_entry = order_entry
-        self.presences = presences
+        self.cancel_on_disconnect = cancel_on_disconnect
         self.limits = limits
         self.in_flight_orders = in_flight_orders
         self._resets_of = resets_of
         self.pacer = pacer
         self.credentials = Authenticator(limits.credential_checks, limits.credential_queue, logon_limits)
         self.passwords = Passwords(self.journal_client)
-        self.rejected_logons: deque[dict[str, object]] = deque(maxlen=_REJECTED_LOGONS_REMEMBERED)
+        self.rejected_logons: deque[dict[str, object]] = deque(maxlen=_MAX_REJECTED_LOGONS)
         self.logons_rejected = 0
         self.requests = 0
-        """Orders and requests on orders that were handed to their streams."""
+        """The number of orders and order requests published."""
         self._second = 0
-        self._newcomers: Counter[str] = Counter()
-        """Connections of the present second, by the address that they came from."""
+        self._recent_connections: Counter[str] = Counter()
+        """Connections accepted in the current second, by source address."""
         self._rejections: Counter[str] = Counter()
-        """Of logons, and of sessions before they were removed, by code."""
+        """Reject counts by code, for logons and for released or removed sessions."""
         self._removed: dict[str, SessionContext] = {}
-        """The last of each name, which may not have left yet."""
+        """The last removed session of each name, which may not have been released yet."""
         self.connections: dict[FixConnection, None] = {}
         self.pending: PendingConnections[FixConnection] = PendingConnections()
-        self._none_left = asyncio.Event()
-        self._none_left.set()
+        self._all_closed = asyncio.Event()
+        self._all_closed.set()
         self._port: asyncio.Server | None = None
-        self._work: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
 
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
-        """Open the port; the port that it is. Gateways of one node may share theirs."""
+        """Start listening and return the bound port. Gateways on one node may share a port."""
         loop = asyncio.get_running_loop()
         factory = self.connection if tls is None else lambda: TlsHandshake(self, tls)
         self._port = await loop.create_server(factory, host, port, reuse_port=True, backlog=_BACKLOG)
         return self.port
 
     def connection(self) -> FixConnection:
-        """Serves whoever has just come."""
+        """Create the protocol object for an accepted connection."""
         return FixConnection(self)
 
     @property
     def port(self) -> int:
-        """The port that is open."""
+        """The bound port."""
         assert self._port is not None
         bound: int = self._port.sockets[0].getsockname()[1]
         return bound
@@ -120,7 +120,7 @@ class Acceptor:
         return self._port is not None
 
     def close_port(self) -> None:
-        """Accept nobody any more."""
+        """Stop accepting connections."""
         if self._port is not None:
             self._port.close()
             self._port = None
@@ -136,7 +136,7 @@ class Acceptor:
             self._evict(connection, SessionRejectReason.CONNECTING_TOO_FAST)
             return False
         self.connections[connection] = None
-        self._none_left.clear()
+        self._all_closed.clear()
         if self.pending.add(connection, connection.address) > self.limits.pending_connections:
             self._evict(self.pending.next_to_evict(), SessionRejectReason.TOO_MANY_PENDING_CONNECTIONS)
         elif len(self.connections) > self.limits.connections:
@@ -162,128 +162,130 @@ class Acceptor:
         second = time.monotonic_ns() // NANOSECONDS_PER_SECOND
         if second > self._second:
             self._second = second
-            self._newcomers.clear()
-        self._newcomers[address] += 1
-        return self._newcomers[address] > self.limits.connections_per_s
+            self._recent_connections.clear()
+        self._recent_connections[address] += 1
+        return self._recent_connections[address] > self.limits.connections_per_s
 
     def disconnected(self, connection: FixConnection) -> None:
-        """A connection is gone."""
+        """Unregister a closed connection."""
         self.connections.pop(connection, None)
         self.pending.discard(connection)
         if not self.connections:
-            self._none_left.set()
+            self._all_closed.set()
 
-    # --- sessions that come and go
+    # --- session ownership
 
-    async def take_over(self, session: SessionContext, begin_string: str, is_wanted: bool = True) -> OwnedSession:
-        """Make a session this gateway's, for a client of a version. Raises ClaimRejectedError when another has it.
+    async def acquire(self, session: SessionContext, begin_string: str, is_wanted: bool = True) -> OwnedSession:
+        """Acquire a session for a client's FIX version. Raises ClaimRejectedError if another gateway owns it.
 
-        Whoever only has to tell a rejection does not want it.
+        Pass `is_wanted=False` when only rejecting a Logon, so that the current owner does not probe its client.
         """
         removed = self._removed.get(session.name)
         if removed is not None and removed.connection is not None:
-            removed.connection.abort()  # it was told to go, and two of one name would write the same journal
+            removed.connection.abort()  # already logged out; both would write to the same journal
         for former in (removed, session):
-            if former is not None and former.leaving is not None:
-                await asyncio.wait((former.leaving,))
+            if former is not None and former.releasing is not None:
+                await asyncio.wait((former.releasing,))
         self._removed.pop(session.name, None)
-        owned = await self._take(session, begin_string, is_wanted)
-        while not owned.journal.has_obeyed(resets := self._resets_of(session.entry)):
-            # Nobody had the session when it was to be reset, or whoever had it has died before that was in the journal.
+        owned = await self._acquire_once(session, begin_string, is_wanted)
+        while not owned.journal.has_applied_resets(resets := self._resets_of(session.entry)):
+            # The session had no owner when the reset was due, or its owner died before journalling it.
             session.owned = None
-            await self.taker.leave(owned, resets)
-            owned = await self._take(session, begin_string, is_wanted)
+            await self.acquirer.release(owned, resets)
+            owned = await self._acquire_once(session, begin_string, is_wanted)
         return owned
 
-    async def _take(self, session: SessionContext, begin_string: str, is_wanted: bool) -> OwnedSession:
+    async def _acquire_once(self, session: SessionContext, begin_string: str, is_wanted: bool) -> OwnedSession:
         resets = self._resets_of(session.entry)
-        owned = await self.taker.take(session.entry, self.present(session), resets, begin_string, is_wanted)
+        owned = await self.acquirer.acquire(
+            session.entry, self.start_positions(session), resets, begin_string, is_wanted
+        )
         fencing_token = owned.journal_writer.fencing_token
         if fencing_token > session.fencing_token + 1:
-            session.in_flight = 0  # the answers went elsewhere
+            session.in_flight = 0  # another gateway received the responses
         session.fencing_token = fencing_token
         session.owned = owned
         return owned
 
-    def present(self, session: SessionContext) -> dict[str, int]:
-        """From where on a session that is new is owed its user streams."""
+    def start_positions(self, session: SessionContext) -> dict[str, int]:
+        """Return a new session's start position in each user stream."""
         feeds = self.dispatchers[session.user_partition].feeds(session.entry.participant)
         return {feed.name: feed.end for feed in feeds}
 
-    def serving(self, session: SessionContext) -> Serving:
-        """What sends a session its reports as they arrive."""
+    def get_dispatcher(self, session: SessionContext) -> LiveDispatcher:
+        """Return the dispatcher that sends the session its live reports."""
         return self.dispatchers[session.user_partition]
 
-    def catching_up(self, session: SessionContext, connection: Connection) -> Replayer:
-        """What serves a session that is behind."""
+    def create_replayer(self, session: SessionContext, connection: Connection) -> Replayer:
+        """Create the replayer for a session's resends and backlog."""
         dispatcher = self.dispatchers[session.user_partition]
         return Replayer(
             session, connection, dispatcher, self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer
         )
 
-    def is_owed(self, session: SessionContext, owned: OwnedSession) -> bool:
-        """Whether a session has reports that its client may lack."""
-        standing = owned.journal.standing
+    def has_unacked_reports(self, session: SessionContext, owned: OwnedSession) -> bool:
+        """Return whether the session has unsent or unacknowledged reports."""
+        state = owned.journal.state
         feeds = self.dispatchers[session.user_partition].feeds(session.entry.participant)
-        is_behind = any(standing.read.get(feed.name, 0) < feed.end for feed in feeds)
-        return owned.fix.lacks_receipt or standing.made is not None or is_behind
+        has_backlog = any(state.read.get(feed.name, 0) < feed.end for feed in feeds)
+        return owned.fix.has_unacked_messages or state.requeued_range is not None or has_backlog
 
-    def leave(self, session: SessionContext, end: ConnectionEnd) -> None:
-        """The connection of a session is gone: others may have it once what it has sent is settled."""
+    def detach(self, session: SessionContext, end: ConnectionEnd) -> None:
+        """Detach a closed connection, and release its session once the session's orders have settled."""
         session.connection = None
-        self.give_up(session, end)
+        self.release(session, end)
 
-    def give_up(self, session: SessionContext, end: ConnectionEnd) -> None:
-        """Let others have the session, whoever is connected here."""
+    def release(self, session: SessionContext, end: ConnectionEnd) -> None:
+        """Start releasing the session, without changing `session.connection`."""
         owned = session.owned
         if owned is None:
             return
-        self.serving(session).suspend(session)
+        self.get_dispatcher(session).suspend(session)
         session.owned = None
         session.last_numbers = owned.fix.next_in, owned.fix.next_out
         writer = owned.journal_writer
         writer.on_appended = writer.on_lost = writer.on_wanted = None
         owned.fix.disconnected()
-        self.presences.end(owned, end)
+        self.cancel_on_disconnect.end(owned, end)
         self._rejections.update(owned.fix.rejections)
-        leaving = self.taker.leave(owned, self._resets_of(session.entry))
-        session.leaving = asyncio.get_running_loop().create_task(leaving)
+        releasing = self.acquirer.release(owned, self._resets_of(session.entry))
+        session.releasing = asyncio.get_running_loop().create_task(releasing)
 
-    async def grow(self, symbol_partitions: tuple[str, ...]) -> None:
-        """Let sessions send orders to partitions that the venue has gained, those that are here too."""
-        self.taker.symbol_partitions = symbol_partitions
+    async def add_partitions(self, symbol_partitions: tuple[str, ...]) -> None:
+        """Enable order entry to new symbol partitions, including for sessions that are logged on."""
+        self.acquirer.symbol_partitions = symbol_partitions
         for session in list(self.sessions.values()):
             owned = session.owned
             if owned is None:
                 continue
-            with contextlib.suppress(ClaimRejectedError):  # another gateway has taken the session meanwhile
-                gained = await self.taker.own_orders(session.entry, owned)
+            with contextlib.suppress(ClaimRejectedError):  # another gateway has acquired the session
+                added = await self.acquirer.claim_order_streams(session.entry, owned)
                 if session.owned is owned:
-                    self.presences.extend(owned, gained)
+                    self.cancel_on_disconnect.extend(owned, added)
 
-    async def left(self) -> None:
-        """Wait until every session that was here is free for others."""
+    async def wait_released(self) -> None:
+        """Wait for all releases in progress to finish."""
         sessions = (*self.sessions.values(), *self._removed.values())
-        leaving = [session.leaving for session in sessions if session.leaving is not None]
-        if leaving:
-            await asyncio.wait(leaving)
+        releasing = [session.releasing for session in sessions if session.releasing is not None]
+        if releasing:
+            await asyncio.wait(releasing)
 
     def reset_sessions(self) -> None:
-        """Tell clients to log on again whose numbers are to begin again; what they send until they leave counts.
+        """Log out clients whose sequence reset is due. Their messages are processed until they disconnect.
 
-        A session without a client is reset when it is next taken over, one that is logging on the next time around.
+        A disconnected session is reset when it is next acquired. One that is logging on is handled by a later call.
         """
         for session in self.sessions.values():
             owned = session.owned
             if session.connection is None or owned is None or not owned.fix.established:
                 continue
             resets = self._resets_of(session.entry)
-            if not owned.journal.has_obeyed(resets):
-                self.journal_client.stage(owned.journal_writer, [owned.journal.announce(resets)])
+            if not owned.journal.has_applied_resets(resets):
+                self.journal_client.stage(owned.journal_writer, [owned.journal.announce_resets(resets)])
                 session.connection.log_out(SessionRejectReason.SESSION_RESET.text(), ConnectionEnd.RESET)
 
     def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:
-        """Tell clients that want to know it how long their numbers still hold, once for each reset."""
+        """Send one advance notice of each scheduled reset to sessions that have `reset_notice_s` set."""
         for session in self.sessions.values():
             notice_s, owned = session.entry.options.reset_notice_s, session.owned
             if not notice_s or session.connection is None or owned is None or not owned.fix.established:
@@ -293,10 +295,10 @@ class Acceptor:
             if reset != session.announced_reset and 0 < left_s <= notice_s:
                 session.announced_reset = reset
                 owned.fix.send_transient(*reset_news(reset, left_s), now)
-                session.connection.write_out()
+                session.connection.flush()
 
     def remove_session(self, name: str) -> None:
-        """Nobody may log on as a session any more; whoever has is logged out, and what was sent until then counts."""
+        """Remove a session and log out its client. Messages received until then are still processed."""
         session = self._removed[name] = self.sessions.pop(name)
         self._rejections.update(session.rejections)
         session.rejections.clear()
@@ -305,12 +307,12 @@ class Acceptor:
         log.info("session removed", session=name)
 
     def run(self, connection: FixConnection, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run work of a connection beside the loop; what goes wrong in it ends that connection, loudly."""
+        """Run a task for a connection. If the task fails, log the error and abort that connection."""
         task = asyncio.get_running_loop().create_task(work)
-        self._work.add(task)
+        self._tasks.add(task)
 
         def done(task: asyncio.Task[None]) -> None:
-            self._work.discard(task)
+            self._tasks.discard(task)
             error = None if task.cancelled() else task.exception()
             if error is not None:
                 connection.failed(error)
@@ -319,14 +321,14 @@ class Acceptor:
         return task
 
     def logon_rejected(self, session: str | None, reason: str) -> None:
-        """The reason goes to the log, to `status` and to the metrics; what the peer is told is the session's affair."""
+        """Record a rejected logon in the log, status and metrics. This sends nothing to the peer."""
         self.logons_rejected += 1
         self._rejections[code_of(reason)] += 1
         self.rejected_logons.append({"time": time.time_ns(), "session": session, "reason": reason})
         log.warning("logon rejected", session=session, reason=reason)
 
     def rejections(self) -> dict[str, int]:
-        """How often anybody was rejected anything, by code: logons, and what sessions were told."""
+        """Return the counts of rejected logons and messages, by code."""
         counted = self._rejections.copy()
         for session in self.sessions.values():
             counted.update(session.rejections)
@@ -335,22 +337,22 @@ class Acceptor:
         return dict(counted)
 
     async def log_out_all(self, text: str, within_s: float) -> None:
-        """Say Logout to every client and wait for the connections to end; whoever stays longer is cut off."""
+        """Log out every client, and abort the connections that are still open after `within_s`."""
         for connection in list(self.connections):
             connection.log_out(text, ConnectionEnd.STOP)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
-                await self._none_left.wait()
+                await self._all_closed.wait()
         for connection in list(self.connections):
             connection.abort()
 
     def close(self) -> None:
-        """Cut off whoever is left."""
+        """Close the port and abort the remaining connections."""
         self.close_port()
         for connection in list(self.connections):
             connection.abort()
         self.credentials.close()
-        self.presences.close()
+        self.cancel_on_disconnect.close()
 
 
 def _lacks_descriptors() -> bool:

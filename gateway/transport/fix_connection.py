@@ -1,11 +1,10 @@
-"""One socket in front of a FIX session.
+"""Connects one socket to a FIX session.
 
-The protocol decides nothing: bytes go to the session core, orders are handed to their streams once per read, not once
-per message, and what the session has rendered goes out in one write, once the journal has what its numbers stand for
-(architecture, sessions: journal).
+The sans-I/O session makes all protocol decisions. Orders are published once per read, not once per message. Output is
+sent in one write, after its sequence numbers have been journalled (architecture, sessions: journal).
 
-A session belongs to one connection at a time, from the Logon that holds until either side closes. Whatever a connection
-still does after that reaches no session: its work is cancelled with it.
+A session belongs to one connection at a time, from a valid Logon until either side closes. The connection's task is
+then cancelled, so it can no longer affect the session.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from typing import TYPE_CHECKING, cast
 from exchange.records.positions import Nanoseconds
 from exchange.streams.local.client import ClaimRejectedError
 from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import kind_and_reason, place_of, reason_of
+from exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from gateway.clock import instant
 from gateway.fix.codec.fields import parse_timestamp, printable_value
 from gateway.fix.codec.messages import ApplicationMessage
@@ -29,7 +28,7 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRejectReason, code_of
 from gateway.fix.session.events import (
     Event,
-    ExpectedNumberMoved,
+    ExpectedSeqNumAdvanced,
     LoggedOn,
     LoggedOut,
     LogonReceived,
@@ -42,21 +41,21 @@ from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.order_entry.admission import Record, admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, SessionReject
 from gateway.reports.stall_detector import StallDetector
-from gateway.sessions.allowed_versions import version_fault
+from gateway.sessions.allowed_versions import validate_version
 from gateway.sessions.connection_state import ConnectionEnd
 from gateway.sessions.context import OwnedSession, SessionContext
-from gateway.sessions.credentials import NotCheckedError, may_come_from
+from gateway.sessions.credentials import NotCheckedError, is_address_allowed
 
 if TYPE_CHECKING:
     from gateway.transport.acceptor import Acceptor
 
 LINGER_S = 2.0
-"""How long a peer may take to read what we said before we closed."""
+"""How long a peer has to read the remaining output after the connection starts to close."""
 STALL_CHECK_MS = 250
 """The interval between calls of FixConnection.check_stalls."""
 _BLOCKED_DURING_STALL_MS = 500
 """How long a connection may stay blocked while a partition is stalled."""
-_BACKLOG_HOLDS = frozenset(("credentials", "outbound_bytes"))
+_BACKLOG_PAUSE_REASONS = frozenset(("credentials", "outbound_bytes"))
 """Reasons for not reading a socket that can outlast a stall without a disconnect."""
 _LATE_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
@@ -64,7 +63,7 @@ log = logger()
 
 
 class FixConnection(asyncio.Protocol):
-    """One accepted socket: nobody's until its Logon holds, then its session's until either side closes."""
+    """An accepted socket. It is bound to a session from a valid Logon until either side closes."""
 
     def __init__(self, acceptor: Acceptor) -> None:
         self._acceptor = acceptor
@@ -74,15 +73,15 @@ class FixConnection(asyncio.Protocol):
         """Set on a TLS port, where a connection is admitted before it has a transport."""
         self._unidentified = UnidentifiedConnection(acceptor.limits, instant())
         self.address = ""
-        self._named: str | None = None
+        self._logon_session_name: str | None = None
         """The session whose Logon is being checked."""
         self._session: SessionContext | None = None
         self._owned: OwnedSession | None = None
         self._unjournalled: deque[tuple[int, bytes]] = deque()
-        self._last_words: str | None = None
+        self._pending_close_reason: str | None = None
         self._end: ConnectionEnd | None = None
         self._work: asyncio.Task[None] | None = None
-        self._held: set[str] = set()
+        self._pause_reasons: set[str] = set()
         self._writable = asyncio.Event()
         self._writable.set()
         self._unjournalled_bytes = 0
@@ -91,13 +90,13 @@ class FixConnection(asyncio.Protocol):
         self._reset_unsettled = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = 0
-        self._cut_off: asyncio.TimerHandle | None = None
+        self._linger_timer: asyncio.TimerHandle | None = None
         self._closing = False
         self._announced_stalls: list[str] = []
         self._blocked_on: tuple[str, int] | None = None
         self._blocked_ms = 0
         self._backlog_since: int | None = None
-        """When input began to wait in the socket or behind a sequence gap, in monotonic nanoseconds."""
+        """When input began to wait in the socket or for a sequence gap to close, in monotonic nanoseconds."""
         self._had_backlog = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -108,41 +107,46 @@ class FixConnection(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self.transport = None
-        self._let_go("by peer" if error is None else reason_of(error))
-        if self._cut_off is not None:
-            self._cut_off.cancel()
+        self._detach("by peer" if error is None else reason_of(error))
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
         self._acceptor.disconnected(self)
 
     def eof_received(self) -> bool:
-        # The transport closes itself once what was written is out; a peer that does not read it is cut off.
+        # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
         if self._unjournalled:
-            self._last_words = self._last_words or "by peer"
+            self._pending_close_reason = self._pending_close_reason or "by peer"
             self._closing = True
-            self._cut_off_soon()
+            self._start_linger_timer()
             return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
-        self._stop_listening("by peer")
+        self._start_closing("by peer")
         return False
 
     def failed(self, error: BaseException) -> None:
-        """Something of ours went wrong in this connection's work: end it, and no other."""
-        # Not its repr: that of some errors has the whole message, and a Logon has a password.
-        reason, place = kind_and_reason(error), place_of(error)
-        log.error("connection work failed", session=self._session and self._session.name, reason=reason, place=place)
+        """Log an internal error and abort this connection only."""
+        # Do not log the repr: it may contain a whole message, including a Logon's password.
+        reason, location = kind_and_reason(error), location_of(error)
+        log.error(
+            "connection aborted after an internal error",
+            session=self._session and self._session.name,
+            reason=reason,
+            location=location,
+        )
         self.abort()
 
     def abort(self) -> None:
-        """End the connection with whatever is unsent."""
+        """Close the connection and discard unsent data."""
         self._closing = True
-        self._let_go("aborted")
+        self._detach("aborted")
         if self.transport is not None:
             self.transport.abort()
         elif self.tls_socket is not None:
             with suppress(OSError):  # already closed
                 self.tls_socket.shutdown(socket.SHUT_RDWR)
 
-    # --- until somebody has logged on
+    # --- logon
 
-    def _first_bytes(self, data: bytes, now: Instant) -> None:
+    def _receive_logon(self, data: bytes, now: Instant) -> None:
         logon = self._unidentified.receive(data, now)
         if logon is None:
             if self._unidentified.close_expected:
@@ -151,41 +155,42 @@ class FixConnection(asyncio.Protocol):
         session = self._acceptor.sessions.get(logon.sender_comp_id.decode("ascii", "replace"))
         if session is None:
             self._reject_logon(
-                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id))
+                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_printable_comp_id(logon.sender_comp_id))
             )
         elif logon.target_comp_id.decode("ascii", "replace") != self._acceptor.comp_id:
             self._reject_logon(
-                session.name, SessionRejectReason.WRONG_TARGET_COMP_ID.text(detail=_shown(logon.target_comp_id))
+                session.name,
+                SessionRejectReason.WRONG_TARGET_COMP_ID.text(detail=_printable_comp_id(logon.target_comp_id)),
             )
-        elif not may_come_from(self.address, session.entry.options.addresses):
+        elif not is_address_allowed(self.address, session.entry.options.addresses):
             self._reject_logon(session.name, SessionRejectReason.WRONG_ADDRESS.text(detail=self.address))
         elif session.connection is not None:
-            self._reject_second(session)
+            self._reject_duplicate_logon(session)
         else:
-            # It is read until it says more: else nobody would see a client leave that gives up waiting.
+            # Keep reading until more data arrives, to detect a client that disconnects while it waits.
             if self._unidentified.framing.unread_bytes:
-                self.hold("credentials")
+                self.pause_reading("credentials")
             self._work = self._acceptor.run(self, self._check_logon(session, logon))
 
     def _reject_logon(self, session: str | None, reason: str) -> None:
         self._acceptor.logon_rejected(session, reason)
         self._close(reason)
 
-    def _reject_second(self, session: SessionContext) -> None:
-        # A message to the newcomer would use a number of the live session (FIX session test case 1S): close.
+    def _reject_duplicate_logon(self, session: SessionContext) -> None:
+        # Close without a reply, which would consume a MsgSeqNum of the live session (FIX session test case 1S).
         self._reject_logon(session.name, SessionRejectReason.ALREADY_LOGGED_ON.text())
         if session.connection is not None:
             session.connection.probe()
 
     def probe(self) -> None:
-        """Somebody else wants the session, here or at another gateway: is its client still there?"""
+        """Check whether the client is alive, because another connection, on any gateway, wants the session."""
         if self._owned is not None:
             self._owned.fix.probe(instant())
-            self.write_out()
+            self.flush()
 
     async def _check_logon(self, session: SessionContext, logon: LogonReceived) -> None:
-        """Nothing of the session changes, nor is it taken over, before the credentials hold."""
-        self._named = session.name
+        """Authenticate a Logon, then accept or reject it. The session is untouched until the check completes."""
+        self._logon_session_name = session.name
         try:
             fault = await self._authenticate(session, logon)
         except NotCheckedError as error:
@@ -194,10 +199,10 @@ class FixConnection(asyncio.Protocol):
         if self._acceptor.sessions.get(session.name) is not session:
             # Removed meanwhile, or added again with another password.
             self._reject_logon(
-                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_shown(logon.sender_comp_id))
+                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_printable_comp_id(logon.sender_comp_id))
             )
         elif session.connection is not None:
-            self._reject_second(session)
+            self._reject_duplicate_logon(session)
         elif fault:
             self._acceptor.logon_rejected(session.name, SessionRejectReason.LOGON_REJECTED.text(detail=fault))
             # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
@@ -205,124 +210,128 @@ class FixConnection(asyncio.Protocol):
                 session.authentication_failed = True
                 await self._reject_by_logout(session, logon, SessionRejectReason.LOGON_REJECTED.text())
             self._close(SessionRejectReason.LOGON_REJECTED.text())
-        elif reject_reason := self._rejection_of(session, logon):
+        elif reject_reason := self._validate_logon(session, logon):
             await self._reject_by_logout(session, logon, reject_reason)
             self._reject_logon(session.name, reject_reason)
         else:
-            await self._take_over(session, logon)
+            await self._accept_logon(session, logon)
 
-    def _rejection_of(self, session: SessionContext, logon: LogonReceived) -> str:
-        """Why a Logon is not taken though its credentials hold, before the session is looked at; empty: it is."""
+    def _validate_logon(self, session: SessionContext, logon: LogonReceived) -> str:
+        """Check an authenticated Logon for a ban or an invalid NewPassword(925). Return the reject text, if any."""
         if session.throttle is not None and (left_s := session.throttle.ban_left_s(instant().monotonic)):
             return SessionRejectReason.BANNED_FOR_BREACHES.text(left_s)
         if NEW_PASSWORD not in logon.fields:
             return ""
         if not session.entry.options.password_change:
             return SessionRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.text()
-        fewest = self._acceptor.credentials.limits.new_password_bytes
-        return SessionRejectReason.PASSWORD_TOO_SHORT.text(fewest) if len(logon.fields[NEW_PASSWORD]) < fewest else ""
+        min_bytes = self._acceptor.credentials.limits.new_password_bytes
+        return (
+            SessionRejectReason.PASSWORD_TOO_SHORT.text(min_bytes)
+            if len(logon.fields[NEW_PASSWORD]) < min_bytes
+            else ""
+        )
 
     async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
         """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
-        self._begin_answer()
+        self._restart_logon_timer()
         while True:
             entry = session.entry
-            check, present = self._acceptor.credentials, await self._acceptor.passwords.present(entry)
-            fault = await check.find_fault(present, logon.username, logon.password, self.address, self._stop_timer)
-            self._begin_answer()
+            authenticator, current = self._acceptor.credentials, await self._acceptor.passwords.current_entry(entry)
+            fault = await authenticator.verify(current, logon.username, logon.password, self.address, self._stop_timer)
+            self._restart_logon_timer()
             if session.entry == entry:  # otherwise a reload may have changed the password during the check
                 return fault
 
-    def _begin_answer(self) -> None:
+    def _restart_logon_timer(self) -> None:
         self._stop_timer()
         self._set_timer(instant().monotonic + self._acceptor.limits.logon_timeout_s * NANOSECONDS_PER_SECOND)
 
     async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reject_reason: str) -> None:
-        """Say so under a number of the session, without keeping its own client out; if that is here, to nobody."""
-        async with session.turn:
+        """Reject a Logon with a sequenced Logout, without blocking the real client. Skip it if that is connected."""
+        async with session.logon_lock:
             if session.connection is None:
-                with suppress(ClaimRejectedError):  # it is at another gateway
-                    owned = await self._acceptor.take_over(session, logon.begin_string.decode(), is_wanted=False)
+                with suppress(ClaimRejectedError):  # another gateway owns the session
+                    owned = await self._acceptor.acquire(session, logon.begin_string.decode(), is_wanted=False)
                     try:
                         owned.fix.connect(self._unidentified, logon, instant())
-                        await self._say_rejection(session, owned, reject_reason)
+                        await self._send_logon_reject(session, owned, reject_reason)
                     finally:
-                        self._acceptor.give_up(session, ConnectionEnd.LOST)
+                        self._acceptor.release(session, ConnectionEnd.LOST)
 
-    async def _take_over(self, session: SessionContext, logon: LogonReceived) -> None:
-        session.connection = self  # from here on a second logon finds somebody
+    async def _accept_logon(self, session: SessionContext, logon: LogonReceived) -> None:
+        session.connection = self  # from here on, a second Logon is rejected
         self._session = session
         self._acceptor.pending.discard(self)
         try:
-            async with session.turn:
-                owned = await self._acceptor.take_over(session, logon.begin_string.decode())
+            async with session.logon_lock:
+                owned = await self._acceptor.acquire(session, logon.begin_string.decode())
         except ClaimRejectedError:
-            self._reject_second(session)
+            self._reject_duplicate_logon(session)
             return
-        owned.journal_writer.on_lost = self._taken_away
+        owned.journal_writer.on_lost = self._on_ownership_lost
         owned.journal_writer.on_wanted = self.probe
-        reject_reason = version_fault(session.entry.options, owned.journal.standing, logon)
-        reject_reason = reject_reason or owned.fix.fault_of(logon, instant())
-        if not reject_reason:  # a rejected Logon is no presence, whose end would cost orders
+        reject_reason = validate_version(session.entry.options, owned.journal.state, logon)
+        reject_reason = reject_reason or owned.fix.validate_logon(logon, instant())
+        if not reject_reason:  # a rejected Logon must not trigger cancel on disconnect
             await self._change_password(session, logon)
             dispatcher = self._acceptor.dispatchers[session.user_partition]
-            await self._acceptor.presences.begin(session, owned, logon.fields, dispatcher)
+            await self._acceptor.cancel_on_disconnect.begin(session, owned, logon.fields, dispatcher)
         now = instant()
         owned.fix.connect(self._unidentified, logon, now)
         if reject_reason:
-            await self._say_rejection(session, owned, reject_reason)
+            await self._send_logon_reject(session, owned, reject_reason)
             self._reject_logon(session.name, reject_reason)
             return
         session.authentication_failed = False
         events = owned.fix.accept_logon(now)
-        owned.journal.standing.wire_format = owned.fix.wire_format
+        owned.journal.state.wire_format = owned.fix.wire_format
         self._journal(owned)
-        # What the answer rests on must outlive every crash: another gateway may answer the next Logon.
+        # The state must be durable before the reply, because another gateway may answer the next Logon.
         await self._acceptor.journal_client.settled(owned.journal_writer)
         self._owned = owned
         owned.journal_writer.on_appended = self._write_journalled
         now = instant()
-        self._act(session, owned, events, now)
-        # Orders behind the Logon are taken only now: the journal's mark must not pass what is not published.
+        self._handle_events(session, owned, events, now)
+        # Process pipelined orders only now: `settled_inbound_seq_num` must not pass unpublished messages.
         self._receive(session, owned, b"", now)
-        self.write_out()
-        self.release("credentials")
+        self.flush()
+        self.resume_reading("credentials")
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
-        """Give the session the NewPassword(925) of its Logon, if there is one.
+        """Apply the Logon's NewPassword(925), if present.
 
-        It holds before the Logon is answered: who is not answered tries the new one first.
+        The change takes effect before the reply, so a client that gets no reply should try the new password first.
         """
         if NEW_PASSWORD in logon.fields:
             self._stop_timer()
-            password_hash = await self._acceptor.credentials.hashed(logon.fields[NEW_PASSWORD])
-            self._begin_answer()
+            password_hash = await self._acceptor.credentials.hash_new_password(logon.fields[NEW_PASSWORD])
+            self._restart_logon_timer()
             await self._acceptor.passwords.change(session.entry, password_hash)
             log.info("password changed", session=session.name)
 
-    async def _say_rejection(self, session: SessionContext, owned: OwnedSession, reject_reason: str) -> None:
-        """Its number must outlive every crash: shown twice it would lock a stock client out.
+    async def _send_logon_reject(self, session: SessionContext, owned: OwnedSession, reject_reason: str) -> None:
+        """Send the Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a standard client.
 
         A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
         numbers. It gets a Logout only for LOGOUT_REQUIRED codes, and those reports are then sent again.
         """
-        is_owed = self._acceptor.is_owed(session, owned)
+        has_unacked_reports = self._acceptor.has_unacked_reports(session, owned)
         requires_logout = code_of(reject_reason) in LOGOUT_REQUIRED
-        if is_owed and not requires_logout and not owned.fix.logon_requests_reset:
+        if has_unacked_reports and not requires_logout and not owned.fix.logon_requests_reset:
             return
         owned.fix.reject_logon(reject_reason, instant())
         self._journal(owned)
-        if is_owed and requires_logout:
-            self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.owe_again()])
+        if has_unacked_reports and requires_logout:
+            self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.requeue_unacked()])
         await self._acceptor.journal_client.settled(owned.journal_writer)
         self._write(owned.fix.data_to_send())
 
-    async def _begin_again(self, session: SessionContext, owned: OwnedSession) -> None:
-        """Answer a Logon that resets the numbers in mid-session.
+    async def _reset_in_session(self, session: SessionContext, owned: OwnedSession) -> None:
+        """Answer a Logon that resets the sequence numbers in mid-session.
 
-        Behind a reset nobody looks for what came before it. So that is settled first, in every partition: else a mass
-        cancel could stay half done (architecture, sessions). And as for any Logon, whoever answers the next one must
-        know of this one.
+        Recovery does not look back past a reset, so earlier requests must first settle in every partition. Otherwise a
+        mass cancel could remain incomplete (architecture, sessions). As for any Logon, the journal settles before the
+        reply.
         """
         for writer in tuple(owned.orders.values()):
             await self._acceptor.clients[writer.partition].finished(writer)
@@ -330,22 +339,22 @@ class FixConnection(asyncio.Protocol):
             return
         self._reset_unsettled = True
         now = instant()
-        self._act(session, owned, owned.fix.accept_logon(now), now)
-        self.write_out()
+        self._handle_events(session, owned, owned.fix.accept_logon(now), now)
+        self.flush()
         await self._acceptor.journal_client.finished(owned.journal_writer)
         self._reset_unsettled = False
         if self._owned is owned:
-            # Orders behind it are taken only now: they are of a numbering that the journal might have lost.
+            # Process pipelined orders only now that their sequence index is durable.
             self._receive(session, owned, b"", instant())
-            self.write_out()
-            self.release("reset")
+            self.flush()
+            self.resume_reading("reset")
 
-    def _taken_away(self) -> None:
-        """Another gateway has the session: nothing that this one says of it counts any more."""
+    def _on_ownership_lost(self) -> None:
+        """Abort the connection, because another gateway has acquired the session and fenced this one."""
         log.warning("session taken over by another gateway", session=self._session and self._session.name)
         self.abort()
 
-    # --- bytes in
+    # --- input
 
     def data_received(self, data: bytes) -> None:
         if self._closing:
@@ -355,33 +364,33 @@ class FixConnection(asyncio.Protocol):
         try:
             if session is not None and owned is not None:
                 self._receive(session, owned, data, now)
-                self.write_out()
+                self.flush()
             elif self._work is None:
-                self._first_bytes(data, now)
+                self._receive_logon(data, now)
             else:
                 self._unidentified.framing.receive(data)
-                self.hold("credentials")
+                self.pause_reading("credentials")
         except Exception as error:
             self.failed(error)
 
     def _receive(self, session: SessionContext, owned: OwnedSession, data: bytes, now: Instant) -> None:
-        owned.acting_from = owned.fix.next_in
-        self._act(session, owned, owned.fix.receive(data, now), now)
-        owned.acting_from = None
+        owned.processing_from = owned.fix.next_in
+        self._handle_events(session, owned, owned.fix.receive(data, now), now)
+        owned.processing_from = None
         if owned.fix.has_inbound_gap:
             self._note_backlog(now)
 
-    def _act(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
+    def _handle_events(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
         convert, home = self._acceptor.order_entry.convert, session.entry.home_partition
         stalled = self._stalls(session).stalled_partitions(now.monotonic, self._backlog_since)
         default_account, is_unrestricted = session.default_account, session.throttle is None and not stalled
         staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
         for event in events:
             if not isinstance(event, ApplicationMessage):
-                self._session_event(session, owned, event)
+                self._on_session_event(session, owned, event)
                 continue
             if owned.sequenced and event.msg_seq_num in owned.sequenced:
-                continue  # asked before any check of ours, which might be judged differently by now
+                continue  # deduplicate before admission, which might now give a different result
             if default_account is not None and event.msg_type == NEW_ORDER_SINGLE:
                 event.fields.setdefault(b"1", default_account)
             outcome: tuple[str | tuple[str, ...], bytes] | SessionReject
@@ -394,7 +403,7 @@ class FixConnection(asyncio.Protocol):
                 continue
             targets, payload = outcome
             for partition in (targets,) if isinstance(targets, str) else targets:
-                if partition in staged and staged[partition][0].session_epoch == event.session_epoch:
+                if partition in staged and staged[partition][0].sequence_index == event.sequence_index:
                     staged[partition][1].append(payload)
                 else:
                     if partition in staged:
@@ -424,19 +433,19 @@ class FixConnection(asyncio.Protocol):
     ) -> Record | SessionReject:
         has_room = (
             event.msg_type != ORDER_MASS_STATUS_REQUEST
-            or owned.mass_requests.being_listed(now.monotonic) < self._acceptor.limits.mass_status_requests
+            or owned.mass_requests.count_status_requests(now.monotonic) < self._acceptor.limits.mass_status_requests
         )
         since = self._backlog_since
         if event.fields.get(b"43") == b"Y":  # it may have waited in the client's engine during a stall
             age = parse_timestamp(event.fields[b"52"]) - parse_timestamp(event.fields[b"122"])
             since = (since or now.monotonic) - age
         stalled = self._stalls(session).stalled_partitions(now.monotonic, since)
-        outcome, too_much = admit(
-            self._acceptor.order_entry, session, event, owned.fix.asked_until, now.monotonic, has_room, stalled
+        outcome, must_log_out = admit(
+            self._acceptor.order_entry, session, event, owned.fix.requested_until, now.monotonic, has_room, stalled
         )
         if event.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
-            owned.mass_requests.ask(outcome[1], now.monotonic)
-        if too_much:
+            owned.mass_requests.track(outcome[1], now.monotonic)
+        if must_log_out:
             self._end = ConnectionEnd.LOST
             owned.fix.logout(SessionRejectReason.TOO_MANY_BREACHES.text(self._acceptor.limits.throttle_breaches), now)
         return outcome
@@ -455,20 +464,20 @@ class FixConnection(asyncio.Protocol):
         writer = owned.orders[partition]
         received = self._stalls(session).receive_time(partition, now.wall)
         self._acceptor.clients[partition].stage(writer, payloads, Nanoseconds(received))
-        owned.published(first.session_epoch, first.msg_seq_num, writer)
+        owned.on_published(first.sequence_index, first.msg_seq_num, writer)
 
-    def _session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
+    def _on_session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
         name = session.name
         match event:
             case ResetReceived():
-                self.hold("reset")
-                self._acceptor.serving(session).suspend(session)
-                self._acceptor.run(self, self._begin_again(session, owned))
+                self.pause_reading("reset")
+                self._acceptor.get_dispatcher(session).suspend(session)
+                self._acceptor.run(self, self._reset_in_session(session, owned))
             case LoggedOn():
-                log.info("logged on", session=name, reset=event.reset, epoch=event.epoch)
+                log.info("logged on", session=name, reset=event.reset, sequence_index=event.sequence_index)
                 if event.reset:
                     owned.sequenced.clear()
-                self._acceptor.serving(session).suspend(session)
+                self._acceptor.get_dispatcher(session).suspend(session)
                 owned.orders_due = session.entry.options.orders_at_logon
                 self.serve()
                 self.check_in_flight()
@@ -476,13 +485,15 @@ class FixConnection(asyncio.Protocol):
                 log.info("logged out", session=name, text=event.text.decode("ascii", "replace"))
                 if self._end is None:
                     self._end = ConnectionEnd.LOGOUT
-                self._acceptor.serving(session).suspend(session)
+                self._acceptor.get_dispatcher(session).suspend(session)
             case ResendRequested():
                 log.info("resend requested", session=name, begin=event.begin, end=event.end)
-                self._acceptor.serving(session).suspend(session)
+                self._acceptor.get_dispatcher(session).suspend(session)
                 self.serve()
-            case ExpectedNumberMoved():
-                log.warning("expected number moved", session=name, previous=event.previous, expected=event.expected)
+            case ExpectedSeqNumAdvanced():
+                log.warning(
+                    "expected inbound MsgSeqNum changed", session=name, previous=event.previous, expected=event.expected
+                )
             case MessageRejected():
                 _log_reject(name, event)
             case RejectReceived():
@@ -490,20 +501,20 @@ class FixConnection(asyncio.Protocol):
                 log.warning("reject received", session=name, msg_seq_num=event.msg_seq_num, text=text)
 
     def serve(self) -> None:
-        """Have resends and what is owed sent beside the loop: by one task, which finds what is new by itself.
+        """Start the task that sends resends and the backlog. If it is already running, it picks up new work itself.
 
-        The task that has just checked the logon is no obstacle: it ends with this turn of the loop.
+        The logon task may call this and be replaced, because it ends in the same loop iteration.
         """
         session = self._session
         if session is not None and (self._work is None or self._work.done() or self._work is asyncio.current_task()):
-            self._work = self._acceptor.run(self, self._acceptor.catching_up(session, self).run())
+            self._work = self._acceptor.run(self, self._acceptor.create_replayer(session, self).run())
 
-    def ask_for_orders(self) -> None:
-        """Have the session's live orders listed, by every symbol partition: as a member could ask for it."""
+    def request_order_list(self) -> None:
+        """Send a mass status request for the session's live orders to every symbol partition."""
         session, owned = self._session, self._owned
         if session is None or owned is None:
             return
-        payload = owned.ask_for_orders(instant())
+        payload = owned.request_order_list(instant())
         for partition, writer in owned.orders.items():
             session.in_flight += 1
             self._acceptor.clients[partition].stage(writer, [payload])
@@ -530,16 +541,16 @@ class FixConnection(asyncio.Protocol):
             return
         if not self._had_backlog:  # no input has waited since the previous check
             self._backlog_since = None
-        self._had_backlog = owned.fix.has_inbound_gap or not _BACKLOG_HOLDS.isdisjoint(self._held)
+        self._had_backlog = owned.fix.has_inbound_gap or not _BACKLOG_PAUSE_REASONS.isdisjoint(self._pause_reasons)
         detector = self._stalls(session)
         stalled = detector.stalled_partitions(now.monotonic, self._backlog_since)
         if stalled != self._announced_stalls:
             for partition in sorted(set(stalled) ^ set(self._announced_stalls)):
                 owned.fix.send_transient(*detector.build_news(partition, partition in stalled), now)
             self._announced_stalls = stalled
-            self.write_out()
+            self.flush()
         blocked_on = None
-        if "in_flight_orders" in self._held:
+        if "in_flight_orders" in self._pause_reasons:
             blocked_on = "in_flight_orders", session.in_flight
         elif self._unjournalled:
             blocked_on = "session journal", owned.journal_writer.appended
@@ -552,74 +563,74 @@ class FixConnection(asyncio.Protocol):
             )
             self.abort()
 
-    # --- holding the client back
+    # --- backpressure
 
     def check_in_flight(self) -> None:
-        """Stop reading at `in_flight_orders` unanswered: a matcher that lags bounds the queue in front of it."""
+        """Pause reading at `in_flight_orders` unanswered requests, to bound the queue of a lagging matcher."""
         session = self._session
         if session is None:
             return
         if session.in_flight >= self._acceptor.in_flight_orders:
-            self.hold("in_flight_orders")
-        elif self._held and session.in_flight * 2 <= self._acceptor.in_flight_orders:
-            self.release("in_flight_orders")
+            self.pause_reading("in_flight_orders")
+        elif self._pause_reasons and session.in_flight * 2 <= self._acceptor.in_flight_orders:
+            self.resume_reading("in_flight_orders")
 
-    def hold(self, reason: str) -> None:
-        """Stop reading the client's socket for a reason."""
-        if not self._held and self.transport is not None and not self.transport.is_closing():
+    def pause_reading(self, reason: str) -> None:
+        """Stop reading the socket until `resume_reading` is called with the same reason."""
+        if not self._pause_reasons and self.transport is not None and not self.transport.is_closing():
             self.transport.pause_reading()
-        self._held.add(reason)
-        if reason in _BACKLOG_HOLDS:
+        self._pause_reasons.add(reason)
+        if reason in _BACKLOG_PAUSE_REASONS:
             self._note_backlog(instant())
 
-    def release(self, reason: str) -> None:
-        """Go on reading, once no reason is left."""
-        if reason not in self._held:
+    def resume_reading(self, reason: str) -> None:
+        """Clear one pause reason, and resume reading if none remains."""
+        if reason not in self._pause_reasons:
             return
-        self._held.discard(reason)
-        if not self._held and self.transport is not None and not self.transport.is_closing():
+        self._pause_reasons.discard(reason)
+        if not self._pause_reasons and self.transport is not None and not self.transport.is_closing():
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:
-        """The client does not read: from `outbound_bytes` on it is owed what comes, and not read either.
+        """Suspend live reports and reading, because the write buffer has reached `outbound_bytes`.
 
-        Its requests have answers that are no reports, and those are not owed but queue up.
+        Reading must stop too: unlike reports, session-level replies would accumulate in memory.
         """
         self._writable.clear()
         session = self._session
         if session is not None:
             log.warning("client reads too slowly", session=session.name, limit="outbound_bytes")
-            self._acceptor.serving(session).suspend(session)
-            self.hold("outbound_bytes")
+            self._acceptor.get_dispatcher(session).suspend(session)
+            self.pause_reading("outbound_bytes")
 
     def resume_writing(self) -> None:
         self._writable.set()
         session = self._session
         if session is not None:
-            self.release("outbound_bytes")
+            self.resume_reading("outbound_bytes")
             if not session.live:
                 self.serve()
 
     async def drained(self) -> None:
-        """Wait until the socket takes more."""
+        """Wait until the journal and the socket can accept more output."""
         await self._journalled.wait()
         await self._writable.wait()
-        if self._owned is not None and self._outruns_disk(self._owned):
+        if self._owned is not None and self._is_journal_lagging(self._owned):
             await self._acceptor.journal_client.finished(self._owned.journal_writer)
-        self.release("unsettled_numbers")
+        self.resume_reading("unsettled_numbers")
 
-    # --- bytes out
+    # --- output
 
-    def write_out(self) -> None:
-        """Journal what the session's numbers were used for, and send what it has rendered as soon as that is there."""
+    def flush(self) -> None:
+        """Journal the used sequence numbers, and send the session's output once those records are sequenced."""
         owned = self._owned
         if owned is None or self.transport is None:
             return
         fix = owned.fix
         data = fix.data_to_send()
         self._journal(owned)
-        if owned.presence is not None and owned.presence.is_void:
-            # A partition took this gateway for dead, and has canceled: the others are to do the same.
+        if owned.connection_state is not None and owned.connection_state.is_canceled:
+            # A partition considered this gateway dead and canceled the orders. Disconnect so that the others do too.
             self.abort()
             return
         if data:
@@ -627,36 +638,36 @@ class FixConnection(asyncio.Protocol):
             self._unjournalled_bytes += len(data)
             self._journalled.clear()
             if self._unjournalled_bytes > self._acceptor.limits.outbound_bytes:
-                self.hold("journal")  # while it lags, a client that only asks would fill our memory
+                self.pause_reading("journal")  # or replies would accumulate while the journal lags
         session = self._session
-        if session is not None and session.live and self._outruns_disk(owned):
-            self._acceptor.serving(session).suspend(session)
+        if session is not None and session.live and self._is_journal_lagging(owned):
+            self._acceptor.get_dispatcher(session).suspend(session)
             self.serve()
         if fix.established and owned.unsettled_numbers * 5 > self._acceptor.limits.unsettled_numbers * 4:
-            self.hold("unsettled_numbers")  # whatever it asks for has an answer with a number; ours to time go on
+            self.pause_reading("unsettled_numbers")  # each reply consumes a MsgSeqNum; heartbeats continue
         if fix.close_expected:
-            self._last_words = fix.close_reason
+            self._pending_close_reason = fix.close_reason
         else:
             deadline = owned.next_deadline
             if deadline is not None:
                 self._set_timer(deadline)
         self._write_journalled()
 
-    def _outruns_disk(self, owned: OwnedSession) -> bool:
-        """Whether reports must wait: whoever takes the session over skips no more than `unsettled_numbers`.
+    def _is_journal_lagging(self, owned: OwnedSession) -> bool:
+        """Return whether reports must wait for the journal, because a failover skips only `unsettled_numbers`.
 
-        Half of them are for what is on its way already, and for what is no report: most of these for the client's
-        questions, the rest for our own heartbeats.
+        Half of that margin is reserved for reports in progress and for other messages: mostly replies to the client,
+        and the rest for heartbeats.
         """
         return owned.unsettled_numbers * 2 > self._acceptor.limits.unsettled_numbers
 
     def _journal(self, owned: OwnedSession) -> None:
-        payloads = owned.use_numbers(self._acceptor.feed_names)
+        payloads = owned.journal_used_numbers(self._acceptor.feed_names)
         if payloads:
             self._acceptor.journal_client.stage(owned.journal_writer, payloads)
 
     def _write_journalled(self) -> None:
-        """Send what the journal accounts for by now; behind the last words the connection closes."""
+        """Send the output whose journal records are sequenced. Complete a pending close once all of it is sent."""
         owned, waiting = self._owned, self._unjournalled
         if owned is None or self._reset_unsettled:
             return
@@ -669,52 +680,52 @@ class FixConnection(asyncio.Protocol):
         if not waiting:
             self._unjournalled_bytes = 0
             self._journalled.set()
-            self.release("journal")
-            if self._last_words is not None:
-                self._close(self._last_words)
+            self.resume_reading("journal")
+            if self._pending_close_reason is not None:
+                self._close(self._pending_close_reason)
 
     def _write(self, data: bytes) -> None:
         if data and self.transport is not None:
             self.transport.write(data)
 
     def log_out(self, text: str, end: ConnectionEnd) -> None:
-        """Say Logout if the session is established, else just close; `end` is what that is to its orders."""
+        """Send a Logout if the session is established, otherwise close. `end` determines cancel on disconnect."""
         self._end = end
         session, owned = self._session, self._owned
         if session is None or owned is None or not owned.fix.established:
-            self._close("logged out by us")
+            self._close("logged out by the venue")
             return
-        self._acceptor.serving(session).suspend(session)
+        self._acceptor.get_dispatcher(session).suspend(session)
         owned.fix.logout(text, instant())
-        self.write_out()
+        self.flush()
 
     def _close(self, reason: str) -> None:
-        """Half-close and drain, so that our last words arrive; what the peer still sends is not looked at."""
+        """Half-close the socket and discard further input, so that the final messages reach the peer."""
         transport = self.transport
-        if transport is None or transport.is_closing() or (self._closing and self._last_words is None):
+        if transport is None or transport.is_closing() or (self._closing and self._pending_close_reason is None):
             return
-        self._last_words = None
-        self._stop_listening(reason)
-        if self._held:
-            self._held.clear()
+        self._pending_close_reason = None
+        self._start_closing(reason)
+        if self._pause_reasons:
+            self._pause_reasons.clear()
             transport.resume_reading()
-        if not transport.can_write_eof():  # TLS has no half-close: this says goodbye behind what was written
+        if not transport.can_write_eof():  # TLS has no half-close; close() sends buffered output first
             transport.close()
             return
-        with suppress(OSError):  # the peer may have reset the connection, and we not have heard of it yet
+        with suppress(OSError):  # the peer may already have reset the connection
             transport.write_eof()
 
-    def _stop_listening(self, reason: str) -> None:
+    def _start_closing(self, reason: str) -> None:
         self._closing = True
-        self._let_go(reason)
-        self._cut_off_soon()
+        self._detach(reason)
+        self._start_linger_timer()
 
-    def _cut_off_soon(self) -> None:
-        if self.transport is not None and self._cut_off is None:
-            self._cut_off = self._loop.call_later(LINGER_S, self.transport.abort)
+    def _start_linger_timer(self) -> None:
+        if self.transport is not None and self._linger_timer is None:
+            self._linger_timer = self._loop.call_later(LINGER_S, self.transport.abort)
 
-    def _let_go(self, reason: str) -> None:
-        """The session is free for another connection, and is owed what comes; nothing of ours touches it from here."""
+    def _detach(self, reason: str) -> None:
+        """Cancel this connection's timer and task, and release its session. Later reports become backlog."""
         self._stop_timer()
         if self._work is not None:
             self._work.cancel()
@@ -722,13 +733,13 @@ class FixConnection(asyncio.Protocol):
         session, self._session = self._session, None
         self._owned = None
         if session is not None:
-            self._acceptor.leave(session, self._end or ConnectionEnd.LOST)
+            self._acceptor.detach(session, self._end or ConnectionEnd.LOST)
             log.info("disconnected", session=session.name, reason=reason)
 
-    # --- time
+    # --- timers
 
     def _set_timer(self, deadline: int) -> None:
-        """One timer per connection, moved only when it is due: deadlines mostly move away with every message."""
+        """Arm the connection's timer unless it already fires earlier. Most messages only postpone the deadline."""
         if self._timer is not None:
             if self._timer_due <= deadline:
                 return
@@ -748,26 +759,28 @@ class FixConnection(asyncio.Protocol):
             return
         late_ns = time.monotonic_ns() - self._timer_due
         if late_ns > _LATE_NS:
-            # We were away ourselves: what the peer said meanwhile lies in the socket and is read first.
+            # The gateway itself was suspended. Read the waiting input before timing out the peer.
             self._set_timer(time.monotonic_ns() + _READ_FIRST_NS)
             return
         try:
-            self._time_passed(instant())
+            self._handle_deadlines(instant())
         except Exception as error:
             self.failed(error)
 
-    def _time_passed(self, now: Instant) -> None:
+    def _handle_deadlines(self, now: Instant) -> None:
         session, owned = self._session, self._owned
         if session is not None and owned is not None:
-            if self._held and "outbound_bytes" not in self._held:  # a client that does not read may be gone
-                owned.fix.excuse_silence(now)
-            owned.answer_in_part(now)
-            self._act(session, owned, owned.fix.on_time(now), now)
-            self.write_out()
+            if (
+                self._pause_reasons and "outbound_bytes" not in self._pause_reasons
+            ):  # a client that does not read may be gone
+                owned.fix.restart_inbound_timer(now)
+            owned.send_partial_responses(now)
+            self._handle_events(session, owned, owned.fix.on_time(now), now)
+            self.flush()
             return
-        if self._work is not None:  # the Logon is here
+        if self._work is not None:  # the Logon is still being processed
             reason = SessionRejectReason.LOGON_NOT_SERVED.text(self._acceptor.limits.logon_timeout_s)
-            self._reject_logon(self._named, reason)
+            self._reject_logon(self._logon_session_name, reason)
             return
         self._unidentified.on_time(now)
         if self._unidentified.close_expected:
@@ -797,6 +810,6 @@ def _log_reject(session: str, rejected: MessageRejected) -> None:
     )
 
 
-def _shown(comp_id: bytes) -> str:
-    """What a stranger calls itself, for the log and the status."""
+def _printable_comp_id(comp_id: bytes) -> str:
+    """Truncate and escape an untrusted CompID for the log and status."""
     return ascii(comp_id[:64].decode("latin-1"))[1:-1]

@@ -1,4 +1,4 @@
-"""Tracks connections that have not authenticated yet, and chooses which one to evict. No I/O."""
+"""Tracks connections that have not authenticated yet, and chooses which one to evict. Sans-I/O."""
 
 from typing import Generic, TypeVar
 

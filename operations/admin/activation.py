@@ -1,7 +1,8 @@
-"""Which version of a decoder makes which stretch of a partition: recorded in the command partition before it does.
+"""Decoder version activation.
 
-A version takes over where the one before it has stopped: at the last checkpoint, when nothing was published behind it.
-Where that is not so, because its copies were killed, the new version has to derive the rest as it was published.
+Before a version produces output, the command partition records the input position at which it takes over. This is the
+previous version's last checkpoint, if nothing was published after it. Otherwise (the replicas were killed) the new
+version must first reproduce the output published since that checkpoint.
 """
 
 import asyncio
@@ -23,12 +24,12 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
-from operations.admin.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
-from operations.admin.replicas import answering_copies, copies_of
+from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
+from operations.admin.replicas import fetch_replica_status, poll_replica_status
 from operations.audit.replay import DifferenceError, PartitionAudit, log_ends
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
-from operations.history.published_output import consequences_end
+from operations.history.published_output import published_input_end
 from operations.history.venue_log import level_end, read_log, sequencer_status
 
 log = logger()
@@ -36,14 +37,14 @@ log = logger()
 _POLL_S = 0.05
 
 
-class Pair(NamedTuple):
-    """The copies of one kind of decoder on one partition."""
+class ReplicaPair(NamedTuple):
+    """Identifies the replicas of one decoder kind on one partition."""
 
     kind: str
     partition: str
 
-    def installed(self, venue: Venue) -> str:
-        """The version that is installed here."""
+    def installed_version(self, venue: Venue) -> str:
+        """Return the locally installed version of the decoder."""
         return venue.decoders[self.kind](self.partition).version
 
     def __str__(self) -> str:
@@ -51,48 +52,52 @@ class Pair(NamedTuple):
 
 
 async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = False) -> None:
-    """Record the installed versions where others were active, or none, and wait until that is settled.
+    """Activate every installed decoder version that is not active yet, and wait until the records are settled.
 
-    `only_new`: of decoders that never had one.
-    To be called before decoders start. CheckFailedError when one runs, or when a version may not take over.
+    With `only_new`, activate only decoders that have never had an active version. Call this before the decoders start.
+    Raises CheckFailedError if another version is running, or if a version cannot take over.
     """
     async with operator_peer(venue, data_dir) as peer:
         await peer.open(COMMAND, STREAM)
-        decided = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
+        decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
         activated = []
         for pair in _pairs(venue):
-            active = decisions_about(*pair, decided).version
-            if active != pair.installed(venue) and (active is None or not only_new):
-                copies = await copies_of(venue, data_dir, *pair)
-                running = [role for role, fact in copies.items() if fact is not None and not fact["stopped"]]
-                if running and active is not None:  # else they have yet to read that none is, and wait
-                    terms = f"{pair.kind} {pair.partition} --version {pair.installed(venue)} --why TEXT"
-                    what = f"runs another version than the installed one: ordinal admin {venue.file} activate {terms}"
-                    raise CheckFailedError(f"{running[0]} {what}")
-                activated.append(await _activated(venue, data_dir, pair, CONFIG, "installed"))
+            active = decisions_about(*pair, decision_records).version
+            if active != pair.installed_version(venue) and (active is None or not only_new):
+                replicas = await fetch_replica_status(venue, data_dir, *pair)
+                running = [role for role, replica in replicas.items() if replica is not None and not replica["stopped"]]
+                if running and active is not None:  # with no active version, the replicas are about to pause
+                    arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --why TEXT"
+                    message = (
+                        f"is not running the installed version; run: ordinal admin {venue.file} activate {arguments}"
+                    )
+                    raise CheckFailedError(f"{running[0]} {message}")
+                activated.append(await _build_activation(venue, data_dir, pair, CONFIG, "installed"))
         await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
     for _, decoder, partition, position, version, *_ in activated:
         log.info("version activated", decoder=decoder, partition=partition, position=position, version=version)
 
 
-def _pairs(venue: Venue) -> list[Pair]:
-    roles = [role for process in venue.of_family("decoders") for role in process.roles]
-    return list(dict.fromkeys(Pair(role.kind, str(role.partition)) for role in roles if role.kind in venue.decoders))
+def _pairs(venue: Venue) -> list[ReplicaPair]:
+    roles = [role for process in venue.processes_in_family("decoders") for role in process.roles]
+    return list(
+        dict.fromkeys(ReplicaPair(role.kind, str(role.partition)) for role in roles if role.kind in venue.decoders)
+    )
 
 
-async def _activated(venue: Venue, data_dir: Path, pair: Pair, who: str, why: str) -> DecoderActivated:
-    """The installed version takes over at the first position whose consequences it may publish.
+async def _build_activation(venue: Venue, data_dir: Path, pair: ReplicaPair, who: str, why: str) -> DecoderActivated:
+    """Build the activation record for the first input position whose output the installed version may publish.
 
-    CheckFailedError when it derives otherwise what was published behind the last checkpoint.
+    Raises CheckFailedError if that version does not reproduce the output published since the last checkpoint.
     """
-    await _until_all_is_written(venue, data_dir)
+    await _wait_until_settled(venue, data_dir)
     position = await asyncio.to_thread(_takeover_position, venue, data_dir, pair)
-    return decoder_activated(*pair, position, pair.installed(venue), SOURCE_DIGEST, who, why)
+    return decoder_activated(*pair, position, pair.installed_version(venue), SOURCE_DIGEST, who, why)
 
 
-async def _until_all_is_written(venue: Venue, data_dir: Path) -> None:
-    """Wait until the log has all that is sequenced by now: the last words of copies that have ended among it."""
-    deadline = time.monotonic() + PATIENCE_S
+async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
+    """Wait until everything sequenced so far is settled, including the final output of replicas that have exited."""
+    deadline = time.monotonic() + TIMEOUT_S
     sequenced: dict[str, End] = {}
     while time.monotonic() < deadline:
         status = await sequencer_status(venue, data_dir)
@@ -102,130 +107,138 @@ async def _until_all_is_written(venue: Venue, data_dir: Path) -> None:
             if all(settled[name] >= end for name, end in sequenced.items()):
                 return
         await asyncio.sleep(_POLL_S)
-    raise CheckFailedError(f"{data_dir}: not all is settled after {PATIENCE_S:g} s; nothing was activated")
+    raise CheckFailedError(f"{data_dir}: the log is still not settled after {TIMEOUT_S:g} s; nothing was activated")
 
 
 def _ends(venue: Venue, status: ProcessStatus, level: int) -> dict[str, End]:
     return {name: level_end(venue, status, name, level_name(level)) for name in venue.partitions}
 
 
-def _takeover_position(venue: Venue, data_dir: Path, pair: Pair) -> End:
-    written = read_log(data_dir)
-    end = log_ends(written).get(pair.partition, End(0))
-    _, checkpoint = restore_nearest(written, partial(venue.decoders[pair.kind], pair.partition), pair.partition, end)
-    position = consequences_end(written, *pair)
+def _takeover_position(venue: Venue, data_dir: Path, pair: ReplicaPair) -> End:
+    venue_log = read_log(data_dir)
+    end = log_ends(venue_log).get(pair.partition, End(0))
+    _, checkpoint = restore_nearest(venue_log, partial(venue.decoders[pair.kind], pair.partition), pair.partition, end)
+    position = published_input_end(venue_log, *pair)
     if position > checkpoint.end:
         into = {kind_of_projection(name): (entry.into,) for name, entry in venue.projections.items()}
         targets = into.get(pair.kind) or ((pair.partition,) if pair.kind == Matcher.kind else venue.user_partitions)
         try:
             for target in targets:
                 audit = PartitionAudit(
-                    written, target, venue.symbol_partitions, from_checkpoint=True, projections=venue.projections
+                    venue_log, target, venue.symbol_partitions, from_checkpoint=True, projections=venue.projections
                 )
-                audit.go_on(written, log_ends(written), lambda *_: None)
+                audit.advance(venue_log, log_ends(venue_log), lambda *_: None)
         except DifferenceError as difference:
-            version = pair.installed(venue)
+            version = pair.installed_version(venue)
             first = (
-                f"{pair}: installed version {version} may not take over: since the last checkpoint, at "
-                f"{checkpoint.end}, the previous version has published what this one does not derive. Run that one "
-                "again and stop it in order, which leaves a checkpoint"
+                f"{pair}: installed version {version} cannot take over: since the last checkpoint, at "
+                f"{checkpoint.end}, the previous version has published output that this one does not reproduce. "
+                "Run the previous version and stop it cleanly, which writes a checkpoint"
             )
             raise CheckFailedError((first, *difference.lines)) from difference
     return max(position, checkpoint.end)
 
 
 async def activate(
-    venue: Venue, data_dir: Path, peer: OperatorPeer, pair: Pair, version: str, who: str, why: str
+    venue: Venue, data_dir: Path, peer: OperatorPeer, pair: ReplicaPair, version: str, who: str, why: str
 ) -> str:
-    """Have the copies of a running pair replaced by those of the installed version, at one position; what was done.
+    """Switch a running pair to the installed version at a single position, and return a summary.
 
-    They end first, each with a checkpoint, and only when none is left is the new version activated. When it cannot be,
-    the one before it goes on. So do all pairs that share processes with it, for a process has one installation.
-
-    Raises UsageError before anything is published, CheckFailedError later.
+    Each replica first writes a checkpoint and exits. The new version is activated once all have exited; if that fails,
+    the previous version resumes. Pairs that share a process with `pair` are switched too, because a process runs one
+    installation. Raises UsageError before anything is published, and CheckFailedError afterwards.
     """
-    pairs = _checked(venue, pair, version)
-    await peer.open(COMMAND, STREAM)  # from here on nobody else decides
-    decided = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
-    before = {found: decisions_about(*found, decided) for found in pairs}
-    replaced = [found for found, decisions in before.items() if decisions.version != found.installed(venue)]
+    pairs = _affected_pairs(venue, pair, version)
+    await peer.open(COMMAND, STREAM)  # locks out other operators
+    decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
+    before = {affected: decisions_about(*affected, decision_records) for affected in pairs}
+    replaced = [
+        affected for affected, decisions in before.items() if decisions.version != affected.installed_version(venue)
+    ]
     if pair not in replaced:
-        raise UsageError(f"--version: {version} is active already; allowed: another one, once it is installed")
-    running = await _started(venue, data_dir, replaced)
-    await peer.publish(COMMAND, STREAM, [encode(decoder_suspended(*found, who, why)) for found in replaced])
+        raise UsageError(f"--version: {version} is already active; install another version first")
+    running = await _replica_start_times(venue, data_dir, replaced)
+    await peer.publish(COMMAND, STREAM, [encode(decoder_suspended(*affected, who, why)) for affected in replaced])
     try:
-        await _until_ended(venue, data_dir, replaced, running)
-        activated = [await _activated(venue, data_dir, found, who, why) for found in replaced]
+        await _wait_until_restarted(venue, data_dir, replaced, running)
+        activated = [await _build_activation(venue, data_dir, affected, who, why) for affected in replaced]
     except CheckFailedError:
-        again = [
-            encode(decoder_activated(*found, last.first, last.version, last.source_digest, who, "goes on"))
-            for found, decisions in before.items()
-            if found in replaced
-            for last in decisions.stretches[-1:]
+        rollback = [
+            encode(decoder_activated(*affected, last.first, last.version, last.source_digest, who, "goes on"))
+            for affected, decisions in before.items()
+            if affected in replaced
+            for last in decisions.version_ranges[-1:]
         ]
-        await peer.publish(COMMAND, STREAM, again)
+        await peer.publish(COMMAND, STREAM, rollback)
         raise
     publication = await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
-    done = [
-        f"{found}: version {entry.version} from position {entry.position} on: {COMMAND} position {place}"
-        for found, entry, place in zip(replaced, activated, publication.positions, strict=True)
+    summary = [
+        f"{affected}: version {entry.version} from position {entry.position} on: {COMMAND} position {command_position}"
+        for affected, entry, command_position in zip(replaced, activated, publication.positions, strict=True)
     ]
-    await _until_running(venue, data_dir, replaced, done)
-    return "\n".join(done)
+    await _wait_until_resumed(venue, data_dir, replaced, summary)
+    return "\n".join(summary)
 
 
-def _checked(venue: Venue, pair: Pair, version: str) -> list[Pair]:
-    """The pair and those that share processes with it. UsageError for a version that is not installed."""
+def _affected_pairs(venue: Venue, pair: ReplicaPair, version: str) -> list[ReplicaPair]:
+    """Return `pair` and the pairs that share a process with it. Raise UsageError if `version` is not installed."""
     pairs = _pairs(venue)
     if pair not in pairs:
         raise UsageError(f"no {pair}; allowed: {', '.join(map(str, pairs))}")
-    if version != pair.installed(venue):
-        raise UsageError(f"--version: {version} is not installed here; allowed: {pair.installed(venue)}")
-    processes = [{(role.kind, role.partition) for role in process.roles} for process in venue.of_family("decoders")]
+    if version != pair.installed_version(venue):
+        raise UsageError(f"--version: {version} is not installed here; allowed: {pair.installed_version(venue)}")
+    processes = [
+        {(role.kind, role.partition) for role in process.roles} for process in venue.processes_in_family("decoders")
+    ]
     together: set[tuple[str, str | None]] = {pair}
     while any(roles & together and not roles <= together for roles in processes):
         together.update(*(roles for roles in processes if roles & together))
-    return [found for found in pairs if found in together]
+    return [affected for affected in pairs if affected in together]
 
 
-async def _started(venue: Venue, data_dir: Path, pairs: list[Pair]) -> dict[str, int]:
-    """When the process of each copy has started that has to end: all but those that wait for the installed version."""
+async def _replica_start_times(venue: Venue, data_dir: Path, pairs: list[ReplicaPair]) -> dict[str, int]:
+    """Return the process start time of each replica that must exit, by role.
+
+    Replicas that are already paused with the installed version are left out.
+    """
     return {
-        role: fact["started"]
+        role: replica["started"]
         for pair in pairs
-        for role, fact in (await copies_of(venue, data_dir, *pair)).items()
-        if fact is not None and (fact["version"] != pair.installed(venue) or not fact["stopped"])
+        for role, replica in (await fetch_replica_status(venue, data_dir, *pair)).items()
+        if replica is not None and (replica["version"] != pair.installed_version(venue) or not replica["stopped"])
     }
 
 
-async def _until_ended(venue: Venue, data_dir: Path, pairs: list[Pair], running: dict[str, int]) -> None:
-    """Wait until every copy that ran has ended, and its successor stands still. It must be of the installed version."""
-    deadline = time.monotonic() + PATIENCE_S + venue.limits["stop_grace_ms"] / 1000
-    waited_for = dict(running)
-    while waited_for:
+async def _wait_until_restarted(
+    venue: Venue, data_dir: Path, pairs: list[ReplicaPair], running: dict[str, int]
+) -> None:
+    """Wait until every replica in `running` has restarted with the installed version and paused."""
+    deadline = time.monotonic() + TIMEOUT_S + venue.limits["stop_grace_ms"] / 1000
+    awaited = dict(running)
+    while awaited:
         if time.monotonic() > deadline:
-            raise CheckFailedError(f"{', '.join(waited_for)}: has not started again; nothing was activated")
+            raise CheckFailedError(f"{', '.join(awaited)}: did not restart; nothing was activated")
         await asyncio.sleep(_POLL_S)
         for pair in pairs:
-            for role, fact in (await answering_copies(venue, data_dir, *pair)).items():
-                if fact is None or fact["started"] == running.get(role) or not fact["stopped"]:
+            for role, replica in (await poll_replica_status(venue, data_dir, *pair)).items():
+                if replica is None or replica["started"] == running.get(role) or not replica["stopped"]:
                     continue
-                if fact["version"] != pair.installed(venue):
-                    raise CheckFailedError(f"{role}: has version {fact['version']} installed; nothing was activated")
-                waited_for.pop(role, None)
+                if replica["version"] != pair.installed_version(venue):
+                    raise CheckFailedError(f"{role}: has version {replica['version']} installed; nothing was activated")
+                awaited.pop(role, None)
 
 
-async def _until_running(venue: Venue, data_dir: Path, pairs: list[Pair], done: list[str]) -> None:
-    """Wait until a copy of each pair goes on; the others come when they come."""
-    deadline = time.monotonic() + PATIENCE_S
-    behind = pairs
-    while behind:
+async def _wait_until_resumed(venue: Venue, data_dir: Path, pairs: list[ReplicaPair], summary: list[str]) -> None:
+    """Wait until at least one replica of each pair has resumed."""
+    deadline = time.monotonic() + TIMEOUT_S
+    pending = pairs
+    while pending:
         if time.monotonic() > deadline:
-            raise CheckFailedError((*done, f"no copy goes on after {PATIENCE_S:g} s: see ordinal status"))
+            raise CheckFailedError((*summary, f"no replica resumed within {TIMEOUT_S:g} s: see ordinal status"))
         await asyncio.sleep(_POLL_S)
-        copies = {pair: (await answering_copies(venue, data_dir, *pair)).values() for pair in behind}
-        behind = [pair for pair, found in copies.items() if not any(map(_goes_on, found))]
+        replicas = {pair: (await poll_replica_status(venue, data_dir, *pair)).values() for pair in pending}
+        pending = [pair for pair, statuses in replicas.items() if not any(map(_has_resumed, statuses))]
 
 
-def _goes_on(fact: ProcessStatus | None) -> bool:
-    return fact is not None and fact["position"] > 0 and not fact["stopped"]
+def _has_resumed(replica: ProcessStatus | None) -> bool:
+    return replica is not None and replica["position"] > 0 and not replica["stopped"]

@@ -1,7 +1,7 @@
-"""`ordinal admin`: the operator steers a running venue by records that say who, when and why.
+"""`ordinal admin`: operator commands for a running venue, recorded with author, time and reason.
 
-Each command is checked against what the venue was told, published as the operator, and done when it is settled and the
-one that it is for has answered: a matcher on its tape, a gateway by its facts.
+Each command is validated against the published reference data and then published by the operator peer. It completes
+once it is settled and its recipient has confirmed it: a matcher on the trade tape, a gateway in its status.
 """
 
 import asyncio
@@ -35,27 +35,27 @@ from exchange.records.trading.reference_data import (
     session_removed,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss, leave_decision
-from exchange.streams.local.replication.repair import own_copy
+from exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_accepted_loss
+from exchange.streams.local.replication.repair import load_log_state
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_reader import log_directory
 from exchange.streams.log_error import LogError
-from exchange.symbol_partition.order_rules import LONGEST_PAYLOAD
+from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from exchange.symbol_partition.reference_data import ReferenceData
 from exchange.telemetry.status import ProcessStatus
-from operations.admin.activation import Pair, activate
-from operations.admin.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
-from operations.admin.quarantine import Place, quarantine
-from operations.admin.reference_data import News, read_entries
+from operations.admin.activation import ReplicaPair, activate
+from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
+from operations.admin.quarantine import QuarantineTarget, quarantine
+from operations.admin.reference_data import RefdataRecord, read_entries
 from operations.admin.segment_damage import find_unaccepted_damage
 from operations.config.checks import check_names
-from operations.config.drop_copy_scopes import scope_of
+from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.loader import read_table
 from operations.config.process_plan import run_dir, sequencer_dir
 from operations.config.tables import InstrumentTable, ParticipantTable, SessionTable, Table
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, ConfigFaults, UnreachableError, UsageError
-from operations.history.venue_log import OTHER_DATA, parse_order_id, partitions_changed, sequencer_status
+from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
+from operations.history.venue_log import DATA_DIR_HINT, parse_order_id, partitions_changed_error, sequencer_status
 from operations.monitoring.status_poller import StatusPoller
 
 _POLL_S = 0.02
@@ -64,137 +64,141 @@ _REFDATA = reference_data.STREAM
 
 
 @dataclass(frozen=True, slots=True)
-class Signature:
-    """Who commands and why, as every record of the command says it."""
+class Attribution:
+    """The author of a command and the reason for it, stored in each of the command's records."""
 
     who: str
     why: str
 
 
-def accept_loss(venue: Venue, data_dir: Path, signature: Signature) -> str:
-    """Leave the decision for the next start. UsageError when the log is there, or that of one of several sequencers.
+def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
+    """Store the operator's acceptance of a lost log for the next start.
 
-    What followed from lost records would go on without them: its positions are taken, and nobody could be told anew.
-
-    UnreachableError where nobody has ever started a venue: no start would find the decision.
+    Raises UsageError if any sequencer still has its log: records derived from the lost ones would keep their stream
+    positions, so new reports could not be published there. Raises UnreachableError if no venue has ever run in
+    `data_dir`, because no start would find the decision.
     """
     if not run_dir(data_dir).is_dir():
-        raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {OTHER_DATA}")
-    directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.of_family("sequencer")]
+        raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
+    directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_in_family("sequencer")]
     lost = [directory for directory in directories if _is_lost(directory)]
-    there = ", ".join(str(log_directory(directory)) for directory in directories if directory not in lost)
+    intact_logs = ", ".join(str(log_directory(directory)) for directory in directories if directory not in lost)
     if not lost:
-        raise UsageError(f"{there}: the log is there; allowed: when it is gone")
-    if there:
-        gone = ", ".join(str(log_directory(directory)) for directory in lost)
-        raise UsageError(f"{gone}: gone, and {there} has what followed from it; allowed: when that is moved away, too")
+        raise UsageError(f"{intact_logs}: the log exists; accept-loss applies only to a lost log")
+    if intact_logs:
+        lost_logs = ", ".join(str(log_directory(directory)) for directory in lost)
+        raise UsageError(f"{lost_logs}: lost, but {intact_logs} has records derived from it; move that log away too")
     for directory in lost:
-        leave_decision(directory, AcceptedLoss(Nanoseconds(time.time_ns()), signature.who, signature.why))
-    return f"loss accepted: the next start on {data_dir.resolve()} goes on with the longest log that is left"
+        save_accepted_loss(directory, AcceptedLoss(Nanoseconds(time.time_ns()), attribution.who, attribution.why))
+    return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log"
 
 
 def _is_lost(data_dir: Path) -> bool:
     try:
-        held = own_copy(data_dir)
+        existing = load_log_state(data_dir)
     except LogError as error:
-        raise UsageError(f"{error}; allowed: when {log_directory(data_dir)} is moved away") from error
-    return not (held.starts and held.whole)
+        raise UsageError(f"{error}; to accept its loss, move {log_directory(data_dir)} away first") from error
+    return not (existing.starts and existing.complete)
 
 
 class AdminClient:
-    """The operator's place at a running venue. Every method is one command; its answer says what happened, and where.
+    """Runs operator commands against a running venue.
 
-    Raises UsageError for what can be seen to be wrong before anything is published, CheckFailedError for what was
-    published and then rejected or not answered.
+    Each public method is one command, and returns a summary with the positions of its records. It raises UsageError if
+    validation fails before publishing, and CheckFailedError if a published command is rejected or not confirmed.
     """
 
-    def __init__(self, venue: Venue, data_dir: Path, signature: Signature, peer: OperatorPeer) -> None:
+    def __init__(self, venue: Venue, data_dir: Path, attribution: Attribution, peer: OperatorPeer) -> None:
         self._venue = venue
         self._data_dir = data_dir
-        self._signature = signature
+        self._attribution = attribution
         self._peer = peer
-        self._gateways = [gateway.name for gateway in venue.of_family("gateway")]
+        self._gateways = [gateway.name for gateway in venue.processes_in_family("gateway")]
 
-    # --- commands that matchers obey
+    # --- matcher commands
 
     async def halt(self, symbol: str) -> str:
-        """Nothing enters the instrument's book until it is resumed."""
+        """Halt an instrument. No order enters its book until it is resumed."""
         partition = await self._partition_of(symbol)
-        position = await self._command(partition, instrument_halted(symbol, *self._signed))
-        return f"{symbol} halted: {_place(partition, position)}"
+        position = await self._send_matcher_command(partition, instrument_halted(symbol, *self._who_and_why))
+        return f"{symbol} halted: {_format_position(partition, position)}"
 
     async def resume(self, symbol: str) -> str:
-        """The instrument trades again."""
+        """Resume trading in a halted instrument."""
         partition = await self._partition_of(symbol)
-        position = await self._command(partition, instrument_resumed(symbol, *self._signed))
-        return f"{symbol} resumed: {_place(partition, position)}"
+        position = await self._send_matcher_command(partition, instrument_resumed(symbol, *self._who_and_why))
+        return f"{symbol} resumed: {_format_position(partition, position)}"
 
     async def cancel(self, order_id: str) -> str:
-        """End an order on behalf of its member."""
-        partition, named = parse_order_id(self._venue, order_id)
-        position = await self._command(partition, cancel_on_behalf(named, *self._signed))
-        return f"{order_id} canceled: {_place(partition, position)}"
+        """Cancel an order on behalf of its member."""
+        partition, order_position = parse_order_id(self._venue, order_id)
+        position = await self._send_matcher_command(partition, cancel_on_behalf(order_position, *self._who_and_why))
+        return f"{order_id} canceled: {_format_position(partition, position)}"
 
     async def _partition_of(self, symbol: str) -> str:
         symbols: dict[str, str] = {}
         for partition in self._venue.symbol_partitions:
-            entries = await self._published(partition)
+            entries = await self._read_refdata(partition)
             symbols |= {entry.symbol: partition for entry in entries if isinstance(entry, InstrumentAdded)}
         if symbol not in symbols:
             raise UsageError(f"no instrument {symbol}; allowed: {', '.join(symbols)}")
         return symbols[symbol]
 
-    async def _command(self, partition: str, command: Sequence[Any]) -> Position:
-        """Publish a command and wait for the matcher; the command's position. A rejection is a CheckFailedError."""
-        payload = _encoded(command)
+    async def _send_matcher_command(self, partition: str, command: Sequence[Any]) -> Position:
+        """Publish a command, wait for the matcher and return the position. Raise CheckFailedError on a reject."""
+        payload = _encode_checked(command)
         await self._peer.open(partition, _COMMANDS)
-        publication = await self._peer.publish(partition, _COMMANDS, [payload], asks_matcher=True)
-        (position,), answer = publication.positions, publication.answer
-        assert answer is not None
-        if answer[0] == Kind.COMMAND_REJECTED:
-            reject_reason, detail = RejectReason(answer[4]), answer[5]
-            raise CheckFailedError(f"rejected: {reject_reason.name} ({detail}): {_place(partition, position)}")
-        assert answer[0] != Kind.INPUT_REJECTED, "a matcher did not understand the operator"
+        publication = await self._peer.publish(partition, _COMMANDS, [payload], await_matcher=True)
+        (position,), response = publication.positions, publication.response
+        assert response is not None
+        if response[0] == Kind.COMMAND_REJECTED:
+            reject_reason, detail = RejectReason(response[4]), response[5]
+            raise CheckFailedError(
+                f"rejected: {reject_reason.name} ({detail}): {_format_position(partition, position)}"
+            )
+        assert response[0] != Kind.INPUT_REJECTED, "the matcher could not decode an operator command"
         return position
 
     # --- reference data
 
     async def add_instrument(self, table: dict[str, Any]) -> str:
-        """An instrument begins to trade. `table` has the keys of an `[[instrument]]` of the config."""
+        """Add an instrument. `table` has the keys of an `[[instrument]]` config table."""
         symbol = table["symbol"]
-        instrument = self._checked(InstrumentTable, table, f"instrument[{symbol}]", "instruments")
-        published = await self._published_everywhere()
+        instrument = self._validate_table(InstrumentTable, table, f"instrument[{symbol}]", "instruments")
+        published = await self._read_all_refdata()
         for partition, entries in published.items():
             if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
-                raise UsageError(f"instrument[{symbol}]: trades in {partition} already; allowed: a new symbol")
-        entry = instrument_added(symbol, instrument.units, instrument.largest_order, instrument.band, *self._signed)
+                raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
+        entry = instrument_added(
+            symbol, instrument.units, instrument.largest_order, instrument.band, *self._who_and_why
+        )
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
     async def add_participant(self, table: dict[str, Any]) -> str:
-        """A participant may trade in every symbol partition. `table` has the keys of a `[[participant]]`.
+        """Add a participant to every symbol partition. `table` has the keys of a `[[participant]]` config table.
 
-        What an earlier command, cut short, has left out is added.
+        If an earlier attempt was interrupted, only the remaining partitions are updated.
         """
         name = table["name"]
-        participant = self._checked(ParticipantTable, table, f"participant[{name}]", "participants")
-        entry = participant_added(name, participant.user_partition, *self._signed)
+        participant = self._validate_table(ParticipantTable, table, f"participant[{name}]", "participants")
+        entry = participant_added(name, participant.user_partition, *self._who_and_why)
         missing: dict[str, list[ReferenceData]] = {}
-        for partition, entries in (await self._published_everywhere()).items():
-            held = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
-            if any(found.user_partition != participant.user_partition for found in held):
-                text = f"is told in {held[0].user_partition}; allowed: the user partition that it has"
+        for partition, entries in (await self._read_all_refdata()).items():
+            existing = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
+            if any(found.user_partition != participant.user_partition for found in existing):
+                text = f"is assigned to {existing[0].user_partition}; its user partition cannot change"
                 raise UsageError(f"participant[{name}]: {text}")
-            if not held:
+            if not existing:
                 missing[partition] = [entry]
         if not missing:
-            raise UsageError(f"participant[{name}]: is there already; allowed: a new name")
+            raise UsageError(f"participant[{name}]: already exists; choose a new name")
         return f"{name} added: {await self._publish(missing)}"
 
     async def add_session(self, table: dict[str, Any], password_hash: str) -> str:
-        """A FIX session may log on. `table` has the keys of a `[[session]]`."""
+        """Add a FIX session. `table` has the keys of a `[[session]]` config table."""
         name = table["comp_id"]
-        published = await self._published_everywhere()
-        # A participant of one partition alone was added by a command that was cut short.
+        published = await self._read_all_refdata()
+        # Ignore participants that an interrupted command added to only some partitions.
         known = [
             {entry.participant: entry for entry in entries if isinstance(entry, ParticipantAdded)}
             for entries in published.values()
@@ -204,29 +208,36 @@ class AdminClient:
             for entry in known[0].values()
             if all(entry.participant in others for others in known)
         )
-        running = await self._sessions()
-        others = tuple(_table_of(other) for other in running.values() if other["name"] != name)
-        session = self._checked(
+        running = await self._fetch_sessions()
+        others = tuple(_to_session_table(other) for other in running.values() if other["name"] != name)
+        session = self._validate_table(
             SessionTable, table, f"session[{name}]", "sessions", participants=participants, others=others
         )
-        added = {entry.session for entry in _all(published) if isinstance(entry, SessionAdded)}
+        added = {entry.session for entry in _flatten(published) if isinstance(entry, SessionAdded)}
         if name in added or name in running:
-            raise UsageError(f"session[{name}]: is there already; allowed: a new comp_id")
-        entries: list[News] = [
-            session_added(name, session.participant, session.purpose, password_hash, *self._signed, session.options)
+            raise UsageError(f"session[{name}]: already exists; choose a new comp_id")
+        entries: list[RefdataRecord] = [
+            session_added(
+                name, session.participant, session.purpose, password_hash, *self._who_and_why, session.options
+            )
         ]
         if session.purpose == "drop_copy":
             accounts = {account.name: account.participant for account in self._venue.accounts}
             owners = {other.comp_id: other.participant for other in others}
-            entries.insert(0, scope_of(name, session.options, accounts, owners, self._venue.projections, *self._signed))
-        return f"{name} may log on: {await self._publish({session.home_partition: entries})}"
+            entries.insert(
+                0,
+                build_scope_record(
+                    name, session.options, accounts, owners, self._venue.projections, *self._who_and_why
+                ),
+            )
+        return f"{name} added: {await self._publish({session.home_partition: entries})}"
 
     async def remove_session(self, name: str) -> str:
-        """A session that was added may log on no more, until it is added again."""
+        """Remove a session that was added by command. It cannot log on until it is added again."""
         if any(session.comp_id == name for session in self._venue.sessions):
-            text = "the config has it; allowed: to take it out there and start the venue again"
+            text = "defined in the config; remove it there and restart the venue"
             raise UsageError(f"session[{name}]: {text}")
-        published = await self._published_everywhere()
+        published = await self._read_all_refdata()
         homes = {
             entry.session: partition
             for partition, entries in published.items()
@@ -234,10 +245,10 @@ class AdminClient:
             if isinstance(entry, SessionAdded)
         }
         if name not in homes:
-            raise UsageError(f"no session {name} was added; allowed: {', '.join(homes) or 'none, for none was'}")
-        return f"{name} removed: {await self._publish({homes[name]: [session_removed(name, *self._signed)]})}"
+            raise UsageError(f"no session {name} was added; allowed: {', '.join(homes) or 'none'}")
+        return f"{name} removed: {await self._publish({homes[name]: [session_removed(name, *self._who_and_why)]})}"
 
-    def _checked(
+    def _validate_table(
         self,
         model: type[Any],
         table: dict[str, Any],
@@ -246,67 +257,73 @@ class AdminClient:
         others: tuple[Table, ...] = (),
         **known: Any,
     ) -> Any:
-        """The table, held to the rules of a config that has no other of its kind but `others`."""
-        faults = ConfigFaults("admin")
-        read = read_table(model, table, key, faults)
-        faults.raise_if_any()
-        alone: dict[str, Any] = (
+        """Parse and validate `table` as part of a config whose only other tables of this type are `others`."""
+        errors = ConfigErrors("admin")
+        read = read_table(model, table, key, errors)
+        errors.raise_if_any()
+        overrides: dict[str, Any] = (
             {"instruments": (), "participants": (), "sessions": ()} | known | {field: (read, *others)}
         )
-        check_names(replace(self._venue, **alone), faults)
-        faults.raise_if_any()
+        check_names(replace(self._venue, **overrides), errors)
+        errors.raise_if_any()
         return read
 
-    async def _published(self, partition: str) -> list[ReferenceData]:
+    async def _read_refdata(self, partition: str) -> list[ReferenceData]:
         return read_entries(self._venue, partition, await self._peer.read(partition, _REFDATA))
 
-    async def _published_everywhere(self) -> dict[str, list[ReferenceData]]:
-        """The reference data of every partition, to which nobody else can add until this command has ended."""
+    async def _read_all_refdata(self) -> dict[str, list[ReferenceData]]:
+        """Read the reference data of every symbol partition, locking out other writers until the command ends."""
         for partition in self._venue.symbol_partitions:
             await self._peer.open(partition, _REFDATA)
-        return {partition: await self._published(partition) for partition in self._venue.symbol_partitions}
+        return {partition: await self._read_refdata(partition) for partition in self._venue.symbol_partitions}
 
-    async def _publish(self, entries: Mapping[str, Sequence[News]]) -> str:
-        """Publish reference data and wait until the gateways go by it; where the records stand."""
-        payloads = {partition: [_encoded(entry) for entry in added] for partition, added in entries.items() if added}
+    async def _publish(self, entries: Mapping[str, Sequence[RefdataRecord]]) -> str:
+        """Publish reference data, wait until the gateways have applied it, and return the positions as text."""
+        payloads = {
+            partition: [_encode_checked(entry) for entry in added] for partition, added in entries.items() if added
+        }
         publications = await asyncio.gather(
             *(self._peer.publish(partition, _REFDATA, added) for partition, added in payloads.items())
         )
-        places = ", ".join(
-            _place(partition, position)
+        locations = ", ".join(
+            _format_position(partition, position)
             for partition, publication in zip(payloads, publications, strict=True)
             for position in publication.positions
         )
-        sessions = {entry.session for entry in _all(entries) if isinstance(entry, SessionAdded)}
+        sessions = {entry.session for entry in _flatten(entries) if isinstance(entry, SessionAdded)}
         ends = {partition: self._peer.end(partition, _REFDATA) for partition in payloads}
-        await self._until_gateways(
-            places,
+        await self._wait_for_gateways(
+            locations,
             lambda status: (
                 all(status["refdata"].get(partition, 0) >= end for partition, end in ends.items())
                 and sessions <= {session["name"] for session in status["sessions"]}
             ),
         )
-        return places
+        return locations
 
-    # --- what decoders obey, whatever their input says
+    # --- decoder control, outside the decoders' input
 
     async def quarantine(self, partition: str, position: int, decoder: str) -> str:
-        """A record that crashes decoders is rejected unread."""
-        place = Place(decoder, partition, position)
-        return await quarantine(self._venue, self._data_dir, self._peer, place, *self._signed)
+        """Quarantine a poison record, so that the decoder rejects it without processing it."""
+        location = QuarantineTarget(decoder, partition, position)
+        return await quarantine(self._venue, self._data_dir, self._peer, location, *self._who_and_why)
 
     async def activate(self, kind: str, partition: str, version: str) -> str:
-        """The installed version of a decoder takes over from the one that runs."""
-        return await activate(self._venue, self._data_dir, self._peer, Pair(kind, partition), version, *self._signed)
+        """Switch a running decoder to the installed version."""
+        return await activate(
+            self._venue, self._data_dir, self._peer, ReplicaPair(kind, partition), version, *self._who_and_why
+        )
 
-    # --- commands on the log
+    # --- log commands
 
     async def accept_damage(self, file: Path) -> str:
         """Accept the loss of a sealed segment's damaged ranges. The decision is settled before it takes effect."""
         ranges = find_unaccepted_damage(self._data_dir, file)
         name = str(ranges[0].segment.path.relative_to(self._data_dir))
         payloads = [
-            _encoded(damage.DamageAccepted(Kind.DAMAGE_ACCEPTED, name, lost.offset, lost.end, *self._signed))
+            _encode_checked(
+                damage.DamageAccepted(Kind.DAMAGE_ACCEPTED, name, lost.offset, lost.end, *self._who_and_why)
+            )
             for lost in ranges
         ]
         await self._peer.open(COMMAND, damage.STREAM)
@@ -314,97 +331,97 @@ class AdminClient:
         for lost in ranges:
             lost.accept(DISK)
         size = sum(lost.end - lost.offset for lost in ranges)
-        return f"loss of {size} bytes in {name} accepted: {_place(COMMAND, publication.positions[0])}"
+        return f"loss of {size} bytes in {name} accepted: {_format_position(COMMAND, publication.positions[0])}"
 
-    # --- commands that gateways obey
+    # --- gateway commands
 
     async def change_password(self, name: str, password_hash: str) -> str:
-        """A FIX session has another password, from its next Logon on."""
-        first_password = (await self._session(name))["first_password"]
-        payload = _encoded(password_set(name, password_hash, first_password, *self._signed))
+        """Change a FIX session's password, effective from its next Logon."""
+        first_password = (await self._fetch_session(name))["first_password"]
+        payload = _encode_checked(password_set(name, password_hash, first_password, *self._who_and_why))
         publication = await self._peer.publish(SESSION, await self._peer.claim_passwords(name), [payload])
-        return f"{name} has another password: {_place(SESSION, publication.positions[0])}"
+        return f"{name} password changed: {_format_position(SESSION, publication.positions[0])}"
 
     async def reset_session(self, name: str) -> str:
-        """Both numberings of a FIX session begin again at 1."""
-        partition = (await self._session(name))["home_partition"]
-        payload = _encoded(session_reset(name, *self._signed))
+        """Reset both sequence numbers of a FIX session to 1."""
+        partition = (await self._fetch_session(name))["home_partition"]
+        payload = _encode_checked(session_reset(name, *self._who_and_why))
         await self._peer.open(partition, _COMMANDS)
         publication = await self._peer.publish(partition, _COMMANDS, [payload])
-        place, end = _place(partition, publication.positions[0]), self._peer.end(partition, _COMMANDS)
-        # A gateway that has just started does not know yet how far the commands had come before it.
-        await self._until_gateways(place, lambda status: (status["operator"][partition] or 0) >= end)
-        return f"{name} begins again at 1: {place}"
+        location, end = _format_position(partition, publication.positions[0]), self._peer.end(partition, _COMMANDS)
+        # A gateway that has just started reports None until it knows the end of the command stream.
+        await self._wait_for_gateways(location, lambda status: (status["operator"][partition] or 0) >= end)
+        return f"{name} sequence numbers reset to 1: {location}"
 
-    async def _session(self, name: str) -> ProcessStatus:
-        """What the gateways say of a session. UsageError when none has it."""
-        sessions = await self._sessions()
+    async def _fetch_session(self, name: str) -> ProcessStatus:
+        """Return a session's status. Raise UsageError if no gateway has the session."""
+        sessions = await self._fetch_sessions()
         if name not in sessions:
             raise UsageError(f"no session {name}; allowed: {', '.join(sessions)}")
         return sessions[name]
 
-    async def _sessions(self) -> dict[str, ProcessStatus]:
-        """What the gateways say of their sessions, by name. UnreachableError when none answers."""
-        answers = await self._ask_gateways()
-        if not answers:
-            raise UnreachableError(f"{', '.join(self._gateways)}: no answer; nothing was published")
-        return {session["name"]: session for status in answers for session in status["sessions"]}
+    async def _fetch_sessions(self) -> dict[str, ProcessStatus]:
+        """Return the status of every session, by name. Raise UnreachableError if no gateway responds."""
+        statuses = await self._poll_gateways()
+        if not statuses:
+            raise UnreachableError(f"{', '.join(self._gateways)}: no response; nothing was published")
+        return {session["name"]: session for status in statuses for session in status["sessions"]}
 
-    async def _ask_gateways(self) -> list[ProcessStatus]:
-        """The facts of those that answer."""
+    async def _poll_gateways(self) -> list[ProcessStatus]:
+        """Return the status of each gateway that responds."""
         poller = StatusPoller(run_dir(self._data_dir), self._gateways)
         await poller.poll_once()
         return [polled.status for polled in poller.latest.values() if polled.status is not None]
 
-    async def _until_gateways(self, place: str, follows: Callable[[ProcessStatus], bool]) -> None:
-        """Wait until the gateways that run have taken what stands at `place`. Others learn it when they start."""
-        deadline = time.monotonic() + PATIENCE_S
+    async def _wait_for_gateways(self, location: str, has_applied: Callable[[ProcessStatus], bool]) -> None:
+        """Wait until the running gateways have applied the records at `location`. Others apply them at start-up."""
+        deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
-            answers = await self._ask_gateways()
-            if answers and all(map(follows, answers)):
+            statuses = await self._poll_gateways()
+            if statuses and all(map(has_applied, statuses)):
                 return
             await asyncio.sleep(_POLL_S)
-        late = f"{', '.join(self._gateways)} has not taken it in {PATIENCE_S:g} s"
-        raise CheckFailedError(f"published, and {late}. It will when it runs: do not repeat it: {place}")
+        problem = f"{', '.join(self._gateways)} did not apply it within {TIMEOUT_S:g} s"
+        raise CheckFailedError(f"published, but {problem}. Do not repeat the command; it stays pending at {location}")
 
     @property
-    def _signed(self) -> tuple[str, str]:
-        return self._signature.who, self._signature.why
+    def _who_and_why(self) -> tuple[str, str]:
+        return self._attribution.who, self._attribution.why
 
 
 @asynccontextmanager
-async def operator_desk(venue: Venue, data_dir: Path, signature: Signature) -> AsyncIterator[AdminClient]:
-    """The desk at a running venue. UnreachableError when it does not run."""
+async def connect_admin(venue: Venue, data_dir: Path, attribution: Attribution) -> AsyncIterator[AdminClient]:
+    """Connect an AdminClient to the venue. Raise UnreachableError if the venue is not running."""
     status = await sequencer_status(venue, data_dir)
     if status is None:
-        raise UnreachableError(f"{data_dir}: the venue does not run; nothing was published")
+        raise UnreachableError(f"{data_dir}: the venue is not running; nothing was published")
     if {partition["name"] for partition in status["partitions"]} != venue.partitions.keys():
-        # Whoever were told of a partition that nobody runs would die of it.
-        raise partitions_changed(venue, status)
+        # Reference data that names a partition with no sequencer would crash its readers.
+        raise partitions_changed_error(venue, status)
     async with operator_peer(venue, data_dir) as peer:
-        yield AdminClient(venue, data_dir, signature, peer)
+        yield AdminClient(venue, data_dir, attribution, peer)
 
 
-def _table_of(session: ProcessStatus) -> SessionTable:
-    """A session that runs, as the config would have it."""
+def _to_session_table(session: ProcessStatus) -> SessionTable:
+    """Convert a session's status to its config table."""
     names = {"comp_id": session["name"]} | {key: session[key] for key in ("participant", "purpose", "home_partition")}
     return SessionTable(**names)
 
 
-def _encoded(record: Sequence[Any]) -> bytes:
-    """The payload, short enough for a matcher to read."""
+def _encode_checked(record: Sequence[Any]) -> bytes:
+    """Encode a record. Raise UsageError if its text is not UTF-8 or it is too long for a matcher."""
     try:
         payload = encode(record)
     except UnicodeEncodeError as error:
-        raise UsageError("--by, --why: not text; allowed: UTF-8") from error
-    if len(payload) > LONGEST_PAYLOAD:
-        raise UsageError(f"--by, --why: {len(payload) - LONGEST_PAYLOAD} bytes too long; allowed: a shorter text")
+        raise UsageError("--by, --why: invalid encoding; use UTF-8") from error
+    if len(payload) > MAX_PAYLOAD_BYTES:
+        raise UsageError(f"--by, --why: {len(payload) - MAX_PAYLOAD_BYTES} bytes too long; shorten the text")
     return payload
 
 
-def _all(entries: Mapping[str, Sequence[News]]) -> Iterable[News]:
+def _flatten(entries: Mapping[str, Sequence[RefdataRecord]]) -> Iterable[RefdataRecord]:
     return (entry for added in entries.values() for entry in added)
 
 
-def _place(partition: str, position: int) -> str:
+def _format_position(partition: str, position: int) -> str:
     return f"{partition} position {position}"

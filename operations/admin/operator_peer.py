@@ -1,6 +1,7 @@
-"""The operator as a peer of the sequencer: its streams have one writer, so of two commands the second waits.
+"""The operator's connection to the sequencers.
 
-What is published is followed until it is settled and, where a matcher must answer, until the answer is settled too.
+Operator streams have a single writer, so concurrent commands are serialized. Publishing waits until the records are
+settled and, for a matcher command, until the matcher's response is settled too.
 """
 
 import asyncio
@@ -23,63 +24,63 @@ from operations.config.process_plan import OPERATOR, peer_config
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
 
-PATIENCE_S = 10.0
-"""How long the operator waits for anybody before saying so."""
+TIMEOUT_S = 10.0
+"""Timeout for each step of an operator command."""
 _POLL_S = 0.01
 
 
 class Publication:
-    """Reads the partition from before the records on: where they came to stand, and what the matcher said."""
+    """Subscribes before records are published, to collect their positions and the matcher's response."""
 
-    def __init__(self, writer: StreamWriter, count: int, asks_matcher: bool) -> None:
+    def __init__(self, writer: StreamWriter, count: int, await_matcher: bool) -> None:
         self.level = SETTLED
-        self.streams: tuple[str, ...] | None = (writer.name, trade_tape.STREAM) if asks_matcher else (writer.name,)
+        self.streams: tuple[str, ...] | None = (writer.name, trade_tape.STREAM) if await_matcher else (writer.name,)
         self.block_reader = BlockReader(writer.partition, None)
         self.reading = False
         self.positions: list[Position] = []
-        """Of the settled records, in order."""
-        self.answer: tuple[Any, ...] | None = None
-        """The fields of the tape record that the first of them caused."""
+        """Partition positions of the settled records, in order."""
+        self.response: tuple[Any, ...] | None = None
+        """The fields of the tape record caused by the first published record."""
         self._stream = writer.name
         self._next = writer.next
         self._end = writer.next + count
-        self._asks_matcher = asks_matcher
+        self._await_matcher = await_matcher
 
     @property
     def settled(self) -> bool:
-        """Whether every record is."""
+        """Whether all records are settled."""
         return self._next == self._end
 
     @property
     def done(self) -> bool:
-        """Whether everything is settled, and answered where an answer is due."""
-        return self.settled and (self.answer is not None or not self._asks_matcher)
+        """Whether all records are settled and the matcher has responded, if a response is expected."""
+        return self.settled and (self.response is not None or not self._await_matcher)
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """From here on nothing is missed."""
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Mark the subscription as active, so that it is safe to publish."""
         self.reading = True
 
-    def cut(self, cut: Position) -> None:
-        """Reading began behind what survived; nothing settled was ever cut."""
+    def on_truncated(self, cut: Position) -> None:
+        """Restart at `cut`, because the subscription began beyond it. Settled records are never truncated."""
         self.block_reader = BlockReader(self.block_reader.partition, cut)
 
-    def received(self, run: ReadRun) -> None:
-        """Find the records, then the answer behind them."""
+    def on_records(self, run: ReadRun) -> None:
+        """Collect the positions of the published records, then the response that follows them."""
         if run.stream == self._stream:
             for offset in range(len(run.payloads)):
                 if run.first + offset == self._next < self._end:
                     self.positions.append(Position(run.position + offset))
                     self._next = StreamPosition(self._next + 1)
-        elif run.stream == trade_tape.STREAM and self.positions and self.answer is None:
-            answers = (fields for fields in map(decode_fields, run.payloads) if fields[1] == self.positions[0])
-            self.answer = next(answers, None)
+        elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
+            responses = (fields for fields in map(decode_fields, run.payloads) if fields[1] == self.positions[0])
+            self.response = next(responses, None)
 
-    def level_passed(self, end: End) -> None:
-        """How far the partition has come does not matter here."""
+    def on_level(self, end: End) -> None:
+        """Ignore level updates."""
 
 
 class OperatorPeer:
-    """Connected as the operator; `open` a stream before publishing to it."""
+    """Stream clients connected as the operator. Call `open` on a stream before publishing to it."""
 
     def __init__(self, venue: Venue, data_dir: Path) -> None:
         self._venue = venue
@@ -88,7 +89,7 @@ class OperatorPeer:
 
     @property
     def distinct_clients(self) -> list[StreamClient]:
-        """One for each sequencer."""
+        """One client per sequencer."""
         return list(dict.fromkeys(self._clients.values()))
 
     async def connect(self) -> None:
@@ -96,114 +97,115 @@ class OperatorPeer:
         for client in self.distinct_clients:
             client.start()
         for client in self.distinct_clients:
-            await _until(lambda client=client: client.connected, client)  # type: ignore[misc]
+            await _wait_until(lambda client=client: client.connected, client)  # type: ignore[misc]
 
     async def close(self) -> None:
-        """Let others write."""
+        """Disconnect, which releases the streams to other writers."""
         for client in self.distinct_clients:
             await client.close()
 
     async def open(self, partition: str, stream: str) -> None:
-        """Be the only writer of a stream from here on. UnreachableError when another operator stays it for long."""
+        """Become a stream's exclusive writer. Raise UnreachableError if another operator holds it for too long."""
         client = self._clients[partition]
         writer = self._writers[partition, stream] = client.writer(partition, stream, None, from_end=True)
         try:
-            await _until(lambda: writer.number is not None, client)
+            await _wait_until(lambda: writer.number is not None, client)
         except TimeoutError:
             if not client.connected:
                 raise
-            why = f"in {PATIENCE_S:g} s another operator's command has not ended, or the sequencer has not answered"
+            why = f"timed out after {TIMEOUT_S:g} s waiting for another operator's command or for the sequencer"
             raise UnreachableError(f"{partition}: {why}; nothing was published") from None
 
     async def claim_passwords(self, session: str) -> str:
-        """Be the only one who gives a session another password; the stream. UnreachableError as above."""
+        """Claim a session's password stream and return its name. Raise UnreachableError on timeout."""
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 writer = await claim_passwords(self._clients[SESSION], session)
         except TimeoutError:
-            raise _unanswered(SESSION) from None
+            raise _timeout_error(SESSION) from None
         self._writers[SESSION, writer.name] = writer
         return writer.name
 
     async def read(self, partition: str, stream: str) -> list[bytes]:
-        """Every payload of a stream. UnreachableError when the sequencer does not answer."""
-        held: list[bytes] = []
+        """Return every payload of a stream. Raise UnreachableError if the sequencer does not respond."""
+        collected: list[bytes] = []
         last = False
         while not last:
             try:
-                async with asyncio.timeout(PATIENCE_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     runs, last = await self._clients[partition].read_stream(
-                        partition, stream, StreamPosition(len(held))
+                        partition, stream, StreamPosition(len(collected))
                     )
             except TimeoutError:
-                raise _unanswered(partition) from None
-            held += [payload for _, payloads in runs for payload in payloads]
-        return held
+                raise _timeout_error(partition) from None
+            collected += [payload for _, payloads in runs for payload in payloads]
+        return collected
 
     def end(self, partition: str, stream: str) -> int:
-        """The end of an open stream with what was published."""
+        """Return the end of an open stream, including the records that this peer has published."""
         return self._writers[partition, stream].next
 
     async def publish(
-        self, partition: str, stream: str, payloads: Sequence[bytes], asks_matcher: bool = False
+        self, partition: str, stream: str, payloads: Sequence[bytes], await_matcher: bool = False
     ) -> Publication:
-        """Publish records and wait until they are settled; with `asks_matcher`, until the first one is answered.
+        """Publish records and wait until they are settled.
 
-        CheckFailedError when that takes too long. It says how far they came, so that nobody publishes them twice.
-        UnreachableError when the sequencer does not answer before anything was sent.
+        With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
+        timeout; its message states how far the records got, so that the operator does not publish them twice. Raises
+        UnreachableError if the sequencer stops responding before anything is sent.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
-        publication = Publication(writer, len(payloads), asks_matcher)
+        publication = Publication(writer, len(payloads), await_matcher)
         if not payloads:
             return publication
         client.subscribe(publication)
         try:
-            await _until(lambda: publication.reading, client)
+            await _wait_until(lambda: publication.reading, client)
         except TimeoutError:
-            raise _unanswered(partition) from None
+            raise _timeout_error(partition) from None
         try:
             client.stage(writer, list(payloads))
-            await _until(lambda: publication.done, client)
+            await _wait_until(lambda: publication.done, client)
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
-            raise CheckFailedError(self._unfinished(writer, publication, error)) from error
+            raise CheckFailedError(self._describe_incomplete(writer, publication, error)) from error
         return publication
 
-    def _unfinished(self, writer: StreamWriter, publication: Publication, error: Exception) -> str:
+    def _describe_incomplete(self, writer: StreamWriter, publication: Publication, error: Exception) -> str:
         partition, tail = writer.partition, f"ordinal tail {self._venue.file} {writer.partition}"
         if publication.settled:
             position = publication.positions[0]
             return (
-                f"{partition} position {position}: published, and no matcher has answered in {PATIENCE_S:g} s. It will "
-                f"be obeyed when one runs: do not repeat it, but look at {tail} --stream tape --from {position}"
+                f"{partition} position {position}: published, but no matcher responded in {TIMEOUT_S:g} s. It will "
+                f"be applied when one runs. Do not repeat it; check {tail} --stream tape --from {position}"
             )
-        why = f"not settled in {PATIENCE_S:g} s" if isinstance(error, TimeoutError) else str(error)
-        return f"{partition}: published, and {why}. Before repeating it look at {tail} --stream {writer.name}"
+        why = f"not settled in {TIMEOUT_S:g} s" if isinstance(error, TimeoutError) else str(error)
+        return f"{partition}: published, but {why}. Before repeating it, check {tail} --stream {writer.name}"
 
 
 @asynccontextmanager
 async def operator_peer(venue: Venue, data_dir: Path) -> AsyncIterator[OperatorPeer]:
-    """Be the operator for a while. UnreachableError when the sequencer does not answer."""
+    """Connect as the operator. Raise UnreachableError if the sequencer does not respond."""
     peer = OperatorPeer(venue, data_dir)
     try:
         await peer.connect()
         yield peer
     except (ConnectionError, TimeoutError) as error:
         reason = next(iter(peer.distinct_clients)).reason
-        raise UnreachableError(f"{data_dir}: the sequencer does not answer ({reason})") from error
+        raise UnreachableError(f"{data_dir}: the sequencer is not responding ({reason})") from error
     except StreamClientError as error:
         raise CheckFailedError(f"{data_dir}: {error}") from error
     finally:
         await peer.close()
 
 
-def _unanswered(partition: str) -> UnreachableError:
-    text = f"the sequencer has not answered in {PATIENCE_S:g} s; nothing was published there"
+def _timeout_error(partition: str) -> UnreachableError:
+    text = f"the sequencer did not respond within {TIMEOUT_S:g} s; nothing was published there"
     return UnreachableError(f"{partition}: {text}")
 
 
-async def _until(reached: Callable[[], bool], client: StreamClient) -> None:
-    """Wait for what a client is told by its sequencer; raises what the client dies of, or TimeoutError."""
-    async with asyncio.timeout(PATIENCE_S):
+async def _wait_until(reached: Callable[[], bool], client: StreamClient) -> None:
+    """Wait until `reached` returns True. Raise the client's failure, or TimeoutError."""
+    async with asyncio.timeout(TIMEOUT_S):
         while not reached():
             await asyncio.wait((client.failed,), timeout=_POLL_S)
             if client.failed.done():

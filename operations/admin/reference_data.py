@@ -1,8 +1,9 @@
-"""Reference data before trading: what the config has and the `refdata` streams lack is published; a change is rejected.
+"""Publishes config entries that are missing from the `refdata` streams, and rejects changes to published entries.
 
-An entry that was published stays as it was: orders were judged by it, and a replay judges them again. What the operator
-added at run time may be missing in the config, and may be added to it later as it is. Sessions judge no orders: the
-config's come and go with it, and one that a command added is the config's own as soon as the config has it.
+Published entries are immutable: orders were validated against them, and a replay must give the same result. An entry
+that the operator added at run time may be absent from the config, or be added to it later unchanged. Sessions do not
+affect order validation, so they can be added to and removed from the config. A session added by command is managed by
+the config once it appears there.
 """
 
 import asyncio
@@ -34,7 +35,7 @@ from exchange.records.trading.reference_data import (
     session_added,
     session_removed,
 )
-from exchange.symbol_partition.reference_data import Changeable, ReferenceData, decode_reference_data
+from exchange.symbol_partition.reference_data import ReferenceData, ReferenceDataChange, decode_reference_data
 from exchange.telemetry.log import logger
 from operations.admin.operator_peer import operator_peer
 from operations.config.drop_copy_scopes import missing_scopes
@@ -46,12 +47,12 @@ from operations.history.record_text import price_text, quantity_text
 
 log = logger()
 
-News = ReferenceData | Changeable
-"""What a `refdata` stream may be told."""
+RefdataRecord = ReferenceData | ReferenceDataChange
+"""Any record of a `refdata` stream."""
 
 
 def configured_entries(venue: Venue, partition: str) -> list[ReferenceData]:
-    """What the config says that the `refdata` stream of a symbol partition should hold, in publishing order."""
+    """Return the config's entries for a symbol partition's `refdata` stream, in publishing order."""
     limits = [limit_set(REMEMBERED_ORDERS, venue.limits[REMEMBERED_ORDERS])]
     day_ends = [] if venue.day_end is None else [day_end_set(venue.day_end)]
     instruments = [
@@ -65,9 +66,9 @@ def configured_entries(venue: Venue, partition: str) -> list[ReferenceData]:
 
 
 def configured_sessions(venue: Venue, partition: str) -> list[ReferenceData]:
-    """The config's sessions whose home is a symbol partition, as a command would have added them.
+    """Return the configured sessions with this home partition as SessionAdded records, for comparison only.
 
-    Gateways are told them by the config, which keeps their passwords out of the log.
+    Gateways get these sessions from the config, which keeps their password hashes out of the log.
     """
     return [
         session_added(
@@ -79,46 +80,51 @@ def configured_sessions(venue: Venue, partition: str) -> list[ReferenceData]:
     ]  # fmt: skip
 
 
-def missing_entries(venue: Venue, partition: str, published: Iterable[ReferenceData]) -> list[News]:
-    """What the config has and is not among the `published` entries. ConfigError when one differs.
+def missing_entries(venue: Venue, partition: str, published: Iterable[ReferenceData]) -> list[RefdataRecord]:
+    """Return the config entries that are not in `published`. Raise ConfigError if an entry differs.
 
-    A session that a command added is removed, so that it has the config's password and no other.
+    A session that was added by command and is now in the config gets a SessionRemoved record, so that only the config's
+    password is valid.
     """
     entries = configured_entries(venue, partition) + configured_sessions(venue, partition)
-    configured = {key_of(entry): entry for entry in entries}
-    held = {key_of(entry): entry for entry in published}
-    faults = [fault for entry in held.values() for fault in _faults(venue, partition, configured, entry)]
-    if faults:
-        raise ConfigError(f"{venue.file}: {fault}" for fault in faults)
-    sessions = [entry for key, entry in held.items() if isinstance(entry, SessionAdded) and key in configured]
+    configured = {config_key(entry): entry for entry in entries}
+    existing = {config_key(entry): entry for entry in published}
+    errors = [
+        conflict for entry in existing.values() for conflict in _find_conflicts(venue, partition, configured, entry)
+    ]
+    if errors:
+        raise ConfigError(f"{venue.file}: {conflict}" for conflict in errors)
+    sessions = [entry for key, entry in existing.items() if isinstance(entry, SessionAdded) and key in configured]
     return [
-        *(entry for key, entry in configured.items() if key not in held and not isinstance(entry, SessionAdded)),
+        *(entry for key, entry in configured.items() if key not in existing and not isinstance(entry, SessionAdded)),
         *(session_removed(entry.session, CONFIG, "") for entry in sessions),
     ]
 
 
-def _faults(venue: Venue, partition: str, configured: Mapping[str, ReferenceData], entry: ReferenceData) -> list[str]:
-    """What is wrong with the config, now that `entry` was published in `partition`."""
-    key = key_of(entry)
+def _find_conflicts(
+    venue: Venue, partition: str, configured: Mapping[str, ReferenceData], entry: ReferenceData
+) -> list[str]:
+    """Return the conflicts between the config and `entry`, which was published in `partition`."""
+    key = config_key(entry)
     if key in configured:
         return _differences(configured[key], entry)
     homes = {f"instrument[{i.symbol}]": ("partition", i.partition) for i in venue.instruments}
     homes |= {f"session[{s.comp_id}]": ("home_partition", s.home_partition) for s in venue.sessions}
     if key in homes:
         name, home = homes[key]
-        return [f'{key}.{name}: changed to "{home}"; allowed: as published, "{partition}"']
+        return [f'{key}.{name}: changed to "{home}"; must keep the published value "{partition}"']
     if venue.echoes and isinstance(entry, InstrumentAdded):
-        # Whoever connects would be sent what participants are owed.
-        return [f"{key}: has been traded here; allowed with --echo: a data directory of its own"]
+        # An echo venue checks no passwords, so any client would receive the participants' pending reports.
+        return [f"{key}: is listed in this data directory; use a separate one for --echo"]
     if entry.who == CONFIG:
-        return [f"{key}: missing; allowed: what {partition} was told, {entry_text(entry)}"]
+        return [f"{key}: missing; restore it as published in {partition}: {entry_text(entry)}"]
     if isinstance(entry, ParticipantAdded) and entry.user_partition not in venue.partitions:
-        return [f"partition.{entry.user_partition}: missing; allowed: to keep it, as {key} is told there"]
+        return [f"partition.{entry.user_partition}: missing; restore it, because {key} is assigned to it"]
     return []
 
 
-def key_of(entry: News) -> str:
-    """The config's own name for an entry: `instrument[ALFA]`, `participant[ACME]`, `limits.remembered_orders`."""
+def config_key(entry: RefdataRecord) -> str:
+    """Return an entry's config key: `instrument[ALFA]`, `participant[ACME]`, `limits.remembered_orders`."""
     if isinstance(entry, InstrumentAdded):
         return f"instrument[{entry.symbol}]"
     if isinstance(entry, ParticipantAdded):
@@ -133,7 +139,7 @@ def key_of(entry: News) -> str:
 
 
 def entry_text(entry: ReferenceData) -> str:
-    """The values of an entry in the config's own words."""
+    """Format an entry's values in config syntax."""
     values = {path.rpartition(".")[2]: value for path, value in _values(entry).items()}
     return ", ".join(f"{name} = {value}" for name, value in values.items() if value != _ABSENT)
 
@@ -141,7 +147,7 @@ def entry_text(entry: ReferenceData) -> str:
 def _differences(configured: ReferenceData, published: ReferenceData) -> list[str]:
     now, before = _values(configured), _values(published)
     return [
-        f"{path}: changed to {now[path]}; allowed: as published, {before[path]}"
+        f"{path}: changed to {now[path]}; must keep the published value {before[path]}"
         for path in now
         if now[path] != before[path]
     ]
@@ -151,11 +157,11 @@ _ABSENT = "none"
 
 
 def _values(entry: ReferenceData) -> dict[str, str]:
-    """The path of every key that made the entry, and its value as the config writes it.
+    """Map each config key of an entry to its value in config syntax.
 
-    A session's password is not among them: it may change with the credentials file.
+    A session's password is left out, because it may change with the credentials file.
     """
-    key = key_of(entry)
+    key = config_key(entry)
     if isinstance(entry, InstrumentAdded):
         return {
             f"{key}.tick": f'"{price_text(1, entry.units)}"',
@@ -177,14 +183,14 @@ def _values(entry: ReferenceData) -> dict[str, str]:
 
 
 def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> list[ReferenceData]:
-    """The entries of a `refdata` stream except removed sessions and the settings that a later record may change.
+    """Decode a `refdata` stream, leaving out removed sessions and the settings that a later record may change.
 
-    ConfigError when one is of a later version.
+    Raises ConfigError for a record that this version cannot read.
     """
     entries: list[ReferenceData] = []
     sessions: dict[str, ReferenceData] = {}
     for payload in payloads:
-        entry = _entry(venue, partition, payload)
+        entry = _decode_entry(venue, partition, payload)
         if isinstance(entry, SessionAdded):
             sessions[entry.session] = entry
         elif isinstance(entry, SessionRemoved):
@@ -194,26 +200,26 @@ def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> lis
     return [*entries, *sessions.values()]
 
 
-def _entry(venue: Venue, partition: str, payload: bytes) -> News:
+def _decode_entry(venue: Venue, partition: str, payload: bytes) -> RefdataRecord:
     entry = decode_reference_data(payload)
     if entry is None:
-        # Written by a later version, or by nobody we know: what it means for trading cannot be judged here.
+        # A later version or an unknown writer produced this record, so its effect on trading is unknown.
         raise ConfigError(f"{venue.file}: {partition} holds reference data that this version cannot read")
     return entry
 
 
 async def publish_reference_data(venue: Venue, data_dir: Path) -> None:
-    """Publish what every symbol partition lacks, and wait until it is settled.
+    """Publish the missing reference data to every symbol partition, and wait until it is settled.
 
-    Everything is compared before anything is published. Raises ConfigError when an entry was changed,
-    UnreachableError when the sequencer does not answer.
+    All partitions are checked before anything is published. Raises ConfigError if an entry was changed, and
+    UnreachableError if the sequencer does not respond.
     """
     async with operator_peer(venue, data_dir) as peer:
-        # Opened before they are read: as long as they are open nobody else can write to them.
+        # Open before reading, so that no other writer can append in between.
         for partition in venue.symbol_partitions:
             await peer.open(partition, STREAM)
-        told = {partition: await peer.read(partition, STREAM) for partition in venue.symbol_partitions}
-        missing = missing_records(venue, told)
+        recorded = {partition: await peer.read(partition, STREAM) for partition in venue.symbol_partitions}
+        missing = missing_records(venue, recorded)
         await asyncio.gather(
             *(peer.publish(partition, STREAM, [*map(encode, entries)]) for partition, entries in missing.items())
         )
@@ -222,27 +228,27 @@ async def publish_reference_data(venue: Venue, data_dir: Path) -> None:
             log.info("reference data published", partition=partition, records=len(entries), end=end)
 
 
-def missing_records(venue: Venue, told: Mapping[str, Sequence[bytes]]) -> dict[str, list[News]]:
-    """What the `refdata` streams, whose payloads these are, lack of the config.
+def missing_records(venue: Venue, recorded: Mapping[str, Sequence[bytes]]) -> dict[str, list[RefdataRecord]]:
+    """Return the records to publish to each `refdata` stream, given its current payloads by partition.
 
-    ConfigError as for `missing_entries`.
+    Raises ConfigError as `missing_entries` does.
     """
-    published = {partition: read_entries(venue, partition, payloads) for partition, payloads in told.items()}
+    published = {partition: read_entries(venue, partition, payloads) for partition, payloads in recorded.items()}
     return {
         partition: [
             *missing,
-            *missing_scopes(venue, partition, told[partition]),
-            *_schedule(venue, told[partition]),
-            *_missing_stall_timeout(venue, told[partition]),
+            *missing_scopes(venue, partition, recorded[partition]),
+            *_missing_schedule(venue, recorded[partition]),
+            *_missing_stall_timeout(venue, recorded[partition]),
         ]
         for partition, missing in missing_at_start(venue, published).items()
     }
 
 
-def _schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetScheduleSet]:
-    """When sessions are reset, if a `refdata` stream was last told otherwise."""
-    told = [entry.schedule for entry in map(decode_reference_data, payloads) if isinstance(entry, ResetScheduleSet)]
-    return [] if ["", *told][-1] == venue.session_reset else [reset_schedule_set(venue.session_reset)]
+def _missing_schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetScheduleSet]:
+    """Return the record that sets the configured session reset schedule, unless it is already in force."""
+    recorded = [entry.schedule for entry in map(decode_reference_data, payloads) if isinstance(entry, ResetScheduleSet)]
+    return [] if ["", *recorded][-1] == venue.session_reset else [reset_schedule_set(venue.session_reset)]
 
 
 def _missing_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
@@ -252,21 +258,21 @@ def _missing_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[Limi
     return [] if published[-1:] == [configured] else [limit_set(STALL_TIMEOUT_MS, configured)]
 
 
-def _is_stall_timeout(entry: News | None) -> TypeGuard[LimitSet]:
+def _is_stall_timeout(entry: RefdataRecord | None) -> TypeGuard[LimitSet]:
     return isinstance(entry, LimitSet) and entry.name == STALL_TIMEOUT_MS
 
 
-def missing_at_start(venue: Venue, published: Mapping[str, Sequence[ReferenceData]]) -> dict[str, list[News]]:
-    """What each symbol partition lacks of the config, and of the participants that any other partition knows.
+def missing_at_start(venue: Venue, published: Mapping[str, Sequence[ReferenceData]]) -> dict[str, list[RefdataRecord]]:
+    """Return each symbol partition's missing entries: config entries, and participants of other partitions.
 
-    ConfigError as for `missing_entries`.
+    Raises ConfigError as `missing_entries` does.
     """
     everywhere = [entry for entries in published.values() for entry in entries]
-    participants = {key_of(entry): entry for entry in everywhere if isinstance(entry, ParticipantAdded)}
-    missing: dict[str, list[News]] = {}
+    participants = {config_key(entry): entry for entry in everywhere if isinstance(entry, ParticipantAdded)}
+    missing: dict[str, list[RefdataRecord]] = {}
     for partition, entries in published.items():
-        held = {key_of(entry) for entry in entries}
-        # Told before this partition was there: a participant that it does not know gets no answers from it.
-        elsewhere = [entry for key, entry in participants.items() if key not in held]
+        existing = {config_key(entry) for entry in entries}
+        # Participants added before this partition existed would otherwise get no reports from it.
+        elsewhere = [entry for key, entry in participants.items() if key not in existing]
         missing[partition] = [*missing_entries(venue, partition, [*entries, *elsewhere]), *elsewhere]
     return missing

@@ -1,4 +1,4 @@
-"""What the copies of one decoder say of themselves, for commands that decide about it."""
+"""Fetches the status of a decoder's replicas, for activation and quarantine."""
 
 from pathlib import Path
 
@@ -6,34 +6,38 @@ from exchange.telemetry.status import ProcessStatus, fetch_status
 from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
-from operations.monitoring.health import decoder_fact
+from operations.monitoring.health import find_decoder_status
 
 
-async def copies_of(venue: Venue, data_dir: Path, kind: str, partition: str) -> dict[str, ProcessStatus | None]:
-    """The facts of each copy by its role, with when its process `started`; None where no process is.
+async def fetch_replica_status(
+    venue: Venue, data_dir: Path, kind: str, partition: str
+) -> dict[str, ProcessStatus | None]:
+    """Return each replica's status by role, with its process's `started` time, or None if it is not running.
 
-    UnreachableError when there is one that does not answer: what it does next nobody knows.
+    Raises UnreachableError if a process exists but does not respond, because its state is then unknown.
     """
-    copies: dict[str, ProcessStatus | None] = {}
-    for process in venue.of_family("decoders"):
+    replicas: dict[str, ProcessStatus | None] = {}
+    for process in venue.processes_in_family("decoders"):
         for role in process.roles:
             if (role.kind, role.partition) != (kind, partition):
                 continue
             try:
                 status = await fetch_status(run_dir(data_dir) / f"{process.name}.sock")
             except TimeoutError as error:
-                raise UnreachableError(f"{process.name} does not answer; allowed: to end it first") from error
+                raise UnreachableError(f"{process.name} is not responding; stop it first") from error
             except (OSError, ValueError):
-                copies[str(role)] = None
+                replicas[str(role)] = None
             else:
-                fact = decoder_fact(status, role)
-                copies[str(role)] = None if fact is None else fact | {"started": status["started"]}
-    return copies
+                replica = find_decoder_status(status, role)
+                replicas[str(role)] = None if replica is None else replica | {"started": status["started"]}
+    return replicas
 
 
-async def answering_copies(venue: Venue, data_dir: Path, kind: str, partition: str) -> dict[str, ProcessStatus | None]:
-    """The same for whoever waits for them: none as long as one does not answer, for it may only be busy."""
+async def poll_replica_status(
+    venue: Venue, data_dir: Path, kind: str, partition: str
+) -> dict[str, ProcessStatus | None]:
+    """Like `fetch_replica_status`, but return {} while a process does not respond: it may only be busy."""
     try:
-        return await copies_of(venue, data_dir, kind, partition)
+        return await fetch_replica_status(venue, data_dir, kind, partition)
     except UnreachableError:
         return {}

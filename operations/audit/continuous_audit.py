@@ -1,7 +1,7 @@
-"""An audit that goes on while the venue runs, from the latest checkpoints on.
+"""Audits a running venue continuously, starting from the latest checkpoints.
 
-It reads the log that the sequencer writes, as `ordinal audit` does, and learns from the sequencer's facts how far that
-is settled: so it costs whoever trades nothing but a look at the same disk.
+Like `ordinal audit`, it reads the log files directly, and it takes the settled ends from the sequencers' status. Its
+only cost to the order path is reading from the same disk.
 """
 
 import time
@@ -26,44 +26,44 @@ from operations.audit.replay import (
     NotComparableError,
     PartitionAudit,
     Progress,
-    outcome_of,
+    collect_results,
 )
 from operations.config.venue import Venue, symbol_partitions_of
 from operations.errors import CheckFailedError, UnreachableError
 from operations.history.venue_log import VenueLog, check_partition, log_directories, sequencer_status
 
 INTERVAL_S = 0.5
-_PATIENCE_S = 10
-"""How long a sequencer may be away: one that died is started again within 5 s."""
+_UNREACHABLE_TIMEOUT_S = 10
+"""How long a sequencer may be unreachable. The supervisor restarts one within 5 s."""
 
 
-class Settled(NamedTuple):
-    """How far every partition of a sequencer is settled at one moment, and the epochs that this lies in."""
+class SettledEnds(NamedTuple):
+    """The settled end and the epoch of every partition."""
 
     ends: Mapping[str, End]
     epochs: Mapping[str, int]
 
 
-def settled_of(first: ProcessStatus, second: ProcessStatus, settle_level: int) -> Settled:
-    """What the sequencers said of their partitions, asked twice.
+def merge_settled_ends(first: ProcessStatus, second: ProcessStatus, settle_level: int) -> SettledEnds:
+    """Combine two consecutive polls of the sequencers into consistent ends.
 
-    They do not answer at one moment. So what members were told counts as far as it had come at the first answers, and
-    what caused that, maybe at another sequencer, as far as the second ones.
+    Sequencers respond at different times, and the cause of a report may be on another sequencer. Taking the symbol
+    partitions from the second poll and the others from the first ensures that every cause is included.
     """
     level = level_name(settle_level)
     earlier, later = (
         {entry["name"]: End(entry["levels"][level]) for entry in status["partitions"]} for status in (first, second)
     )
     ends = earlier | {name: later[name] for name in symbol_partitions_of(later)}
-    return Settled(ends, {entry["name"]: entry["epoch"] for entry in second["partitions"]})
+    return SettledEnds(ends, {entry["name"]: entry["epoch"] for entry in second["partitions"]})
 
 
 class ContinuousAudit:
-    """Audits `partitions`, each until it has a difference: `differences` has the first of each.
+    """Audits each of `partitions` until its first mismatch, which is kept in `differences`.
 
-    `stopped` says of those that cannot be compared why, until the operator decides something new about decoders. With
-    `only_active` that is so where another version than the installed one is active: an auditor must not take
-    what that one makes for wrong. Without, the installed version is compared with whatever was published.
+    `stopped` holds the reason for each partition that cannot be audited, until the next operator decision about a
+    decoder. With `only_active`, this includes partitions whose active version is not the installed one, so that another
+    version's output is not reported as wrong. Otherwise the installed version is compared with all published output.
     """
 
     def __init__(
@@ -79,22 +79,22 @@ class ContinuousAudit:
         self._partitions = partitions
         self._symbol_partitions = symbol_partitions
         self._loaded: dict[Path, LoadedLog] = {}
-        self.settled = Settled({}, {})
+        self.settled = SettledEnds({}, {})
         self.audits: dict[str, PartitionAudit] = {}
         self.differences: dict[str, DifferenceError] = {}
         self.stopped: dict[str, str] = {}
-        self.decided = StreamEnd(0)
-        """How many decisions about decoders were known at the last comparison."""
+        self.decision_count = StreamEnd(0)
+        """The number of decoder decisions known at the last comparison."""
         self._only_active = only_active
 
-    def go_on(self, settled: Settled, progress: Progress) -> None:
-        """Compare all that is settled by now. Blocks for as long as that takes.
+    def advance(self, settled: SettledEnds, progress: Progress) -> None:
+        """Compare all records up to the settled ends. This call blocks.
 
-        Raises LogError when the log is damaged, and whatever `progress` raises to end it.
+        Raises LogError if the log is damaged. `progress` may raise an exception to abort.
         """
-        log = self._read_on(settled)
+        log = self._refresh_log(settled)
         self.settled = settled
-        self._obey_decisions(log)
+        self._apply_decisions(log)
         for partition in self._partitions:
             if partition in self.differences or partition in self.stopped or partition not in log.partitions:
                 continue
@@ -105,38 +105,38 @@ class ContinuousAudit:
             try:
                 if self._only_active:
                     self.audits[partition].check_active()
-                self.audits[partition].go_on(log, settled.ends, progress)
+                self.audits[partition].advance(log, settled.ends, progress)
             except DifferenceError as difference:
                 self.differences[partition] = difference
             except NotComparableError as error:
                 self.stopped[partition] = error.lines[0]
 
-    def _obey_decisions(self, log: VenueLog) -> None:
-        """What was decided holds for decoders that are made from now on: begin again at the latest checkpoints."""
+    def _apply_decisions(self, log: VenueLog) -> None:
+        """Restart from the latest checkpoints after a new decision, which only affects newly created decoders."""
         stream = log.partitions[COMMAND].stream(DECISIONS) if COMMAND in log.partitions else None
-        decided = StreamEnd(0) if stream is None else stream.end
-        if decided > self.decided:
-            self.decided = decided
+        decision_count = StreamEnd(0) if stream is None else stream.end
+        if decision_count > self.decision_count:
+            self.decision_count = decision_count
             self.audits.clear()
             self.stopped.clear()
 
-    def _read_on(self, settled: Settled) -> VenueLog:
-        """The logs as they stand. The start of a new epoch may have cut what was written and not settled."""
-        goes_on = settled.epochs == self.settled.epochs
+    def _refresh_log(self, settled: SettledEnds) -> VenueLog:
+        """Load new blocks. After an epoch change reload the logs, because unsettled blocks may have been truncated."""
+        same_epochs = settled.epochs == self.settled.epochs
         for directory in log_directories(self._data_dir):
             loaded = self._loaded.get(directory)
-            if loaded is not None and goes_on:
+            if loaded is not None and same_epochs:
                 try:
                     load_more(directory, loaded)
                     continue
                 except LogError:
-                    pass  # a block that was just being written can look damaged: it is looked at once more
+                    pass  # a partly written block can look damaged, so retry with a full load
             self._loaded[directory] = load_log(directory)
         return VenueLog(map(LogReader, self._loaded.values()))
 
 
-async def _asked_twice(venue: Venue, data_dir: Path) -> tuple[ProcessStatus, ProcessStatus] | None:
-    """What the sequencers say, and then again; None as long as one does not answer."""
+async def _poll_twice(venue: Venue, data_dir: Path) -> tuple[ProcessStatus, ProcessStatus] | None:
+    """Poll the sequencers twice. Return None if any of them does not respond."""
     try:
         first, second = [await sequencer_status(venue, data_dir) for _ in range(2)]
     except UnreachableError:
@@ -147,29 +147,28 @@ async def _asked_twice(venue: Venue, data_dir: Path) -> tuple[ProcessStatus, Pro
 def follow_audit(
     venue: Venue, data_dir: Path, only: str | None, progress: Progress
 ) -> tuple[list[AuditedStream], dict[str, End]]:
-    """Audit one partition of a running venue, or all, until Ctrl-C.
+    """Audit one or all partitions of a running venue until Ctrl-C.
 
-    How each stream has fared by then, and up to which end of each partition there is no difference.
-
-    Raises DifferenceError at the first difference, UnreachableError when the venue does not run.
+    Returns the result for each stream and the verified end of each partition. Raises DifferenceError at the first
+    mismatch, and UnreachableError if the venue is not running.
     """
     if only is not None:
         check_partition(venue, only)
     partitions = [name for name in venue.partitions if name not in VENUE_PARTITIONS and only in (None, name)]
     audit = ContinuousAudit(data_dir, partitions, venue.symbol_partitions, projections=venue.projections)
-    answered = -float(_PATIENCE_S)
+    last_response = -float(_UNREACHABLE_TIMEOUT_S)
     try:
         while True:
-            status = uvloop.run(_asked_twice(venue, data_dir))
+            status = uvloop.run(_poll_twice(venue, data_dir))
             if status is not None:
-                audit.go_on(settled_of(*status, venue.settle_level), progress)
-                answered = time.monotonic()
-            elif time.monotonic() - answered > _PATIENCE_S:
-                raise UnreachableError(f"{data_dir}: the venue does not run, so there is nothing to follow")
+                audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
+                last_response = time.monotonic()
+            elif time.monotonic() - last_response > _UNREACHABLE_TIMEOUT_S:
+                raise UnreachableError(f"{data_dir}: the venue is not running, so there is nothing to follow")
             for difference in audit.differences.values():
                 raise difference
             for reason in audit.stopped.values():
                 raise CheckFailedError(reason)
             time.sleep(INTERVAL_S)
-    except KeyboardInterrupt:  # Ctrl-C is how following ends
-        return outcome_of(audit.audits.values()), {name: found.proved for name, found in audit.audits.items()}
+    except KeyboardInterrupt:  # the normal way to end --follow
+        return collect_results(audit.audits.values()), {name: found.proved for name, found in audit.audits.items()}

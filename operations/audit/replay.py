@@ -1,10 +1,9 @@
-"""`ordinal audit`: what the copies of every decoder published, proved by deriving it again (architecture, rule 7).
+"""`ordinal audit`: verifies the published output of every decoder by replaying its input (architecture, rule 7).
 
-A decoder reads its input from the log, and what it emits is compared byte for byte with what the log holds at the same
-stream positions. It begins at position 0, where nothing has to be believed; or at the latest checkpoint, for a quick
-look and for an audit that goes on while the venue runs. On its way it compares its state with every checkpoint of any
-copy. The end of the log is a moment of a running venue: input whose consequences are not written yet is counted, not
-judged. A record that no input caused is a difference.
+The replay's output is compared byte for byte with the log at the same stream positions, and its state with every
+replica checkpoint that it passes. A full audit starts at position 0 and trusts no checkpoint. A quick or continuous
+audit starts at the latest checkpoint. The venue may be running, so output that is not written yet is only counted. A
+written record with no cause in the input is a mismatch.
 
 The installed code replays the output of every version. Equal bytes prove a range, whichever version wrote it. A
 mismatch in another version's output may be an intended change, so a full audit reports that range as not proved and
@@ -50,54 +49,54 @@ _REPORT_EVERY = 10_000
 
 @dataclass(slots=True)
 class AuditedStream:
-    """How one stream fared: records that are equal, and derived ones that nobody has written yet."""
+    """The audit result for one stream: counts of matching records, and of derived records not yet written."""
 
     partition: str
     stream: str
     source: str
     first: int = 0
-    """The stream position from which on it was compared."""
+    """The first stream position compared."""
     equal: int = 0
     unwritten: int = 0
     other_versions: int = 0
-    """Checkpoints whose states have another spelling: nothing can be said of them."""
+    """The number of checkpoints skipped because another version, whose snapshot format may differ, wrote them."""
 
 
-def audited_line(entry: AuditedStream) -> str:
-    """How a stream fared, for a human."""
+def format_audit_result(entry: AuditedStream) -> str:
+    """Format the audit result for one stream."""
     begin = f" from {entry.first} on" if entry.first else ""
     unwritten = f", {entry.unwritten} not written yet" if entry.unwritten else ""
     others = f", {entry.other_versions} of other versions" if entry.other_versions else ""
-    records = f"{entry.equal} records{begin} equal what {entry.source} derives{unwritten}{others}"
+    records = f"{entry.equal} records{begin} match the replay of {entry.source}{unwritten}{others}"
     return f"{entry.partition} {entry.stream}: {records}"
 
 
 class DifferenceError(CheckFailedError):
-    """The first record that is not what its input says it must be."""
+    """A published record differs from the replay."""
 
     def __init__(self, found: Record, partition: str, source: str, derived: bytes | None, version: str | None) -> None:
         self._found = record_to_json(found) | {"partition": partition, "source": source, "version": version}
         self._derived = (
             None if derived is None else dict(zip(("kind", "payload"), describe_payload(derived), strict=True))
         )
-        said = "nothing: no input caused it" if derived is None else payload_text(derived)
-        place = f"{partition} position {found.position}: {found.stream}[{found.stream_position}]"
+        derived_text = "nothing: no input caused it" if derived is None else payload_text(derived)
+        location = f"{partition} position {found.position}: {found.stream}[{found.stream_position}]"
         writer = "" if version is None else f" (written by version {version})"
         super().__init__(
             (
-                f"{place} differs from {source}{writer}",
+                f"{location} differs from {source}{writer}",
                 f"  written: {payload_text(found.payload)}",
-                f"  derived: {said}",
+                f"  derived: {derived_text}",
             )
         )
 
     def to_json(self) -> dict[str, Any]:
-        """What `--json` prints: the record as `tail` does, and what was derived in its place, if anything was."""
+        """Return the `--json` form: the written record as `tail` prints it, and the derived record, if any."""
         return {"difference": self._found | {"derived": self._derived}}
 
 
 class NotComparableError(CheckFailedError):
-    """The installed decoder cannot say what the input means."""
+    """The installed decoder cannot replay the input: it crashed, or it is not the active version."""
 
 
 class UnprovedRange(NamedTuple):
@@ -125,7 +124,7 @@ class AuditReport(NamedTuple):
 
 
 Progress = Callable[[str, int, int], None]
-"""Told the partition, how many of its records have been compared or passed over, and how many it has."""
+"""Called with the partition, the number of records compared or skipped, and the total."""
 
 
 def audit_venue(
@@ -138,29 +137,29 @@ def audit_venue(
     audits = []
     for partition in venue.partitions if only is None else (only,):
         if partition not in log.partitions or partition in VENUE_PARTITIONS:
-            continue  # nothing was ever sequenced in it, or nothing that a decoder publishes for others
+            continue  # the partition is empty, or holds no decoder output
         audit = PartitionAudit(log, partition, venue.symbol_partitions, from_checkpoint, venue.projections)
-        audit.go_on(log, log_ends(log), progress)
+        audit.advance(log, log_ends(log), progress)
         audits.append(audit)
-    streams = outcome_of(audits)
+    streams = collect_results(audits)
     return AuditReport(streams, list(dict.fromkeys(found for audit in audits for found in audit.unproved)))
 
 
-def outcome_of(audits: Iterable["PartitionAudit"]) -> list[AuditedStream]:
-    """How each stream has fared, each once: audits of two user partitions pass checkpoints of the same partitioners."""
-    audited = [entry for audit in audits for entry in audit.outcome()]
+def collect_results(audits: Iterable["PartitionAudit"]) -> list[AuditedStream]:
+    """Return one result per stream. Audits of different user partitions verify the same partitioner checkpoints."""
+    audited = [entry for audit in audits for entry in audit.results()]
     return list({(entry.partition, entry.stream): entry for entry in audited}.values())
 
 
 def log_ends(log: RecordLog) -> Mapping[str, End]:
-    """All that is written, and can be compared."""
+    """Return the end up to which each partition can be audited."""
     if isinstance(log, VenueLog):
         return log.ends
     return {name: table.end for name, table in log.partitions.items()}
 
 
 def _symbol_partition_of(stream: str) -> str | None:
-    """`sym-1` of `sym-1/ACME`: who derives it. The stream that binds names to numbers is the appender's own."""
+    """Return a user stream's source, `sym-1` for `sym-1/ACME`, or None for the appender's name-binding stream."""
     source, slash, _ = stream.partition("/")
     return source if slash else None
 
@@ -184,7 +183,7 @@ class _Source:
         if from_checkpoint:
             starts = [log_ends(log).get(name, End(0))]
         else:
-            starts = [End(0), *(stretch.first for stretch in self.decisions.stretches[1:])]
+            starts = [End(0), *(version_range.first for version_range in self.decisions.version_ranges[1:])]
         self.replays: list[_Replay] = []
         following: Cut | None = None
         for start in reversed(starts):
@@ -194,15 +193,15 @@ class _Source:
                 following = begin
         self.begin = self.replays[0].begin
 
-    def read_on(self, log: RecordLog, end: End) -> None:
-        """The input goes on, up to `end`."""
+    def extend_input(self, log: RecordLog, end: End) -> None:
+        """Extend the input to `end`."""
         self.log, self.input_end = log, end
 
     def check_active(self) -> None:
-        """NotComparableError when another version than the installed one was active as it began."""
+        """Raise NotComparableError if the installed version was not active when the audit started."""
         if self.decisions.version != self.version:
-            what = f"installed {self.kind} version {self.version} of {self.name} is not active"
-            raise NotComparableError(f"{what}, {self.decisions.version or 'none'} is")
+            message = f"installed {self.kind} version {self.version} of {self.name} is not active"
+            raise NotComparableError(f"{message}, {self.decisions.version or 'none'} is")
 
     def prove(self, record: Record) -> bool:
         """Compare an output record. Return False if it precedes the first replay or lies in an unproved range."""
@@ -224,7 +223,7 @@ class _Replay:
         self._emitted = dict(begin.emitted)
         self._derived: Iterator[Derived] = iter(())
         self._waiting: dict[str, deque[Derived]] = {}
-        self._lasting: dict[str, bytes] = {}
+        self._digest_cache: dict[str, bytes] = {}
         self.unproved: UnprovedRange | None = None
 
     @property
@@ -233,7 +232,7 @@ class _Replay:
 
     def prove(self, record: Record) -> bool:
         """Compare the next record of a stream. Return False if the range is unproved; raise DifferenceError."""
-        derived = self._next_of(record.stream)
+        derived = self._next_output(record.stream)
         if self.unproved is not None:
             return False
         if (
@@ -258,8 +257,8 @@ class _Replay:
         self.unproved = UnprovedRange(source.kind, source.name, self.begin.end, self._end, version, error.lines[0])
         self._waiting.clear()
 
-    def _next_of(self, stream: str) -> Derived | None:
-        """The next record that the decoder emits to `stream`; None when its input causes no more."""
+    def _next_output(self, stream: str) -> Derived | None:
+        """Return the decoder's next record for `stream`, or None if the input is exhausted."""
         waiting = self._waiting.setdefault(stream, deque())
         while not waiting:
             if not self._derive_one():
@@ -267,7 +266,7 @@ class _Replay:
         return waiting.popleft()
 
     def unwritten(self) -> dict[str, int]:
-        """Derive to the end of the input; how many records of each stream were not asked for."""
+        """Replay to the end of the input, and return the number of derived but uncompared records per stream."""
         while self._derive_one():
             pass
         if self._following is not None:
@@ -278,8 +277,8 @@ class _Replay:
         """Fail if a derived record lies beyond the cut that closes the range: it will never be written."""
         for derived in chain.from_iterable(self._waiting.values()):
             if derived.stream_position >= cut.emitted.get((derived.partition, derived.stream), 0):
-                place = f"{derived.partition} {derived.stream}[{derived.stream_position}]"
-                self._fail(derived.cause, CheckFailedError(f"{place} is derived but was never written"))
+                location = f"{derived.partition} {derived.stream}[{derived.stream_position}]"
+                self._fail(derived.cause, CheckFailedError(f"{location} is derived but was never written"))
                 return
 
     def _derive_one(self) -> bool:
@@ -290,13 +289,13 @@ class _Replay:
             if derived is None and self._read < self._end:
                 records = self._source.log.records(self._source.name, Position(self._read), self._end)
                 self._derived = rederive(
-                    lambda: self._decoder, self._past_checkpoints(records, self._read), self._emitted
+                    lambda: self._decoder, self._verify_checkpoints(records, self._read), self._emitted
                 )
                 self._read = self._end
                 derived = next(self._derived, None)
         except DecoderCrashedError as crash:
-            place = f"{self._source.name} position {crash.position} of {crash.stream}"
-            self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {place} ({crash})"))
+            location = f"{self._source.name} position {crash.position} of {crash.stream}"
+            self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {location} ({crash})"))
             return False
         if derived is None:
             return False
@@ -304,8 +303,8 @@ class _Replay:
             self._waiting.setdefault(derived.stream, deque()).append(derived)
         return True
 
-    def _past_checkpoints(self, records: Iterable[Record], since: End) -> Iterator[Record]:
-        """The records as they are; wherever a copy took a checkpoint, its state is compared first."""
+    def _verify_checkpoints(self, records: Iterable[Record], since: End) -> Iterator[Record]:
+        """Yield the records unchanged, comparing the decoder's state at each replica checkpoint."""
         checkpoints = checkpoints_from(self._source.log, self._decoder.kind, self._source.name, since)
         following = next(checkpoints, None)
         for record in records:
@@ -321,7 +320,7 @@ class _Replay:
         if named.version != self._decoder.version:
             entry.other_versions += 1
             return
-        digest = digest_of_state(self._decoder.snapshot(), self._lasting)
+        digest = digest_of_state(self._decoder.snapshot(), self._digest_cache)
         if digest != named.digest:
             raise DifferenceError(
                 record, COMMAND, self._source.name, encode(named._replace(digest=digest)), named.version
@@ -330,11 +329,10 @@ class _Replay:
 
 
 class PartitionAudit:
-    """The records of one partition, each against the decoder that must have emitted it.
+    """Compares the records of one partition with replays of the decoders that write to it.
 
-    A symbol partition holds what its matcher makes of it, a user partition what partitioners make of all
-    `symbol_partitions`; both may hold what `projections` make of either. `proved` is the end of what has been compared,
-    `begun` that of what came before.
+    A symbol partition holds the output of its matcher, and a user partition that of the partitioners of all
+    `symbol_partitions`. Both may hold the output of `projections`. The verified range is `start` to `proved`.
     """
 
     def __init__(
@@ -360,28 +358,28 @@ class PartitionAudit:
                 source = _Source(log, entry.partition, partition, make, from_checkpoint)
                 self._sources[projection_stream(entry.partition, name)] = source
         if self._is_tape:
-            self._expect(TAPE, partition)
-        self.begun = min(self._first_effect(log, name) for name in self._sources)
-        self.proved = End(self.begun)
+            self._result_for(TAPE, partition)
+        self.start = min(self._first_output_position(log, name) for name in self._sources)
+        self.proved = End(self.start)
 
     @property
     def version(self) -> str:
-        """The version of the decoder that derives."""
+        """The version of the replaying decoder."""
         return next(iter(self._sources.values())).version
 
     def check_active(self) -> None:
-        """NotComparableError when others than the installed versions were active as it began."""
+        """Raise NotComparableError if any installed version was not active when the audit started."""
         for source in self._sources.values():
             source.check_active()
 
-    def go_on(self, log: RecordLog, ends: Mapping[str, End], progress: Progress) -> None:
-        """Compare what is written by now, up to the `ends` of partitions, which must be of one moment.
+    def advance(self, log: RecordLog, ends: Mapping[str, End], progress: Progress) -> None:
+        """Compare the records up to `ends`, which must be consistent across partitions.
 
-        Raises DifferenceError at the first difference.
+        Raises DifferenceError at the first mismatch.
         """
         end = ends[self._partition]
         for source in self._sources.values():
-            source.read_on(log, ends.get(source.name, End(0)))
+            source.extend_input(log, ends.get(source.name, End(0)))
         for record in log.records(self._partition, Position(self.proved), end):
             if record.position % _REPORT_EVERY == 0:
                 progress(self._partition, record.position, end)
@@ -391,24 +389,24 @@ class PartitionAudit:
             self.proved = End(record.position + 1)
         progress(self._partition, end, end)
 
-    def outcome(self) -> list[AuditedStream]:
-        """How each stream has fared, that of checkpoints included."""
+    def results(self) -> list[AuditedStream]:
+        """Return the result for each stream, including checkpoint streams."""
         for name, source in self._sources.items():
             unwritten: Counter[str] = Counter()
             for replay in source.replays:
                 unwritten.update(replay.unwritten())
             for stream, count in unwritten.items():
-                self._expect(stream, name).unwritten = count
+                self._result_for(stream, name).unwritten = count
         states = [entry for source in self._sources.values() for entry in source.states.values()]
         return [*self._streams.values(), *states]
 
     @property
     def unproved(self) -> list[UnprovedRange]:
-        """The ranges of other versions that were not reproduced. Complete once `outcome` has been called."""
+        """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
         return [replay.unproved for source in self._sources.values() for replay in source.replays if replay.unproved]
 
-    def _first_effect(self, log: RecordLog, name: str) -> Position:
-        """Where to begin reading: at the first record of a source that its checkpoint does not account for."""
+    def _first_output_position(self, log: RecordLog, name: str) -> Position:
+        """Return the position of a source's first output that its starting checkpoint does not cover."""
         begin, table = self._sources[name].begin, log.partitions[self._partition]
         if begin.end == 0:
             return Position(0)
@@ -421,7 +419,7 @@ class PartitionAudit:
         return first
 
     def _source_of(self, stream: str) -> str | None:
-        """Which source derives a stream; None for one that no decoder writes, or a projection of an earlier config."""
+        """Return the source that derives a stream, or None if no currently configured decoder writes it."""
         if stream.startswith(PROJECTIONS):
             return stream if stream in self._sources else None
         if self._is_tape:
@@ -435,10 +433,10 @@ class PartitionAudit:
         if source is None:
             raise DifferenceError(record, self._partition, name, None, None)
         if source.prove(record):
-            self._expect(record.stream, name).equal += 1
+            self._result_for(record.stream, name).equal += 1
 
-    def _expect(self, stream: str, source: str) -> AuditedStream:
-        """The account of a stream, begun if need be."""
+    def _result_for(self, stream: str, source: str) -> AuditedStream:
+        """Return a stream's result, creating it if needed."""
         entry = self._streams.get(stream)
         if entry is None:
             begin = self._sources[source].begin.emitted.get((self._partition, stream), 0)

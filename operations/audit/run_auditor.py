@@ -1,4 +1,4 @@
-"""The auditor process: `python -m operations.audit.run_auditor CONFIG.json`. It proves the tape while the venue trades."""
+"""The auditor process, which verifies a running venue: `python -m operations.audit.run_auditor CONFIG.json`."""
 
 import asyncio
 import os
@@ -6,25 +6,25 @@ import time
 from itertools import chain
 from pathlib import Path
 
-from exchange.hosting.process import STARTS_AGAIN, Stop, run_process, serve
+from exchange.hosting.process import EXIT_RESTART, Stop, run_process, serve
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
-from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, Settled, settled_of
+from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
 from operations.config.venue import symbol_partitions_of
 from operations.monitoring.status_poller import StatusPoller
 
 _NICENESS = 10
-"""An auditor yields to whoever trades."""
+"""Gives the auditor a lower CPU priority than the trading processes."""
 log = logger()
 
 
 class _StoppedError(Exception):
-    """The process was told to stop in the middle of comparing."""
+    """Aborts a comparison when a shutdown is requested."""
 
 
 class Auditor:
-    """Drives the audit of the partitions that this process's roles name."""
+    """Audits the partitions named in this process's roles."""
 
     def __init__(self, config: ProcessConfig, stop: Stop) -> None:
         self._config = config
@@ -36,68 +36,71 @@ class Auditor:
             Path(config.data_dir), partitions, symbol_partitions, only_active=True, projections=config.projections
         )
         self._sequencers = list(dict.fromkeys(home.sequencer for home in config.partitions))
-        self._has_grown = False
-        self._reasons = dict.fromkeys(self._sequencers, "not asked yet")
-        self._settled = Settled({}, {})
+        self._reloaded = False
+        self._reasons = dict.fromkeys(self._sequencers, "not polled yet")
+        self._settled = SettledEnds({}, {})
         self._compared_ns = time.monotonic_ns()
 
     async def run(self) -> int:
-        """Audit until told to stop; the exit code. LogError when the log is damaged.
+        """Audit until shutdown and return the exit code. Raise LogError if the log is damaged.
 
-        Whoever decides about decoders may have installed another version: only a new process has it.
+        A new decoder decision restarts the process, because it may come with a newly installed version.
         """
         comparing: asyncio.Task[None] | None = None
-        decided = 0
+        decision_count = 0
         while not self._stop.requested.done():
-            await self._ask_sequencers()
+            await self._poll_sequencers()
             if comparing is not None and comparing.done():
                 comparing.result()
                 comparing = None
-                if self._has_grown or decided not in (0, self._audit.decided):
-                    return STARTS_AGAIN
-                decided = self._audit.decided
+                if self._reloaded or decision_count not in (0, self._audit.decision_count):
+                    return EXIT_RESTART
+                decision_count = self._audit.decision_count
             if comparing is None and self._settled.ends:
-                comparing = asyncio.create_task(self._go_on(self._settled))
+                comparing = asyncio.create_task(self._advance(self._settled))
             await asyncio.wait((self._stop.requested,), timeout=INTERVAL_S)
         if comparing is not None:
             await comparing
-        self._stop.requested.result()  # raises what went wrong with a config that has grown
+        self._stop.requested.result()  # re-raises a config reload failure
         return 0
 
-    async def grow(self, _: ProcessConfig) -> None:
-        """What a partition is told depends on all that tell it: begin anew. Nobody waits for an auditor."""
-        self._has_grown = True
+    async def reload(self, _: ProcessConfig) -> None:
+        """Request a restart, because a reload may add sources to a partition. No other process waits for an auditor."""
+        self._reloaded = True
 
-    async def _ask_sequencers(self) -> None:
+    async def _poll_sequencers(self) -> None:
         rounds = [StatusPoller(Path(self._config.run_dir), self._sequencers) for _ in range(2)]
         for poller in rounds:
             await poller.poll_once()
         self._reasons = {name: polled.reason for name, polled in rounds[1].latest.items()}
-        answers = [
-            [polled.status for polled in poller.latest.values() if polled.status is not None] for poller in rounds
-        ]
-        if all(len(status) == len(self._sequencers) for status in answers):
-            first, second = ({"partitions": [*chain(*(fact["partitions"] for fact in status))]} for status in answers)
-            self._settled = settled_of(first, second, self._config.settle_level)
+        polls = [[polled.status for polled in poller.latest.values() if polled.status is not None] for poller in rounds]
+        if all(len(poll) == len(self._sequencers) for poll in polls):
+            first, second = ({"partitions": [*chain(*(status["partitions"] for status in poll))]} for poll in polls)
+            self._settled = merge_settled_ends(first, second, self._config.settle_level)
 
-    async def _go_on(self, settled: Settled) -> None:
+    async def _advance(self, settled: SettledEnds) -> None:
         known = set(self._audit.differences)
         try:
-            # On a thread, for its facts must be answered while it catches up.
-            await asyncio.to_thread(self._audit.go_on, settled, self._progress)
+            # Use a thread, so that status requests are served while the audit catches up.
+            await asyncio.to_thread(self._audit.advance, settled, self._progress)
         except _StoppedError:
             return
         self._compared_ns = time.monotonic_ns()
         for partition in self._audit.differences.keys() - known:
-            place, written, derived = self._audit.differences[partition].lines
-            log.error("what was published differs", place=place, written=written.strip(), derived=derived.strip())
+            location, written, derived = self._audit.differences[partition].lines
+            log.error(
+                "audit mismatch: published record differs from replay",
+                location=location,
+                written=written.strip(),
+                derived=derived.strip(),
+            )
 
     def _progress(self, partition: str, done: int, total: int) -> None:
         if self._stop.requested.done():
             raise _StoppedError
 
     def status(self) -> ProcessStatus:
-        """How far each partition is proved and settled, as ends, in the shape of a decoder's facts."""
+        """Return each partition's verified and settled ends, in the format of a decoder's status."""
         return {
             "ready": True,
             "sequencers": {name: {"connected": not why, "reason": why} for name, why in self._reasons.items()},
@@ -112,7 +115,7 @@ class Auditor:
             "kind": role.kind,
             "tag": role.tag,
             "partition": partition,
-            "begun": 0 if audit is None else audit.begun,
+            "start": 0 if audit is None else audit.start,
             "position": 0 if audit is None else audit.proved,
             "input_end": self._settled.ends.get(partition, 0),
             "version": "" if audit is None else audit.version,
@@ -124,10 +127,10 @@ class Auditor:
 
 
 async def run_auditor(config: ProcessConfig, stop: Stop) -> int:
-    """Audit until told to stop."""
+    """Run the auditor until shutdown."""
     os.nice(_NICENESS)
     auditor = Auditor(config, stop)
-    server = await serve(config, auditor.status, stop, auditor.grow)
+    server = await serve(config, auditor.status, stop, auditor.reload)
     try:
         return await auditor.run()
     finally:

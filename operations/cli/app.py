@@ -1,6 +1,6 @@
-"""The command line: `ordinal`. Parses, calls one piece of operations, and turns its outcome into an exit code.
+"""The `ordinal` command line: parses arguments, runs an operation and maps its result to an exit code.
 
-Exit codes: 0 done, 1 the check failed, 2 wrong use or bad config, 3 could not reach the venue.
+Exit codes: 0 success, 1 check failed, 2 usage or config error, 3 venue unreachable, 4 audit incomplete.
 """
 
 import errno
@@ -29,7 +29,14 @@ from gateway.sessions.credentials import hashed_password
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.audit.continuous_audit import follow_audit
-from operations.audit.replay import AuditedStream, DifferenceError, Progress, UnprovedRange, audit_venue, audited_line
+from operations.audit.replay import (
+    AuditedStream,
+    DifferenceError,
+    Progress,
+    UnprovedRange,
+    audit_venue,
+    format_audit_result,
+)
 from operations.cli import completion
 from operations.cli.admin_commands import admin_app
 from operations.cli.fix_commands import certify, client, dictionary
@@ -42,19 +49,19 @@ from operations.history.record_text import printable, record_to_json, record_to_
 from operations.history.venue_log import settled_ends
 from operations.inspection.book import print_book, view_book
 from operations.inspection.status import print_status, venue_status
-from operations.inspection.tail import Wanted, tail_partition
+from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
 from operations.supervisor.child_process import command_line
 from operations.supervisor.node import NODE, run_venue, write_process_config
 from operations.supervisor.supervision import pid_of
 
-_WRONG_USE: type[Exception] = typer.BadParameter.__mro__[2]
-"""What the command-line parser raises for wrong use; typer gives the class no name of its own."""
+_PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
+"""The parser's base class for usage errors, which typer does not export."""
 
-PortBase = Annotated[int | None, typer.Option("--port-base", help="Moves every port: 9100 makes 9001 into 9101.")]
-Host = Annotated[str | None, typer.Option("--host", help="Address that ports listen on, instead of the config's.")]
+PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
+Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
 PlainTcp = Annotated[
-    bool, typer.Option("--plain-tcp", help="Let ports without TLS listen on any address, not on loopback alone.")
+    bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
 ]
 
 Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
@@ -79,7 +86,7 @@ def ordinal(
         bool, typer.Option("--version", help="Show the version.", callback=_print_version, is_eager=True)
     ] = False,
 ) -> None:
-    """An exchange built from sequenced streams, spoken to in FIX."""
+    """A FIX exchange built on sequenced streams."""
 
 
 @app.command()
@@ -90,12 +97,12 @@ def run(
     host: Host = None,
     plain_tcp: PlainTcp = False,
     echo: Annotated[
-        bool, typer.Option("--echo", help="Send orders back instead of entering them, to anybody.")
+        bool, typer.Option("--echo", help="Echo orders back instead of trading. No passwords are checked.")
     ] = False,
 ) -> None:
     """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
-    A second start continues from the data, book and all.
+    A restart recovers all state, including the order books, from the data directory.
 
     Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
     """
@@ -106,33 +113,33 @@ def run(
         set_up_logging(NODE)
         uvloop.run(run_venue(venue, data_dir, lambda venue: _announce(venue, data_dir)))
     except CommandError as error:
-        if sys.stdout.isatty() and not sys.stderr.isatty():  # the log goes to a file, and somebody waits here
+        if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))
         raise
 
 
 def _check_echo(venue: Venue, echo: bool) -> None:
-    """Whoever starts a venue without passwords says so, and where something can be traded there is none."""
+    """Require --echo for a venue without passwords, and reject it for a venue that trades."""
     if echo and not venue.echoes:
-        what = "asks nobody for a password, and this venue trades; allowed: without instruments and decoders"
+        what = "disables passwords, but this venue trades; use a config without instruments and decoders"
         raise UsageError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
     if venue.echoes and not echo:
-        raise UsageError(f"{venue.file}: has no instruments and no decoders; allowed: with --echo")
+        raise UsageError(f"{venue.file}: has no instruments and no decoders; add them, or pass --echo")
 
 
 def _announce(venue: Venue, data_dir: Path) -> None:
-    """Print every endpoint and where the data lies, once the venue is open."""
+    """Print the endpoints and the data directory once the venue is open."""
     lines = [
         f"  FIX order entry  {venue.host}:{gateway.order_entry_port}  (TargetCompID {venue.comp_id})"
-        for gateway in venue.of_family("gateway")
+        for gateway in venue.processes_in_family("gateway")
     ]
     lines += [
         f"  FIX drop copy    {venue.host}:{gateway.drop_copy_port}"
-        for gateway in venue.of_family("gateway")
+        for gateway in venue.processes_in_family("gateway")
         if gateway.drop_copy_port is not None
     ]
     lines = list(dict.fromkeys(lines))  # gateways share ports
-    for monitor in venue.of_family("monitor"):
+    for monitor in venue.processes_in_family("monitor"):
         address = f"{'http' if venue.tls is None else 'https'}://{venue.host}:{monitor.http_port}"
         lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
         lines += [f"  console          {address}/"]
@@ -164,10 +171,9 @@ def process(
     host: Host = None,
     plain_tcp: PlainTcp = False,
 ) -> None:
-    """Start one process of the venue, in the place of this command (for containers).
+    """Run a single process of the venue in the foreground (for containers).
 
-    The name `operator` publishes the reference data that the config has and the venue lacks, activates the installed
-    decoders, and ends.
+    The name `operator` publishes new reference data from the config, activates the installed decoders, and exits.
 
     Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
     """
@@ -182,9 +188,9 @@ def process(
         raise UsageError(f"{config}: no process {name}; allowed: {', '.join((*venue.processes, OPERATOR))}")
     running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
     if running is not None:
-        raise UsageError(f"{config}: {name} runs already, with pid {running}; allowed: one of each process")
-    told = write_process_config(plan_processes(venue, data_dir)[name])
-    command = command_line(entry_module(venue.processes[name]), told)
+        raise UsageError(f"{config}: {name} is already running with pid {running}; stop it first")
+    config_path = write_process_config(plan_processes(venue, data_dir)[name])
+    command = command_line(entry_module(venue.processes[name]), config_path)
     os.execv(command[0], command)
 
 
@@ -214,12 +220,12 @@ def tail(
     ],
     first: Annotated[int, typer.Option("--from", min=0, help="The first position shown.")] = 0,
     end: Annotated[int | None, typer.Option("--to", min=0, help="The position to stop before.")] = None,
-    last: Annotated[int | None, typer.Option(min=1, metavar="N", help="Only the latest N of them.")] = None,
+    last: Annotated[int | None, typer.Option(min=1, metavar="N", help="Show only the last N records.")] = None,
     stream: Annotated[
         str | None, typer.Option(help="Show this stream only, such as tape.", autocompletion=completion.streams)
     ] = None,
-    level: Annotated[str, typer.Option(help="sequenced, or committed:K: what K committers have.")] = "committed:1",
-    follow: Annotated[bool, typer.Option(help="Go on with what is sequenced from now on.")] = False,
+    level: Annotated[str, typer.Option(help="sequenced, or committed:K (synced by K committers).")] = "committed:1",
+    follow: Annotated[bool, typer.Option(help="Keep printing new records.")] = False,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
@@ -231,7 +237,7 @@ def tail(
     Example: ordinal tail config/demo.toml sym-1 --stream tape --last 20 --follow
     """
     venue = load_venue(config, port_base)
-    wanted = Wanted(partition, first, end, stream, level, follow, last)
+    wanted = TailQuery(partition, first, end, stream, level, follow, last)
 
     def show(record: Record) -> None:
         print(json.dumps(record_to_json(record)) if as_json else record_to_line(record), flush=follow)
@@ -240,7 +246,7 @@ def tail(
     try:
         uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show))
     except KeyboardInterrupt:
-        if not follow:  # Ctrl-C is how following ends
+        if not follow:  # Ctrl-C is the normal way to end --follow
             raise
 
 
@@ -252,7 +258,7 @@ def book(
     ],
     as_of: Annotated[
         int | None,
-        typer.Option(min=0, help="The book after the records below this position of its partition. Default: now."),
+        typer.Option(min=0, help="Show the book just before this partition position. Default: now."),
     ] = None,
     as_json: Json = False,
     data: Data = None,
@@ -282,7 +288,7 @@ def trace(
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
-    """Show everything that one order caused: requests, acceptance, trades, and what its participant was told.
+    """Show everything that one order caused: requests, acceptance, trades and execution reports.
 
     Works on a running venue and on a stopped one.
 
@@ -302,19 +308,17 @@ def trace(
 def audit(
     config: Config,
     partition: Annotated[
-        str | None, typer.Argument(metavar="[PARTITION]", help="Only this one.", autocompletion=completion.partitions)
+        str | None, typer.Argument(metavar="[PARTITION]", help="Default: all.", autocompletion=completion.partitions)
     ] = None,
-    from_checkpoint: Annotated[
-        bool, typer.Option(help="A quick look: derive only what follows the latest checkpoints.")
-    ] = False,
+    from_checkpoint: Annotated[bool, typer.Option(help="Replay only from the latest checkpoints (faster).")] = False,
     follow: Annotated[
-        bool, typer.Option(help="From the latest checkpoints on, and go on with what is settled from now on.")
+        bool, typer.Option(help="Start at the latest checkpoints and keep auditing records as they settle.")
     ] = False,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
-    """Derive the tape and every participant's stream again and compare them with the log, byte for byte.
+    """Replay the input and compare the tape and every participant's stream with the log, byte for byte.
 
     Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
     code does not reproduce was written by another decoder version.
@@ -325,7 +329,7 @@ def audit(
     proved: dict[str, End] = {}
     unproved: list[UnprovedRange] = []
     try:
-        with _progress_bars("following, no difference so far; Ctrl-C ends" if follow else "") as progress:
+        with _progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
             if follow:
                 audited, proved = follow_audit(venue, data_dir, partition, progress)
             else:
@@ -348,9 +352,9 @@ def audit(
 
 def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     for entry in audited:
-        print(audited_line(entry))
-    begun = ", from the latest checkpoints on; what lies before them was not looked at" if quick else ""
-    print(f"no difference in {sum(entry.equal for entry in audited)} records{begun}")
+        print(format_audit_result(entry))
+    suffix = " since the latest checkpoints; earlier records were not checked" if quick else ""
+    print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 
 
 for command in (client, certify, dictionary):
@@ -367,28 +371,28 @@ def hash_password() -> None:
 
 
 @contextmanager
-def _progress_bars(goes_on: str = "") -> Iterator[Progress]:
-    """A bar for each partition that is read, on a terminal; in a pipe nothing.
+def _progress_bars(follow_notice: str = "") -> Iterator[Progress]:
+    """Show a progress bar per partition if stderr is a terminal.
 
-    `goes_on` is said once a bar is full, of what does not end there.
+    `follow_notice` is printed once when the first bar is full, for commands that keep running.
     """
     with ProgressBars(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
         tasks: dict[str, TaskID] = {}
 
         def progress(name: str, done: int, total: int) -> None:
-            nonlocal goes_on
+            nonlocal follow_notice
             if name not in tasks:
                 tasks[name] = bars.add_task(name, total=total)
             bars.update(tasks[name], completed=done, total=total)
-            if done == total and goes_on and not bars.disable:
-                bars.print(goes_on)
-                goes_on = ""
+            if done == total and follow_notice and not bars.disable:
+                bars.print(follow_notice)
+                follow_notice = ""
 
         yield progress
 
 
 def run_command(arguments: list[str]) -> int:
-    """Run `ordinal` with these arguments; the exit code. A user's mistake is told in lines, never in a traceback."""
+    """Run `ordinal` and return the exit code. User errors are printed without a traceback."""
     try:
         # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
         return 1 if app(arguments, standalone_mode=False) else 0
@@ -396,11 +400,11 @@ def run_command(arguments: list[str]) -> int:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
         return error.exit_code
-    except LogError as error:  # met while reading: damage, or history that was removed
+    except LogError as error:  # damaged or removed history
         print(error, file=sys.stderr)
         return 1
-    except _WRONG_USE as error:
-        # Without a command it has shown the help already, and there is nothing to add.
+    except _PARSER_USAGE_ERROR as error:
+        # The message is empty if no command was given; typer has then printed the help.
         if message := error.format_message():  # type: ignore[attr-defined]
             print(f"ordinal: {message}", file=sys.stderr)
         return 2
@@ -409,6 +413,6 @@ def run_command(arguments: list[str]) -> int:
     except OSError as error:
         if error.errno != errno.ENOSPC:
             raise
-        print(f"ordinal: not everything could be written: {system_reason_of(error)}", file=sys.stderr)
+        print(f"ordinal: write failed: {system_reason_of(error)}", file=sys.stderr)
         _discard_stdout()
         return 1

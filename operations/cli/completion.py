@@ -1,4 +1,4 @@
-"""What the shell may complete: the names that a config has. A config that cannot be read completes nothing."""
+"""Shell completion of the names in a config. An invalid config gives no completions."""
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -18,11 +18,11 @@ Complete = Callable[[typer.Context, str], list[str]]
 
 
 def _from_config(names: Callable[[Venue, str], Iterable[str]]) -> Complete:
-    """Completes with what `names` gives of the config on the line and the partition behind it, if there is one."""
+    """Build a completer that calls `names` with the config and the partition, if any, on the command line."""
 
     def complete(ctx: typer.Context, incomplete: str) -> list[str]:
-        # Behind an option that still lacks its value nothing has been parsed, and the words are left over as they are.
-        given = _given(ctx)
+        # While an option lacks its value, nothing is parsed and the raw words are in ctx.args.
+        given = _merged_params(ctx)
         words = [str(given[name]) for name in ("config", "partition") if given.get(name)] or ctx.args
         try:
             venue = load_venue(Path(words[0]))
@@ -33,11 +33,11 @@ def _from_config(names: Callable[[Venue, str], Iterable[str]]) -> Complete:
     return complete
 
 
-def _given(ctx: typer.Context) -> dict[str, Any]:
-    """The parameters of a command and of those in front of it: `admin` has the config, `halt` the symbol."""
-    given, front = ctx.params, ctx.parent
-    while front is not None:
-        given, front = front.params | given, front.parent
+def _merged_params(ctx: typer.Context) -> dict[str, Any]:
+    """Merge the parameters of a command and its parents: `admin` has the config, `halt` the symbol."""
+    given, ancestor = ctx.params, ctx.parent
+    while ancestor is not None:
+        given, ancestor = ancestor.params | given, ancestor.parent
     return given
 
 
@@ -52,8 +52,8 @@ def _streams(venue: Venue, partition: str) -> list[str]:
             operator_commands.STREAM,
             *orders,
         ]
-    told = [participant.name for participant in venue.participants if participant.user_partition == partition]
-    return [user_stream(source, participant) for source in venue.symbol_partitions for participant in told]
+    members = [participant.name for participant in venue.participants if participant.user_partition == partition]
+    return [user_stream(source, participant) for source in venue.symbol_partitions for participant in members]
 
 
 partitions = _from_config(lambda venue, _: venue.partitions)

@@ -6,11 +6,11 @@ import sys
 
 
 def main() -> None:
-    """Run the command that was typed.
+    """Run the command line.
 
-    Nothing of what it loads is ever garbage. A collector that looks for some all the same takes a quarter of the time.
+    Garbage collection is disabled during imports, where it would free nothing and take a quarter of the time.
     """
-    _open_what_is_closed()
+    _reopen_standard_streams()
     gc.disable()
     from operations.cli.app import run_command
 
@@ -19,9 +19,9 @@ def main() -> None:
     sys.exit(run_command(sys.argv[1:]))
 
 
-def _open_what_is_closed() -> None:
-    """Whoever calls may have closed any of the three: a socket that got its number would be taken for it."""
+def _reopen_standard_streams() -> None:
+    """Reopen closed standard streams on /dev/null, so that no socket gets descriptor 0, 1 or 2."""
     for descriptor, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
         if getattr(sys, name) is None:
-            os.open(os.devnull, os.O_RDWR)  # gets the lowest number that is free, which is this one
+            os.open(os.devnull, os.O_RDWR)  # returns the lowest free descriptor, which is this one
             setattr(sys, name, open(descriptor, mode))  # noqa: PTH123, SIM115 - it stays open

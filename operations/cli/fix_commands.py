@@ -1,4 +1,4 @@
-"""The commands of `ordinal` for whoever speaks FIX to a venue: they need no config, and no data."""
+"""The FIX client commands of `ordinal`. They need no config or data directory."""
 
 import getpass
 import ssl
@@ -17,8 +17,8 @@ from gateway.fix.dictionary.message_table import Port
 from gateway.fix.dictionary.version import Version
 from operations.cli.parameters import console
 from operations.errors import CheckFailedError, UsageError
-from operations.fix_tools.certify import Certification, Played, play_all, record_of
-from operations.fix_tools.fix_terminal import LogonAs, run_terminal
+from operations.fix_tools.certify import Certification, TranscriptResult, play_all, render_record
+from operations.fix_tools.fix_terminal import LogonSettings, run_terminal
 from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
 from operations.history.record_text import printable
 
@@ -26,14 +26,14 @@ Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")
 ]
 Certificate = Annotated[
-    Path | None, typer.Option("--certificate", metavar="FILE", help="With --tls: our certificate and its key.")
+    Path | None, typer.Option("--certificate", metavar="FILE", help="With --tls: the client certificate and key.")
 ]
 
 
 def client(
     address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The venue's order-entry port.")],
     session: Annotated[str, typer.Option(help="SenderCompID of the session, such as ACME-1.")],
-    password: Annotated[str | None, typer.Option(help="Password; asked for when left out.")] = None,
+    password: Annotated[str | None, typer.Option(help="Password. Prompted for if omitted.")] = None,
     target: Annotated[str, typer.Option(help="TargetCompID: the venue.")] = "ORDINAL",
     tls: Authorities = None,
     certificate: Certificate = None,
@@ -44,50 +44,50 @@ def client(
     """
     host, port = _host_and_port(address)
     if password is None:
-        password = getpass.getpass(f"Password of {session}: ")
-    logon = LogonAs(host, port, session, target, password, _tls(tls, certificate))
+        password = getpass.getpass(f"Password for {session}: ")
+    logon = LogonSettings(host, port, session, target, password, _tls(tls, certificate))
     out = console()
 
-    def say(what: RenderableType) -> None:
-        out.print(what, highlight=False, markup=False, soft_wrap=True)
+    def show(renderable: RenderableType) -> None:
+        out.print(renderable, highlight=False, markup=False, soft_wrap=True)
 
-    uvloop.run(run_terminal(logon, say))
+    uvloop.run(run_terminal(logon, show))
 
 
 def certify(
-    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="Whom to connect to; with --listen: our own.")],
+    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="Address to connect to, or to --listen on.")],
     script: Annotated[Path, typer.Option(help="A transcript, or a directory with *.fix or *.def.")],
     session: Annotated[str, typer.Option(help="Our SenderCompID, such as ACME-1.")],
     target: Annotated[str, typer.Option(help="Our TargetCompID.")] = "ORDINAL",
-    password: Annotated[str, typer.Option(help="What <PASSWORD> stands for; without, such a tag is left out.")] = "",
-    symbol: Annotated[str, typer.Option(help="What <SYMBOL> stands for.")] = "ALFA",
-    begin_string: Annotated[str, typer.Option(help="What <VERSION> stands for.")] = "FIX.4.4",
+    password: Annotated[str, typer.Option(help="Value of <PASSWORD>. If empty, its tag is omitted.")] = "",
+    symbol: Annotated[str, typer.Option(help="Value of <SYMBOL>.")] = "ALFA",
+    begin_string: Annotated[str, typer.Option(help="Value of <VERSION>.")] = "FIX.4.4",
     listen: Annotated[bool, typer.Option("--listen", help="Wait for an initiator instead of connecting.")] = False,
-    any_text: Annotated[bool, typer.Option("--any-text", help="Let Text(58) say anything.")] = False,
-    wait: Annotated[float, typer.Option(help="Seconds that anything expected may take.")] = 10.0,
-    record: Annotated[Path | None, typer.Option(help="Write down what held, as JSON.")] = None,
-    check_orders: Annotated[bool, typer.Option(help="Play nothing if a session has open orders.")] = True,
+    any_text: Annotated[bool, typer.Option("--any-text", help="Accept any value in Text(58).")] = False,
+    wait: Annotated[float, typer.Option(help="Timeout for each expected event, in seconds.")] = 10.0,
+    record: Annotated[Path | None, typer.Option(help="Write the results to this file as JSON.")] = None,
+    check_orders: Annotated[bool, typer.Option(help="Abort if a session has open orders.")] = True,
     tls: Authorities = None,
     certificate: Certificate = None,
 ) -> None:
-    """Play FIX transcripts against an acceptor or an initiator, and say which hold.
+    """Play FIX transcripts against an acceptor or an initiator, and report which pass.
 
     Example: ordinal certify 127.0.0.1:9001 --script config/conformance/order-entry --session ACME-1 --password demo
     """
     host, port = _host_and_port(address)
     if listen and tls is not None:
-        raise UsageError(f"--tls {tls}: allowed without --listen")
+        raise UsageError(f"--tls {tls}: cannot be used with --listen")
     names = {
         "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
     }  # fmt: skip
-    tried = Certification(host, port, names, listen, any_text, wait, _tls(tls, certificate), check_orders)
-    began = time.time_ns()
-    outcomes = uvloop.run(_print_outcomes(tried, script))
+    certification = Certification(host, port, names, listen, any_text, wait, _tls(tls, certificate), check_orders)
+    started = time.time_ns()
+    outcomes = uvloop.run(_print_outcomes(certification, script))
     if record is not None:
-        _write(record, record_of(tried, outcomes, began, time.time_ns()), "--record")
+        _write(record, render_record(certification, outcomes, started, time.time_ns()), "--record")
     failed = sum(bool(outcome.failure) for outcome in outcomes)
     if failed:
-        raise CheckFailedError(f"{failed} of {len(outcomes)} transcripts do not hold")
+        raise CheckFailedError(f"{failed} of {len(outcomes)} transcripts failed")
 
 
 def _write(file: Path, text: str, option: str) -> None:
@@ -95,24 +95,24 @@ def _write(file: Path, text: str, option: str) -> None:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
     except OSError as error:
-        raise UsageError(f"{option} {file}: {system_reason_of(error)}; allowed: a file to write") from error
+        raise UsageError(f"{option} {file}: {system_reason_of(error)}; choose a writable path") from error
 
 
-async def _print_outcomes(certification: Certification, script: Path) -> list[Played]:
+async def _print_outcomes(certification: Certification, script: Path) -> list[TranscriptResult]:
     outcomes = []
     async for outcome in play_all(certification, script):
         outcomes.append(outcome)
-        print(f"{outcome.name}: {printable(outcome.failure) or 'holds'}", flush=True)
+        print(f"{outcome.name}: {printable(outcome.failure) or 'PASS'}", flush=True)
     return outcomes
 
 
 def dictionary(
-    version: Annotated[Version, typer.Option(help="What the session speaks.")] = Version.FIX_4_4,
-    dialect: Annotated[Dialect, typer.Option(help="As in the session's config.")] = Dialect.STRICT,
+    version: Annotated[Version, typer.Option(help="The session's FIX version.")] = Version.FIX_4_4,
+    dialect: Annotated[Dialect, typer.Option(help="The session's configured dialect.")] = Dialect.STRICT,
     gateway: Annotated[Port, typer.Option(help="The port that the session uses.")] = Port.ORDER_ENTRY,
-    directory: Annotated[Path | None, typer.Option(help="Write there, under the usual names.")] = None,
+    directory: Annotated[Path | None, typer.Option(help="Write to this directory, with standard names.")] = None,
 ) -> None:
-    """Print the messages that the venue sends and takes, as a data dictionary for QuickFIX.
+    """Print a QuickFIX data dictionary of the messages that the venue sends and accepts.
 
     FIX.5.0SP2 has two, FIXT11.xml and FIX50SP2.xml, which are written with --directory.
 
@@ -120,7 +120,7 @@ def dictionary(
     """
     dictionaries = quickfix_dictionaries(version, dialect, gateway)
     if directory is None and len(dictionaries) > 1:
-        raise UsageError(f"--version {version}: allowed with --directory, as it has {' and '.join(dictionaries)}")
+        raise UsageError(f"--version {version}: requires --directory, because it has {' and '.join(dictionaries)}")
     for name, text in dictionaries.items():
         if directory is None:
             print(text, end="")
@@ -136,13 +136,13 @@ def _host_and_port(address: str) -> tuple[str, int]:
 
 
 def _tls(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext | None:
-    """What a connection by TLS goes by; None: plain TCP. Raises UsageError."""
+    """Return the TLS client context, or None for plain TCP. Raise UsageError for invalid options."""
     if authorities is None:
         if certificate is not None:
-            raise UsageError(f"--certificate {certificate}: allowed with --tls")
+            raise UsageError(f"--certificate {certificate}: requires --tls")
         return None
     try:
         return client_context(authorities, certificate)
     except OSError as error:
-        allowed = "PEM files, that of --certificate with its key"
+        allowed = "PEM files; the --certificate file must include its key"
         raise UsageError(f"--tls: {system_reason_of(error)}; allowed: {allowed}") from error

@@ -1,4 +1,4 @@
-"""What commands of `ordinal` share: the venue they are for, a password asked for, and output for people."""
+"""Shared by the `ordinal` commands: common parameters, password input and console output."""
 
 import sys
 from pathlib import Path
@@ -14,21 +14,21 @@ Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Defau
 
 
 def console() -> Console:
-    """Output for a human; in a pipe wide enough that no column is cut."""
+    """Return a console for tables. In a pipe it is wide enough that no column is truncated."""
     # Without emoji=False, rich would replace the ":X:" in a symbol such as "A:X:B".
     return Console(width=None if sys.stdout.isatty() else 200, emoji=False)
 
 
 def read_password(command: str, prompt: str) -> str:
-    """A new password: asked for twice on a terminal, or a line of a pipe.
+    """Read a new password: prompt twice on a terminal, or read one line from a pipe.
 
-    UsageError, naming the command, when the line is empty.
+    Raises UsageError, naming `command`, if the line is empty or not UTF-8.
     """
     if sys.stdin.isatty():
-        return str(typer.prompt(prompt, hide_input=True, confirmation_prompt="Once more", err=True))
+        return str(typer.prompt(prompt, hide_input=True, confirmation_prompt="Repeat password", err=True))
     try:
         password = sys.stdin.readline().rstrip("\n")
-        password.encode()  # where the locale is C, what is no text has been let through
+        password.encode()  # in the C locale, invalid bytes are read as surrogates
     except UnicodeError:
         password = ""
     if not password:

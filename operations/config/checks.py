@@ -1,4 +1,4 @@
-"""What one table of a config cannot know of itself: names that exist, roles that run once and apart, free ports."""
+"""Cross-table config validation: references, role placement, ports, durability and limits."""
 
 import re
 import ssl
@@ -13,196 +13,200 @@ from exchange.records.trading.reference_data import CONFIG
 from exchange.records.trading.user_feed import user_stream
 from exchange.streams.tls import check_streams_certificate
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.order_rules import LONGEST_PAYLOAD
+from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from exchange.symbol_partition.projection import SCOPE, kind_of_projection
 from exchange.telemetry.reasons import reason_of
 from gateway.sessions.reset_schedule import ResetSchedule
-from operations.config.drop_copy_scopes import scope_of
-from operations.config.limits import LARGEST, ORDERED, SMALLEST
-from operations.config.tables import ProjectionTable, SessionTable, mantissa_and_decimals, shown
-from operations.config.venue import DECODER_KINDS, MEMBERS_OF_A_PAIR, PORT_KEYS, Process, Venue
-from operations.errors import ConfigFaults
+from operations.config.drop_copy_scopes import build_scope_record
+from operations.config.limits import MAXIMUMS, MINIMUMS, ORDERED
+from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
+from operations.config.venue import DECODER_KINDS, PORT_KEYS, REPLICA_TAGS, Process, Venue
+from operations.errors import ConfigErrors
 
 
-def check_names(venue: Venue, faults: ConfigFaults) -> None:
-    """Every name that an entry refers to exists, and every entry's own name is the only one."""
+def check_names(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that every referenced name exists and that every defined name is unique."""
     symbol, user = venue.symbol_partitions, venue.user_partitions
     for name, partition in venue.partitions.items():
         if name not in symbol + user + VENUE_PARTITIONS:
-            faults.add(
+            errors.add(
                 f"partition.{name}", f"no such kind; allowed: sym-N and user-N, N from 1, {', '.join(VENUE_PARTITIONS)}"
             )
-        expect(f"partition.{name}.home", partition.home, [p.name for p in venue.of_family("sequencer")], faults)
+        check_one_of(
+            f"partition.{name}.home", partition.home, [p.name for p in venue.processes_in_family("sequencer")], errors
+        )
     for instrument in venue.instruments:
         key = f"instrument[{instrument.symbol}]"
-        expect(f"{key}.partition", instrument.partition, symbol, faults)
+        check_one_of(f"{key}.partition", instrument.partition, symbol, errors)
         for name in ("tick", "lot", "price_band"):
             value = getattr(instrument, name)
             if value is not None and mantissa_and_decimals(value)[0] == 0:
-                faults.add(f"{key}.{name}", "zero; allowed: a decimal above zero in quotes")
+                errors.add(f"{key}.{name}", "zero; allowed: a decimal above zero in quotes")
     for name, projection in venue.projections.items():
-        expect(f"projection.{name}.partition", projection.partition, symbol + user, faults)
+        check_one_of(f"projection.{name}.partition", projection.partition, symbol + user, errors)
         targets = (projection.partition, *(user if projection.partition in symbol else ()))
-        expect(f"projection.{name}.into", projection.into, targets, faults)
+        check_one_of(f"projection.{name}.into", projection.into, targets, errors)
     for participant in venue.participants:
-        expect(f"participant[{participant.name}].user_partition", participant.user_partition, user, faults)
+        check_one_of(f"participant[{participant.name}].user_partition", participant.user_partition, user, errors)
     for account in venue.accounts:
         owners = [p.name for p in venue.participants]
-        expect(f"account[{account.name}].participant", account.participant, owners, faults)
+        check_one_of(f"account[{account.name}].participant", account.participant, owners, errors)
     for session in venue.sessions:
         key = f"session[{session.comp_id}]"
-        expect(f"{key}.participant", session.participant, [p.name for p in venue.participants], faults)
-        expect(f"{key}.home_partition", session.home_partition, symbol, faults)
+        check_one_of(f"{key}.participant", session.participant, [p.name for p in venue.participants], errors)
+        check_one_of(f"{key}.home_partition", session.home_partition, symbol, errors)
         if session.comp_id == venue.comp_id:
-            faults.add(f"{key}.comp_id", "the venue's own; allowed: a CompID of its own")
-        _check_options(venue, session, key, faults)
-    _once("instrument", "symbol", (i.symbol for i in venue.instruments), faults)
-    _once("participant", "name", (p.name for p in venue.participants), faults)
-    _once("account", "name", (a.name for a in venue.accounts), faults)
-    _once("session", "comp_id", (s.comp_id for s in venue.sessions), faults)
-    if not faults.lines:
-        _check_copied_streams(venue, faults)
+            errors.add(f"{key}.comp_id", "same as the venue's CompID; choose a different one")
+        _check_options(venue, session, key, errors)
+    _check_unique("instrument", "symbol", (i.symbol for i in venue.instruments), errors)
+    _check_unique("participant", "name", (p.name for p in venue.participants), errors)
+    _check_unique("account", "name", (a.name for a in venue.accounts), errors)
+    _check_unique("session", "comp_id", (s.comp_id for s in venue.sessions), errors)
+    if not errors.lines:
+        _check_drop_copy_sizes(venue, errors)
 
 
-def _check_copied_streams(venue: Venue, faults: ConfigFaults) -> None:
-    """What a drop copy copies is said in one record, and where it stands in all streams that it reads in another."""
+def _check_drop_copy_sizes(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that a drop copy's scope fits in one record, and its positions in all its streams in another."""
     accounts = {account.name: account.participant for account in venue.accounts}
     sessions = {session.comp_id: session.participant for session in venue.sessions}
     allowed = venue.limits["record_bytes"] * 3 // 4
     for session in venue.sessions:
         if session.purpose != "drop_copy":
             continue
-        told = scope_of(session.comp_id, session.options, accounts, sessions, venue.projections, CONFIG, "")
-        read = Scope.of(told.participants, told.accounts, told.sessions, told.projections).read_participants()
+        scope = build_scope_record(session.comp_id, session.options, accounts, sessions, venue.projections, CONFIG, "")
+        read = Scope.of(scope.participants, scope.accounts, scope.sessions, scope.projections).read_participants()
         streams = [user_stream(partition, name) for partition in venue.symbol_partitions for name in read]
-        size = sum(4 * len(stream) + _PLACES_BYTES for stream in streams)
+        size = sum(4 * len(stream) + _JOURNAL_BYTES_PER_STREAM for stream in streams)
         if size > allowed:
-            what = f"copies {len(streams)} streams, one of each participant in each symbol partition: {size} bytes"
-            faults.add(f"session[{session.comp_id}]", f"{what}; allowed: {allowed}, three quarters of record_bytes")
-        elif (size := len(encode(told))) > _NAMES_BYTES:
-            what = f"the names that it copies take {size} bytes; allowed: {_NAMES_BYTES}, fewer or shorter names"
-            faults.add(f"session[{session.comp_id}]", what)
+            message = f"copies {len(streams)} streams, one per participant and symbol partition: {size} bytes"
+            errors.add(f"session[{session.comp_id}]", f"{message}; allowed: {allowed}, three quarters of record_bytes")
+        elif (size := len(encode(scope))) > _MAX_SCOPE_BYTES:
+            message = f"the names in its scope take {size} bytes; allowed: {_MAX_SCOPE_BYTES}, fewer or shorter names"
+            errors.add(f"session[{session.comp_id}]", message)
 
 
-_NAMES_BYTES = LONGEST_PAYLOAD * 3 // 4
-"""More, and a question that carries them could not be read; nor could the venue start again, with still more."""
-_PLACES_BYTES = 64
-"""What a session's journal says of a stream beside its name, which it says four times."""
-_READ_BY = {
+_MAX_SCOPE_BYTES = MAX_PAYLOAD_BYTES * 3 // 4
+"""Maximum encoded scope size. A larger scope would make status requests unreadable, or even prevent a restart."""
+_JOURNAL_BYTES_PER_STREAM = 64
+"""Session journal bytes per stream, in addition to the stream name, which is stored four times."""
+_KEYS_BY_PURPOSE = {
     "order_entry": (
         "cancel_on_disconnect", "disconnect_grace_s", "cancel_good_till_cancel", "cancel_on_logout", "mass_cancel",
         "throttle", "default_account", "stale_after_s", "orders_at_logon",
     ),
     "drop_copy": ("copies_participants", "copies_accounts", "copies_sessions", "copies_projections", "beacon_s"),
 }  # fmt: skip
-"""Purpose to the keys of a session that no other purpose reads."""
+"""Session keys that apply to only one purpose, by purpose."""
 
 
-def check_echoing(venue: Venue, faults: ConfigFaults) -> None:
-    """Only where orders are entered are passwords asked for, and what becomes of orders and copies said."""
+def check_echo_options(venue: Venue, errors: ConfigErrors) -> None:
+    """Reject trading and drop-copy options in an echo venue, and `reset_on_logon` in a trading venue."""
     for session in venue.sessions:
         key = f"session[{session.comp_id}]"
         if not venue.echoes:
             if session.reset_on_logon:
-                faults.add(f"{key}.reset_on_logon", f"true is not allowed; allowed: {_WHERE_ECHOED}")
+                errors.add(f"{key}.reset_on_logon", f"true is not allowed; allowed: {_ECHO_ONLY}")
             continue
-        expect(f"{key}.purpose", session.purpose, ("order_entry",), faults)
-        for name in _READ_BY["order_entry"]:
+        check_one_of(f"{key}.purpose", session.purpose, ("order_entry",), errors)
+        for name in _KEYS_BY_PURPOSE["order_entry"]:
             if getattr(session, name) != type(session).model_fields[name].default:
-                faults.add(f"{key}.{name}", "nothing reads it; allowed: where there are instruments")
+                errors.add(f"{key}.{name}", "unused; applies only to a venue with instruments")
 
 
-_WHERE_ECHOED = "in a venue without instruments and decoders, for ordinal run --echo"
+_ECHO_ONLY = "in a venue without instruments and decoders, for ordinal run --echo"
 
 
-def _check_options(venue: Venue, session: SessionTable, key: str, faults: ConfigFaults) -> None:
-    for purpose, names in _READ_BY.items():
+def _check_options(venue: Venue, session: SessionTable, key: str, errors: ConfigErrors) -> None:
+    for purpose, names in _KEYS_BY_PURPOSE.items():
         for name in names:
             if session.purpose != purpose and getattr(session, name) != type(session).model_fields[name].default:
-                faults.add(f"{key}.{name}", f'nothing reads it; allowed: with purpose = "{purpose}"')
+                errors.add(f"{key}.{name}", f'unused; requires purpose = "{purpose}"')
     for name in session.copies_participants:
-        expect(f"{key}.copies_participants", name, [p.name for p in venue.participants], faults)
+        check_one_of(f"{key}.copies_participants", name, [p.name for p in venue.participants], errors)
     for name in session.copies_sessions:
-        entering = [other.comp_id for other in venue.sessions if other.purpose == "order_entry"]
-        expect(f"{key}.copies_sessions", name, entering, faults)
+        order_entry_sessions = [other.comp_id for other in venue.sessions if other.purpose == "order_entry"]
+        check_one_of(f"{key}.copies_sessions", name, order_entry_sessions, errors)
     for name in session.copies_accounts:
-        expect(f"{key}.copies_accounts", name, [account.name for account in venue.accounts], faults)
-    _check_copied_projections(venue, session, f"{key}.copies_projections", faults)
+        check_one_of(f"{key}.copies_accounts", name, [account.name for account in venue.accounts], errors)
+    _check_drop_copy_projections(venue, session, f"{key}.copies_projections", errors)
     if session.default_account is not None:
         own = [account.name for account in venue.accounts if account.participant == session.participant]
-        expect(f"{key}.default_account", session.default_account, own, faults)
-    committers = committers_of_each(venue)
+        check_one_of(f"{key}.default_account", session.default_account, own, errors)
+    committers = min_committer_count(venue)
     if session.committed is not None and not venue.settle_level <= session.committed <= committers:
         allowed = f"settle_level to the number of committers, {venue.settle_level} to {committers}"
-        faults.add(f"{key}.committed", f"{session.committed} is not allowed; allowed: {allowed}")
+        errors.add(f"{key}.committed", f"{session.committed} is not allowed; allowed: {allowed}")
 
 
-def _check_copied_projections(venue: Venue, session: SessionTable, key: str, faults: ConfigFaults) -> None:
+def _check_drop_copy_projections(venue: Venue, session: SessionTable, key: str, errors: ConfigErrors) -> None:
     scoped = {name: entry.partition for name, entry in venue.projections.items() if entry.key == SCOPE}
     for name in session.copies_projections:
-        expect(key, name, scoped, faults)
+        check_one_of(key, name, scoped, errors)
     if session.copies_projections and (
         session.copies_participants or session.copies_accounts or session.copies_sessions
     ):
-        faults.add(key, "beside a scope; allowed: without copies_participants, copies_accounts and copies_sessions")
+        errors.add(key, "cannot be combined with copies_participants, copies_accounts or copies_sessions")
     for partition, count in Counter(scoped.get(name) for name in session.copies_projections).items():
-        if partition is not None and count > 1:  # what both have would come twice
-            faults.add(key, f"{count} of {partition}; allowed: one of each user partition")
+        if partition is not None and count > 1:  # overlapping scopes would duplicate reports
+            errors.add(key, f"{count} projections of {partition}; allowed: one per user partition")
 
 
-def check_projected_scopes(venue: Venue, faults: ConfigFaults) -> None:
-    """A projection's scope names only whom its partition tells of: nothing else could ever match."""
+def check_projected_scopes(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that a projection's scope names only members of its user partition, since no others could match."""
     for name, entry in venue.projections.items():
         if entry.key != SCOPE:
             continue
         if entry.partition not in venue.user_partitions:
-            expect(f"projection.{name}.partition", entry.partition, venue.user_partitions, faults)
+            check_one_of(f"projection.{name}.partition", entry.partition, venue.user_partitions, errors)
             continue
-        told = [it.name for it in venue.participants if it.user_partition == entry.partition]
+        members = [it.name for it in venue.participants if it.user_partition == entry.partition]
         scope = Scope.of(*entry.value)
-        accounts = [account.name for account in venue.accounts if account.participant in told]
-        sessions = [it.comp_id for it in venue.sessions if it.purpose == "order_entry" and it.participant in told]
+        accounts = [account.name for account in venue.accounts if account.participant in members]
+        sessions = [it.comp_id for it in venue.sessions if it.purpose == "order_entry" and it.participant in members]
         for participant in sorted(scope.participants):
-            expect(f"projection.{name}.copies_participants", participant, told, faults)
+            check_one_of(f"projection.{name}.copies_participants", participant, members, errors)
         for account, _ in sorted(scope.accounts):
-            expect(f"projection.{name}.copies_accounts", account, accounts, faults)
+            check_one_of(f"projection.{name}.copies_accounts", account, accounts, errors)
         for session, _ in sorted(scope.sessions):
-            expect(f"projection.{name}.copies_sessions", session, sessions, faults)
+            check_one_of(f"projection.{name}.copies_sessions", session, sessions, errors)
 
 
-def expect(key: str, value: str, allowed: Iterable[str], faults: ConfigFaults) -> None:
-    """A fault at `key` unless `value` is one of `allowed`."""
+def check_one_of(key: str, value: str, allowed: Iterable[str], errors: ConfigErrors) -> None:
+    """Record an error at `key` unless `value` is one of `allowed`."""
     names = list(allowed)
     if value not in names:
-        faults.add(key, f"{shown(value)} is not allowed; allowed: {', '.join(names) or 'none that this file has'}")
+        errors.add(
+            key, f"{format_value(value)} is not allowed; allowed: {', '.join(names) or 'none defined in this file'}"
+        )
 
 
-def _once(table: str, key: str, names: Iterable[str], faults: ConfigFaults) -> None:
+def _check_unique(table: str, key: str, names: Iterable[str], errors: ConfigErrors) -> None:
     for name, count in Counter(names).items():
         if count > 1:
-            faults.add(f"{table}[{name}].{key}", f"there are {count} of it; allowed: once")
+            errors.add(f"{table}[{name}].{key}", f"defined {count} times; must be unique")
 
 
-def check_projections(projections: Mapping[str, ProjectionTable], faults: ConfigFaults) -> None:
-    """Each has one filter."""
+def check_projections(projections: Mapping[str, ProjectionTable], errors: ConfigErrors) -> None:
+    """Check that each projection has a valid name and exactly one filter."""
     for name, table in projections.items():
         if not _PROJECTION_NAME.fullmatch(name):
-            faults.add(f"projection.{name}", "no such name; allowed: 1 to 32 of a-z 0-9 -")
+            errors.add(f"projection.{name}", "invalid name; allowed: 1 to 32 of a-z 0-9 -")
         if len(table.filters) != 1:
-            faults.add(
+            errors.add(
                 f"projection.{name}",
                 "needs one filter; allowed: instrument, fills_of, account, records or a scope of copies_ keys",
             )
         if table.records is not None and table.records not in _KINDS:
-            expect(f"projection.{name}.records", table.records, _KINDS, faults)
+            check_one_of(f"projection.{name}.records", table.records, _KINDS, errors)
 
 
 _PROJECTION_NAME = re.compile(r"[a-z0-9-]{1,32}")
 _KINDS = [kind.name.lower() for kind in Kind if kind not in (Kind.TICK, Kind.PROJECTED, Kind.NOT_PROJECTED)]
 
 
-def check_roles(venue: Venue, faults: ConfigFaults) -> None:
-    """Every role that trading needs is run, none twice, replicas apart, each on ports of its own."""
+def check_roles(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that required roles exist, no role is duplicated, replicas run separately and ports do not conflict."""
     running: dict[str, list[str]] = {}
     for process in venue.processes.values():
         key = f"process.{process.name}.runs"
@@ -211,113 +215,111 @@ def check_roles(venue: Venue, faults: ConfigFaults) -> None:
             if role.partition is not None:
                 any_kind = role.kind not in DECODER_KINDS  # auditors and projections read user partitions, too
                 audited = venue.user_partitions if any_kind else ()
-                expect(key, role.partition, venue.symbol_partitions + audited, faults)
-        for kind, partition in _replicas(process):
-            faults.add(key, f"both copies of {kind}:{partition}; allowed: replicas in two processes")
+                check_one_of(key, role.partition, venue.symbol_partitions + audited, errors)
+        for kind, partition in _colocated_replicas(process):
+            errors.add(key, f"both replicas of {kind}:{partition}; run them in separate processes")
     for role_text, names in running.items():
         if len(names) > 1 and role_text not in ("sequencer", "gateway", "monitor", "committer"):
-            faults.add(f"process.{names[1]}.runs", f"{role_text} runs in {names[0]} too; allowed: once")
-    for key, what in _missing_roles(venue, running):
-        faults.add(key, what)
-    _check_ports(venue, faults)
+            errors.add(f"process.{names[1]}.runs", f"{role_text} runs in {names[0]} too; assign it to one process")
+    for key, message in _missing_roles(venue, running):
+        errors.add(key, message)
+    _check_ports(venue, errors)
 
 
-def _replicas(process: Process) -> list[tuple[str, str | None]]:
-    """Kinds and partitions of which the process runs both copies: one crash would take the pair."""
-    copies = Counter((role.kind, role.partition) for role in set(process.roles) if role.tag is not None)
-    return [pair for pair, count in copies.items() if count > 1]
+def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
+    """Return the (kind, partition) pairs with both replicas in this process, where one crash would stop both."""
+    replicas = Counter((role.kind, role.partition) for role in set(process.roles) if role.tag is not None)
+    return [pair for pair, count in replicas.items() if count > 1]
 
 
 def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
     for kind in ("sequencer", "gateway"):
         if kind not in running:
-            yield "process", f"none runs {kind}; allowed: at least one"
+            yield "process", f"no process runs {kind}; add at least one"
     homes = {partition.home for partition in venue.partitions.values()}
-    for sequencer in venue.of_family("sequencer"):
+    for sequencer in venue.processes_in_family("sequencer"):
         if sequencer.name not in homes:
-            yield f"process.{sequencer.name}", "the home of no partition; allowed: a sequencer with at least one"
+            yield f"process.{sequencer.name}", "hosts no partition; make it the home of at least one"
     for partition in () if venue.echoes else venue.symbol_partitions:
         for kind in DECODER_KINDS:
-            if not any(f"{kind}:{partition}:{tag}" in running for tag in MEMBERS_OF_A_PAIR):
-                yield f"partition.{partition}", f"no process runs {kind}:{partition}:a or b; allowed: one of each"
+            if not any(f"{kind}:{partition}:{tag}" in running for tag in REPLICA_TAGS):
+                yield f"partition.{partition}", f"no process runs {kind}:{partition}:a or b; add at least one replica"
     for name, projection in venue.projections.items():
-        if not any(f"{kind_of_projection(name)}:{projection.partition}:{tag}" in running for tag in MEMBERS_OF_A_PAIR):
-            yield f"projection.{name}", f"no process runs projection:{name}:a or b; allowed: one of each"
+        if not any(f"{kind_of_projection(name)}:{projection.partition}:{tag}" in running for tag in REPLICA_TAGS):
+            yield f"projection.{name}", f"no process runs projection:{name}:a or b; add at least one replica"
 
 
-def _check_ports(venue: Venue, faults: ConfigFaults) -> None:
+def _check_ports(venue: Venue, errors: ConfigErrors) -> None:
     taken: dict[int, tuple[str, str]] = {}
     for process in venue.processes.values():
         for key, owner in PORT_KEYS.items():
             port = getattr(process, key)
             if port is None:
                 if owner == process.family and key in ("order_entry_port", "http_port"):
-                    faults.add(f"process.{process.name}.{key}", "missing; allowed: a port, 1 to 65535")
+                    errors.add(f"process.{process.name}.{key}", "missing; allowed: a port, 1 to 65535")
                 continue
-            other, its_key = taken.setdefault(port, (process.name, key))
-            # Gateways of one node may share a port: a member whose gateway died meets another.
-            if (other, its_key) != (process.name, key) and (owner, its_key) != ("gateway", key):
-                faults.add(f"process.{process.name}.{key}", f"{port} is taken by {other}; allowed: another")
-        reachable = any(sequencer.streams_port for sequencer in venue.of_family("sequencer"))
+            other, other_key = taken.setdefault(port, (process.name, key))
+            # Gateways on one node may share a port, so that a client fails over by reconnecting.
+            if (other, other_key) != (process.name, key) and (owner, other_key) != ("gateway", key):
+                errors.add(f"process.{process.name}.{key}", f"{port} is used by {other}; choose another port")
+        reachable = any(sequencer.streams_port for sequencer in venue.processes_in_family("sequencer"))
         if process.reach_sequencer == "tcp" and (process.family == "sequencer" or not reachable):
             key = f"process.{process.name}.reach_sequencer"
-            faults.add(key, '"tcp" is not allowed; allowed: "unix", as no other process has a streams_port')
-    gateways = venue.of_family("gateway")
-    copies = any(session.purpose == "drop_copy" for session in venue.sessions)
-    if copies and gateways and not any(gateway.drop_copy_port for gateway in gateways):
-        what = "missing; allowed: a port, 1 to 65535, as there are drop-copy sessions"
-        faults.add(f"process.{gateways[0].name}.drop_copy_port", what)
+            errors.add(key, '"tcp" is not allowed; allowed: "unix", as no other process has a streams_port')
+    gateways = venue.processes_in_family("gateway")
+    has_drop_copies = any(session.purpose == "drop_copy" for session in venue.sessions)
+    if has_drop_copies and gateways and not any(gateway.drop_copy_port for gateway in gateways):
+        message = "missing; allowed: a port, 1 to 65535, as there are drop-copy sessions"
+        errors.add(f"process.{gateways[0].name}.drop_copy_port", message)
 
 
-def check_durability(venue: Venue, faults: ConfigFaults) -> None:
-    """There are as many committers as settle a record, each with a directory of its own."""
-    extra = venue.of_family("committer")
-    sequencers = [sequencer.name for sequencer in venue.of_family("sequencer")]
+def check_durability(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that there are enough committers for the settle level, each with its own directory."""
+    extra = venue.processes_in_family("committer")
+    sequencers = [sequencer.name for sequencer in venue.processes_in_family("sequencer")]
     for committer in extra:
-        expect(f"process.{committer.name}.copies", venue.copied_by(committer), sequencers, faults)
-    committers = committers_of_each(venue)
+        check_one_of(f"process.{committer.name}.copies", venue.replicated_sequencer(committer), sequencers, errors)
+    committers = min_committer_count(venue)
     if venue.settle_level > committers:
-        what = f"{venue.settle_level} is not allowed; allowed: 1 to the number of committers, {committers}"
-        faults.add("durability.settle_level", what)
+        message = f"{venue.settle_level} is not allowed; allowed: 1 to the number of committers, {committers}"
+        errors.add("durability.settle_level", message)
     if venue.history != "keep" and len(sequencers) > 1:
-        # What a log still needs stands in the checkpoints of the command partition, which only one of them has.
-        faults.add("durability.history", f'"{venue.history}" is not allowed beside several sequencers; allowed: "keep"')
+        # Retention depends on the checkpoints in the command partition, which only one sequencer has.
+        errors.add("durability.history", f'"{venue.history}" is not allowed with several sequencers; allowed: "keep"')
     if venue.history == "remove" and extra:
-        # A committer that has lost its disk is filled from the log's beginning.
-        faults.add(
-            "durability.history", '"remove" is not allowed beside extra committers; allowed: "keep" or "archive"'
-        )
+        # A committer that loses its disk is rebuilt from the start of the log.
+        errors.add("durability.history", '"remove" is not allowed with extra committers; allowed: "keep" or "archive"')
     taken: dict[str | None, str] = {}
     for process in extra:
         other = taken.setdefault(process.directory, process.name)
         if other != process.name:
-            faults.add(f"process.{process.name}.directory", f"taken by {other}; allowed: one of its own")
+            errors.add(f"process.{process.name}.directory", f"used by {other}; choose another directory")
 
 
-def committers_of_each(venue: Venue) -> int:
-    """How many committers every sequencer has at least, itself included."""
-    copied = Counter(map(venue.copied_by, venue.of_family("committer")))
-    return 1 + min((copied[sequencer.name] for sequencer in venue.of_family("sequencer")), default=0)
+def min_committer_count(venue: Venue) -> int:
+    """Return the smallest number of committers of any sequencer, counting the sequencer itself."""
+    followers = Counter(map(venue.replicated_sequencer, venue.processes_in_family("committer")))
+    return 1 + min((followers[sequencer.name] for sequencer in venue.processes_in_family("sequencer")), default=0)
 
 
-def check_limits(venue: Venue, faults: ConfigFaults) -> None:
-    """Limits of which one must fit into the other do."""
-    for name, largest in LARGEST.items():
+def check_limits(venue: Venue, errors: ConfigErrors) -> None:
+    """Check each limit against its bounds and against related limits."""
+    for name, largest in MAXIMUMS.items():
         if venue.limits[name] > largest:
-            faults.add(f"limits.{name}", f"too large; allowed: at most {largest}")
-    for name, smallest in SMALLEST.items():
+            errors.add(f"limits.{name}", f"too large; allowed: at most {largest}")
+    for name, smallest in MINIMUMS.items():
         if venue.limits[name] < smallest:
-            faults.add(f"limits.{name}", f"{venue.limits[name]} is too small; allowed: at least {smallest}")
+            errors.add(f"limits.{name}", f"{venue.limits[name]} is too small; allowed: at least {smallest}")
     for smaller, larger in ORDERED:
         if venue.limits[smaller] > venue.limits[larger]:
-            faults.add(f"limits.{smaller}", f"above limits.{larger}; allowed: at most {venue.limits[larger]}")
+            errors.add(f"limits.{smaller}", f"above limits.{larger}; allowed: at most {venue.limits[larger]}")
 
 
-def check_plain_tcp(venue: Venue, allowed: bool, faults: ConfigFaults) -> None:
-    """Passwords cross no network in clear, unless somebody has said that they may."""
+def check_plain_tcp(venue: Venue, allowed: bool, errors: ConfigErrors) -> None:
+    """Reject plain TCP on a non-loopback address unless explicitly allowed, because it exposes passwords."""
     if venue.tls is None and not allowed and not _is_loopback(venue.host):
         others = "a loopback address such as 127.0.0.1, a table [tls], or venue.plain_tcp = true (--plain-tcp)"
-        faults.add("venue.host", f"{shown(venue.host)} is not allowed with plain TCP; allowed: {others}")
+        errors.add("venue.host", f"{format_value(venue.host)} is not allowed with plain TCP; allowed: {others}")
 
 
 def _is_loopback(host: str) -> bool:
@@ -327,21 +329,23 @@ def _is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def check_streams_tls(venue: Venue, faults: ConfigFaults) -> None:
-    """Processes that reach a sequencer by TCP show it the venue's certificate, as it does to them."""
-    if venue.tls is None or not any(sequencer.streams_port for sequencer in venue.of_family("sequencer")):
+def check_streams_tls(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that the venue's certificate works for mutual TLS between a sequencer and its TCP clients."""
+    if venue.tls is None or not any(sequencer.streams_port for sequencer in venue.processes_in_family("sequencer")):
         return
     try:
         check_streams_certificate(venue.tls)
     except ssl.SSLCertVerificationError as error:
-        allowed = "one that clients may show as well as servers, as there is a streams_port"
-        faults.add("tls.certificate", f"{error.verify_message}; allowed: {allowed}")
+        allowed = "a certificate valid for both clients and servers, which streams_port requires"
+        errors.add("tls.certificate", f"{error.verify_message}; allowed: {allowed}")
 
 
-def check_session_reset(venue: Venue, faults: ConfigFaults) -> None:
-    """Sessions are reset at times that exist here."""
+def check_session_reset(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that the session reset schedule is valid and its time zone is known."""
     try:
         if venue.session_reset:
             ResetSchedule.parse(venue.session_reset)
     except ValueError as error:
-        faults.add("venue.session_reset", f"{shown(venue.session_reset)} is not allowed; allowed: {reason_of(error)}")
+        errors.add(
+            "venue.session_reset", f"{format_value(venue.session_reset)} is not allowed; allowed: {reason_of(error)}"
+        )

@@ -1,6 +1,6 @@
-"""Whose events each drop copy of the config is sent, as records say it.
+"""Builds the records that define the scope of each drop-copy session.
 
-Unlike other reference data a scope may change: the record that says so counts from its own time on.
+Unlike most reference data, a scope may change. The new scope applies from the time of its record.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,22 +14,22 @@ from operations.config.venue import Venue
 
 
 def missing_scopes(venue: Venue, partition: str, payloads: Iterable[bytes]) -> list[DropCopyScopeSet]:
-    """The scopes of the config's drop copies with this home partition, but for those that its `refdata` ends with."""
-    told: dict[str, tuple[object, ...]] = {}
+    """Return the configured scopes with this home partition that differ from the last ones in its `refdata` stream."""
+    published: dict[str, tuple[object, ...]] = {}
     for entry in map(decode_reference_data, payloads):
         if isinstance(entry, DropCopyScopeSet):
-            told[entry.session] = _scope(entry)
+            published[entry.session] = _scope(entry)
     accounts = {account.name: account.participant for account in venue.accounts}
     sessions = {session.comp_id: session.participant for session in venue.sessions}
     scopes = [
-        scope_of(session.comp_id, session.options, accounts, sessions, venue.projections, CONFIG, "")
+        build_scope_record(session.comp_id, session.options, accounts, sessions, venue.projections, CONFIG, "")
         for session in venue.sessions
         if session.purpose == "drop_copy" and session.home_partition == partition
     ]
-    return [scope for scope in scopes if told.get(scope.session) != _scope(scope)]
+    return [scope for scope in scopes if published.get(scope.session) != _scope(scope)]
 
 
-def scope_of(
+def build_scope_record(
     name: str,
     options: SessionOptions,
     accounts: Mapping[str, str],
@@ -38,9 +38,10 @@ def scope_of(
     who: str,
     why: str,
 ) -> DropCopyScopeSet:
-    """The scope of a drop copy with these options; `accounts` and `sessions` by name to their participants.
+    """Build a drop copy's scope record. `accounts` and `sessions` map names to participants.
 
-    That of projections is their own, so that a gateway goes by one record, wherever the copies are read.
+    A drop copy that reads projections gets their combined scope, so that a gateway needs only this record whichever
+    streams it reads.
     """
     if not options.copies_projections:
         accounts_of = tuple((account, accounts[account]) for account in options.copies_accounts)

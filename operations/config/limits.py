@@ -1,6 +1,6 @@
-"""Every limit of the venue: a key of `[limits]`, its default, and which of two must be the smaller.
+"""The keys of `[limits]`, with their defaults and constraints.
 
-The pieces define their own limits beside the code that enforces them (architecture, rule 15); this gathers them.
+Each component defines its limits next to the code that enforces them (architecture, rule 15). They are collected here.
 """
 
 from dataclasses import fields
@@ -10,32 +10,34 @@ from exchange.decoding.limits import CheckpointLimits
 from exchange.records.trading.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.matching import cl_ord_ids
-from exchange.symbol_partition.order_rules import LONGEST_PAYLOAD
+from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from gateway.fix.limits import Limits as FixLimits
 from gateway.sessions.credentials import LogonLimits
 
 REMEMBERED_ORDERS = "remembered_orders"
-"""A limit that decoders obey: it reaches them as a record, never as config (architecture, rule 1)."""
+"""A decoder limit, so it is delivered as a record and never as config (architecture, rule 1)."""
 
-_OF_STREAMS = {limit.name: limit.default for limit in fields(StreamLimits)}
-_OF_DECODERS = {limit.name: limit.default for limit in fields(CheckpointLimits)}
-_OF_MATCHERS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS, STALL_TIMEOUT_MS: 3_000}
-_OF_FIX = {limit.name: limit.default for limit in fields(FixLimits)}
-_OF_GATEWAYS = {limit.name: limit.default for limit in fields(LogonLimits)}
-_OF_GATEWAYS |= {"in_flight_orders": 10_000, "cpus_awake_ms": 1_000}
-_OF_NODES = {"deaths_per_minute": 5, "hang_timeout_s": 15, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
+_STREAM_LIMITS = {limit.name: limit.default for limit in fields(StreamLimits)}
+_DECODER_LIMITS = {limit.name: limit.default for limit in fields(CheckpointLimits)}
+_MATCHER_LIMITS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS, STALL_TIMEOUT_MS: 3_000}
+_FIX_LIMITS = {limit.name: limit.default for limit in fields(FixLimits)}
+_GATEWAY_LIMITS = {limit.name: limit.default for limit in fields(LogonLimits)}
+_GATEWAY_LIMITS |= {"in_flight_orders": 10_000, "cpus_awake_ms": 1_000}
+_NODE_LIMITS = {"deaths_per_minute": 5, "hang_timeout_s": 15, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
 
 
-def _gathered(*sources: dict[str, Any]) -> dict[str, int]:
-    gathered: dict[str, int] = {}
+def _merge(*sources: dict[str, Any]) -> dict[str, int]:
+    merged: dict[str, int] = {}
     for source in sources:
-        assert not gathered.keys() & source.keys(), "one key would set two limits"
-        gathered |= source
-    return gathered
+        assert not merged.keys() & source.keys(), "one key would set two limits"
+        merged |= source
+    return merged
 
 
-DEFAULTS: dict[str, int] = _gathered(_OF_STREAMS, _OF_DECODERS, _OF_MATCHERS, _OF_FIX, _OF_GATEWAYS, _OF_NODES)
-"""Key of `[limits]` to default."""
+DEFAULTS: dict[str, int] = _merge(
+    _STREAM_LIMITS, _DECODER_LIMITS, _MATCHER_LIMITS, _FIX_LIMITS, _GATEWAY_LIMITS, _NODE_LIMITS
+)
+"""The default of each `[limits]` key."""
 
 ORDERED = (
     ("record_bytes", "block_bytes"),
@@ -44,14 +46,14 @@ ORDERED = (
     ("message_bytes", "record_bytes"),
     ("heart_bt_int_min_s", "heart_bt_int_max_s"),
 )
-"""Pairs of keys of which the first must not exceed the second: what one carries must fit into the other."""
+"""Pairs of limits in which the first must not exceed the second."""
 
-SMALLEST = {STALL_TIMEOUT_MS: 300}
-"""Minimum values above 1. A stall timeout near the heartbeat interval of 100 ms would keep the gate closed."""
+MINIMUMS = {STALL_TIMEOUT_MS: 300}
+"""Minimum values above 1. A stall timeout near the heartbeat interval of 100 ms would keep admission closed."""
 
-LARGEST = {"identifier_bytes": LONGEST_PAYLOAD // 64, "replay_loop_percent": 99}
-"""Key to its largest value: three identifiers, two bytes for each of theirs at most, fit into what a matcher reads.
+MAXIMUMS = {"identifier_bytes": MAX_PAYLOAD_BYTES // 64, "replay_loop_percent": 99}
+"""Maximum values.
 
-Also behind the names that a drop copy has, which take up to three quarters of it.
-Replays must leave some loop time to live sessions.
+Three identifiers, at up to two encoded bytes per input byte, must fit in a matcher's input record together with a
+drop-copy scope, which takes up to three quarters of it. Replays must leave some loop time to live sessions.
 """

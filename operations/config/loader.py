@@ -1,7 +1,7 @@
-"""The venue's config: two TOML files, validated whole before anything starts.
+"""Loads the venue and credentials TOML files, and validates them completely before anything starts.
 
-`load_venue` returns a Venue or raises ConfigError, whose lines each name the file, the key and what is allowed. A key
-that nothing reads is rejected: a misspelled one would otherwise leave its default in force.
+`load_venue` returns a Venue or raises ConfigError, in which each line names the file, the key and the allowed values.
+Unused keys are rejected, because a misspelled key would otherwise silently leave the default in force.
 """
 
 import re
@@ -21,7 +21,7 @@ from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.reasons import reason_of, system_reason_of
 from operations.config.checks import (
     check_durability,
-    check_echoing,
+    check_echo_options,
     check_limits,
     check_names,
     check_plain_tcp,
@@ -45,56 +45,56 @@ from operations.config.tables import (
     Table,
     TlsTable,
     VenueTable,
-    shown,
+    format_value,
 )
 from operations.config.venue import (
     AUDITOR,
     DECODER_KINDS,
     FAMILIES,
-    MEMBERS_OF_A_PAIR,
     PORT_KEYS,
     PROJECTION,
+    REPLICA_TAGS,
     Process,
     Venue,
     family_of,
 )
-from operations.errors import ConfigError, ConfigFaults
+from operations.errors import ConfigError, ConfigErrors
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator")
 _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
 def load_venue(file: Path, port_base: int | None = None, host: str | None = None, plain_tcp: bool = True) -> Venue:
-    """The venue of `file` and its credentials file, with every port moved from its `port_base` to the one given.
+    """Load a config and its credentials file. Raise ConfigError if either is invalid.
 
-    `host` replaces the address that ports listen on. Whoever opens them says whether that may be any without TLS:
-    `plain_tcp`. Raises ConfigError.
+    `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
+    without TLS; callers that open ports must pass it explicitly.
     """
     text = _parse(file)
-    faults = ConfigFaults(file)
-    venue = _read_tables(text, faults)
-    faults.raise_if_any()
-    assert venue is not None  # a table that could not be read is a fault
+    errors = ConfigErrors(file)
+    venue = _read_tables(text, errors)
+    errors.raise_if_any()
+    assert venue is not None  # an invalid table would have raised above
     venue = replace(venue, host=host or venue.host)
-    check_plain_tcp(venue, plain_tcp or text["venue"].get("plain_tcp", False), faults)
-    check_names(venue, faults)
-    check_projected_scopes(venue, faults)
-    check_roles(venue, faults)
-    check_durability(venue, faults)
-    check_limits(venue, faults)
-    check_session_reset(venue, faults)
-    check_streams_tls(venue, faults)
-    check_echoing(venue, faults)
+    check_plain_tcp(venue, plain_tcp or text["venue"].get("plain_tcp", False), errors)
+    check_names(venue, errors)
+    check_projected_scopes(venue, errors)
+    check_roles(venue, errors)
+    check_durability(venue, errors)
+    check_limits(venue, errors)
+    check_session_reset(venue, errors)
+    check_streams_tls(venue, errors)
+    check_echo_options(venue, errors)
     credentials = text["venue"].get("credentials")
     if not credentials and not venue.echoes:
-        faults.add("venue.credentials", f"missing; allowed: {VenueTable.model_fields['credentials'].description}")
-    faults.raise_if_any()
+        errors.add("venue.credentials", f"missing; allowed: {VenueTable.model_fields['credentials'].description}")
+    errors.raise_if_any()
     venue = _with_credentials(venue, file.parent / credentials if credentials else None)
-    return _moved(_with_own_partitions(venue), port_base)
+    return _shift_ports(_with_system_partitions(venue), port_base)
 
 
-def _with_own_partitions(venue: Venue) -> Venue:
-    home = PartitionTable(home=venue.of_family("sequencer")[0].name)
+def _with_system_partitions(venue: Venue) -> Venue:
+    home = PartitionTable(home=venue.processes_in_family("sequencer")[0].name)
     own = {name: home for name in VENUE_PARTITIONS if name not in venue.partitions}
     return replace(venue, partitions={**venue.partitions, **own})
 
@@ -115,31 +115,31 @@ _TABLES = (
 _Model = TypeVar("_Model", bound=Table)
 
 
-def _read_tables(text: Mapping[str, Any], faults: ConfigFaults) -> Venue | None:
+def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     for key in text:
         if key not in _TABLES:
-            faults.add(key, f"no such table; allowed: {', '.join(_TABLES)}")
-    venue = read_table(VenueTable, text.get("venue", {}), "venue", faults)
-    durability = read_table(DurabilityTable, text.get("durability", {}), "durability", faults)
-    tls = _read_tls(text["tls"], faults) if "tls" in text else None
-    partitions = _read_named(PartitionTable, text, "partition", faults)
-    processes = _read_named(ProcessTable, text, "process", faults)
-    instruments = _read_array(InstrumentTable, text, "instrument", "symbol", faults)
-    participants = _read_array(ParticipantTable, text, "participant", "name", faults)
-    accounts = _read_array(AccountTable, text, "account", "name", faults)
-    sessions = _read_array(SessionTable, text, "session", "comp_id", faults)
-    limits = _read_limits(text.get("limits", {}), faults)
-    projections = _read_named(ProjectionTable, text, "projection", faults) if "projection" in text else {}
-    check_projections(projections, faults)
-    parsed = {name: _parse_process(name, table, projections, faults) for name, table in processes.items()}
-    if venue is None or durability is None or faults.lines:
+            errors.add(key, f"no such table; allowed: {', '.join(_TABLES)}")
+    venue = read_table(VenueTable, text.get("venue", {}), "venue", errors)
+    durability = read_table(DurabilityTable, text.get("durability", {}), "durability", errors)
+    tls = _read_tls(text["tls"], errors) if "tls" in text else None
+    partitions = _read_named(PartitionTable, text, "partition", errors)
+    processes = _read_named(ProcessTable, text, "process", errors)
+    instruments = _read_array(InstrumentTable, text, "instrument", "symbol", errors)
+    participants = _read_array(ParticipantTable, text, "participant", "name", errors)
+    accounts = _read_array(AccountTable, text, "account", "name", errors)
+    sessions = _read_array(SessionTable, text, "session", "comp_id", errors)
+    limits = _read_limits(text.get("limits", {}), errors)
+    projections = _read_named(ProjectionTable, text, "projection", errors) if "projection" in text else {}
+    check_projections(projections, errors)
+    parsed = {name: _parse_process(name, table, projections, errors) for name, table in processes.items()}
+    if venue is None or durability is None or errors.lines:
         return None
     owners = (
         {account.name: account.participant for account in accounts},
         {it.comp_id: it.participant for it in sessions},
     )
     return Venue(
-        file=Path(faults.file),
+        file=Path(errors.file),
         name=venue.name,
         comp_id=venue.comp_id,
         host=venue.host,
@@ -162,85 +162,85 @@ def _read_tables(text: Mapping[str, Any], faults: ConfigFaults) -> Venue | None:
     )
 
 
-def _read_tls(text: object, faults: ConfigFaults) -> TlsEntry | None:
-    """The files are tried here: a gateway that could not read them would fail again and again."""
-    table = read_table(TlsTable, text, "tls", faults)
+def _read_tls(text: object, errors: ConfigErrors) -> TlsEntry | None:
+    """Parse `[tls]` and test-load its files, because a gateway that cannot read them would crash repeatedly."""
+    table = read_table(TlsTable, text, "tls", errors)
     if table is None:
         return None
-    directory = Path(faults.file).parent.resolve()
+    directory = Path(errors.file).parent.resolve()
     files = {key: str(directory / name) for key, name in table.model_dump(exclude_none=True).items()}
     entry = TlsEntry(**files)
     try:
         server_context(entry)
         server_context(replace(entry, client_authorities=entry.operator_authorities))
     except OSError as error:
-        faults.add("tls", f"{system_reason_of(error)}; allowed: PEM files, and the key of the certificate")
+        errors.add("tls", f"{system_reason_of(error)}; allowed: PEM files, and the key of the certificate")
     return entry
 
 
-def read_table(model: type[_Model], table: object, key: str, faults: ConfigFaults) -> _Model | None:
-    """One table, or None with a fault for each key that is not as `model` says."""
+def read_table(model: type[_Model], table: object, key: str, errors: ConfigErrors) -> _Model | None:
+    """Parse a table. If it does not match `model`, record an error per invalid key and return None."""
     if not isinstance(table, dict):
-        faults.add(key, f"not a table; allowed: [{key}]")
+        errors.add(key, f"not a table; allowed: [{key}]")
         return None
     try:
         return model.model_validate(table)
     except ValidationError as error:
-        for fault in error.errors():
-            field = str(fault["loc"][0])
-            faults.add(f"{key}.{field}", _describe(model, field, fault["type"], fault["input"]))
+        for problem in error.errors():
+            field = str(problem["loc"][0])
+            errors.add(f"{key}.{field}", _describe(model, field, problem["type"], problem["input"]))
         return None
 
 
-def _describe(model: type[Table], field: str, fault: str, value: object) -> str:
-    if fault == "extra_forbidden":
+def _describe(model: type[Table], field: str, problem: str, value: object) -> str:
+    if problem == "extra_forbidden":
         return f"no such key; allowed: {', '.join(model.model_fields)}"
     allowed = model.model_fields[field].description
-    what = "missing" if fault == "missing" else f"{shown(value)} is not allowed"
-    return f"{what}; allowed: {allowed}"
+    message = "missing" if problem == "missing" else f"{format_value(value)} is not allowed"
+    return f"{message}; allowed: {allowed}"
 
 
-def _read_named(model: type[_Model], text: Mapping[str, Any], key: str, faults: ConfigFaults) -> dict[str, _Model]:
+def _read_named(model: type[_Model], text: Mapping[str, Any], key: str, errors: ConfigErrors) -> dict[str, _Model]:
     tables = text.get(key)
     if not isinstance(tables, dict) or not tables:
-        faults.add(key, f"missing; allowed: at least one [{key}.NAME]")
+        errors.add(key, f"missing; allowed: at least one [{key}.NAME]")
         return {}
-    read = {name: read_table(model, table, f"{key}.{name}", faults) for name, table in tables.items()}
+    read = {name: read_table(model, table, f"{key}.{name}", errors) for name, table in tables.items()}
     return {name: table for name, table in read.items() if table is not None}
 
 
 def _read_array(
-    model: type[_Model], text: Mapping[str, Any], key: str, naming: str, faults: ConfigFaults
+    model: type[_Model], text: Mapping[str, Any], key: str, name_key: str, errors: ConfigErrors
 ) -> tuple[_Model, ...]:
     tables = text.get(key, [])
     if not isinstance(tables, list):
-        faults.add(key, f"not an array of tables; allowed: [[{key}]]")
+        errors.add(key, f"not an array of tables; allowed: [[{key}]]")
         return ()
     read = []
     for number, table in enumerate(tables, 1):
-        name = table.get(naming, number) if isinstance(table, dict) else number
-        read.append(read_table(model, table, f"{key}[{name}]", faults))
+        name = table.get(name_key, number) if isinstance(table, dict) else number
+        read.append(read_table(model, table, f"{key}[{name}]", errors))
     return tuple(table for table in read if table is not None)
 
 
-def _read_limits(table: object, faults: ConfigFaults) -> dict[str, int]:
+def _read_limits(table: object, errors: ConfigErrors) -> dict[str, int]:
     if not isinstance(table, dict):
-        faults.add("limits", "not a table; allowed: [limits]")
+        errors.add("limits", "not a table; allowed: [limits]")
         return {}
     for key, value in table.items():
         if key not in DEFAULTS:
-            faults.add(f"limits.{key}", f"no such key; allowed: {', '.join(DEFAULTS)}")
+            errors.add(f"limits.{key}", f"no such key; allowed: {', '.join(DEFAULTS)}")
         elif type(value) is not int or not 1 <= value < 2**53:
-            faults.add(f"limits.{key}", f"{shown(value)} is not allowed; allowed: a whole number from 1")
+            errors.add(f"limits.{key}", f"{format_value(value)} is not allowed; allowed: a whole number from 1")
     return DEFAULTS | {key: value for key, value in table.items() if key in DEFAULTS}
 
 
 def _parse_process(
-    name: str, table: ProcessTable, projections: Mapping[str, ProjectionTable], faults: ConfigFaults
+    name: str, table: ProcessTable, projections: Mapping[str, ProjectionTable], errors: ConfigErrors
 ) -> Process | None:
     key = f"process.{name}"
     if not _PROCESS_NAME.fullmatch(name) or name in RESERVED_PROCESS_NAMES:
-        faults.add(key, f"no such name; allowed: 1 to 32 of a-z 0-9 -, none of {', '.join(RESERVED_PROCESS_NAMES)}")
+        errors.add(key, f"invalid name; allowed: 1 to 32 of a-z 0-9 -, none of {', '.join(RESERVED_PROCESS_NAMES)}")
     roles = []
     for text in table.runs:
         role = _parse_role(text, projections)
@@ -249,22 +249,22 @@ def _parse_process(
                 "sequencer, committer, gateway, monitor, auditor:P, or matcher:P:T, partitioner:P:T, clock:P:T, "
                 "projection:NAME:T"
             )
-            faults.add(f"{key}.runs", f"{shown(text)} is no role; allowed: {kinds} with T = a or b")
+            errors.add(f"{key}.runs", f"{format_value(text)} is not a role; allowed: {kinds} with T = a or b")
         else:
             roles.append(role)
     families = sorted({family_of(role.kind) for role in roles})
     if len(families) > 1:
-        faults.add(f"{key}.runs", f"{' and '.join(families)} in one process; allowed: roles of one family")
+        errors.add(f"{key}.runs", f"{' and '.join(families)} in one process; allowed: roles of one family")
     if len(families) != 1:
         return None
     for port_key, owner in PORT_KEYS.items():
         if getattr(table, port_key) is not None and families[0] != owner:
-            faults.add(f"{key}.{port_key}", f"nothing reads it; allowed: in a process that runs {owner}")
+            errors.add(f"{key}.{port_key}", f"unused; applies only to a process that runs {owner}")
     if table.directory is None and families[0] == "committer":
-        faults.add(f"{key}.directory", f"missing; allowed: {ProcessTable.model_fields['directory'].description}")
+        errors.add(f"{key}.directory", f"missing; allowed: {ProcessTable.model_fields['directory'].description}")
     for committer_key in ("directory", "copies"):
         if getattr(table, committer_key) is not None and families[0] != "committer":
-            faults.add(f"{key}.{committer_key}", "nothing reads it; allowed: in a process that runs committer")
+            errors.add(f"{key}.{committer_key}", "unused; applies only to a process that runs committer")
     return Process(
         name, families[0], tuple(roles), table.order_entry_port, table.http_port, table.streams_port,
         table.reach_sequencer, table.directory, table.drop_copy_port,
@@ -273,60 +273,60 @@ def _parse_process(
 
 
 def _parse_role(text: str, projections: Mapping[str, ProjectionTable]) -> Role | None:
-    """A projection's role is that of a decoder of its own kind, on the partition that it reads."""
+    """Parse a role, or return None. A projection becomes a decoder role of its own kind on its input partition."""
     try:
         role = Role.parse(text)
     except ValueError:
         return None
     if role.kind == PROJECTION:
         table = projections.get(str(role.partition))
-        if table is None or role.tag not in MEMBERS_OF_A_PAIR:
+        if table is None or role.tag not in REPLICA_TAGS:
             return None
         return Role(kind_of_projection(str(role.partition)), table.partition, role.tag)
     if role.kind not in FAMILIES or (role.tag is not None) != (role.kind in DECODER_KINDS):
         return None
     if (role.partition is not None) != (role.kind in (*DECODER_KINDS, AUDITOR)):
         return None
-    return role if role.tag is None or role.tag in MEMBERS_OF_A_PAIR else None
+    return role if role.tag is None or role.tag in REPLICA_TAGS else None
 
 
 def _with_credentials(venue: Venue, file: Path | None) -> Venue:
-    faults = ConfigFaults(file or venue.file)
+    errors = ConfigErrors(file or venue.file)
     text = {} if file is None else _parse(file)
     credentials = CredentialsTables(passwords={})
     for key, value in text.items():
         if key not in CredentialsTables.model_fields:
-            faults.add(key, f"no such table; allowed: {', '.join(CredentialsTables.model_fields)}")
+            errors.add(key, f"no such table; allowed: {', '.join(CredentialsTables.model_fields)}")
         elif not isinstance(value, dict) or not all(isinstance(item, str) for item in value.values()):
-            faults.add(key, f"not allowed; allowed: {CredentialsTables.model_fields[key].description}")
+            errors.add(key, f"not allowed; allowed: {CredentialsTables.model_fields[key].description}")
         else:
             credentials = credentials.model_copy(update={key: value})
     sessions = [] if venue.echoes else [session.comp_id for session in venue.sessions]
-    listeners = [process.name for process in venue.of_family("sequencer") if process.streams_port is not None]
-    _check_owners("passwords", credentials.passwords, sessions, "a session", faults)
-    _check_owners("secrets", credentials.secrets, listeners, "a process with a streams_port", faults)
+    listeners = [process.name for process in venue.processes_in_family("sequencer") if process.streams_port is not None]
+    _check_owners("passwords", credentials.passwords, sessions, "a session", errors)
+    _check_owners("secrets", credentials.secrets, listeners, "a process with a streams_port", errors)
     for name, text_hash in credentials.passwords.items():
         if not _is_argon2(text_hash):
-            faults.add(f"passwords.{name}", "not an argon2 hash; allowed: what ordinal hash-password prints")
+            errors.add(f"passwords.{name}", "not an argon2 hash; create one with ordinal hash-password")
     for name, secret in credentials.secrets.items():
         if len(secret) < 32:
-            faults.add(f"secrets.{name}", f"{len(secret)} characters; allowed: 32 or more")
-    faults.raise_if_any()
-    # No password has an empty hash.
+            errors.add(f"secrets.{name}", f"{len(secret)} characters; allowed: 32 or more")
+    errors.raise_if_any()
+    # An empty hash matches no password.
     hashes = {session.comp_id: "" for session in venue.sessions} | credentials.passwords
     return replace(venue, password_hashes=hashes, secrets=dict(credentials.secrets))
 
 
 def _check_owners(
-    table: str, entries: Mapping[str, str], owners: Iterable[str], what: str, faults: ConfigFaults
+    table: str, entries: Mapping[str, str], owners: Iterable[str], message: str, errors: ConfigErrors
 ) -> None:
     expected = list(owners)
     for name in entries:
         if name not in expected:
-            faults.add(f"{table}.{name}", f"nothing reads it; allowed: the name of {what}")
+            errors.add(f"{table}.{name}", f"unused; expected the name of {message}")
     for name in expected:
         if name not in entries:
-            faults.add(f"{table}.{name}", f"missing; allowed: {CredentialsTables.model_fields[table].description}")
+            errors.add(f"{table}.{name}", f"missing; allowed: {CredentialsTables.model_fields[table].description}")
 
 
 def _is_argon2(text: str) -> bool:
@@ -337,9 +337,9 @@ def _is_argon2(text: str) -> bool:
     return True
 
 
-def _moved(venue: Venue, port_base: int | None) -> Venue:
+def _shift_ports(venue: Venue, port_base: int | None) -> Venue:
     base = venue.port_base if port_base is None else port_base
-    faults = ConfigFaults(venue.file)
+    errors = ConfigErrors(venue.file)
     processes = {}
     for name, process in venue.processes.items():
         ports: dict[str, int | None] = {}
@@ -347,7 +347,7 @@ def _moved(venue: Venue, port_base: int | None) -> Venue:
             configured = getattr(process, key)
             ports[key] = None if configured is None else configured - venue.port_base + base
             if configured is not None and not 1 <= configured - venue.port_base + base <= 65535:
-                faults.add(f"process.{name}.{key}", f"{ports[key]} with --port-base {base}; allowed: 1 to 65535")
+                errors.add(f"process.{name}.{key}", f"{ports[key]} with --port-base {base}; allowed: 1 to 65535")
         processes[name] = replace(process, **ports)  # type: ignore[arg-type]  # the keys are fields by PORT_KEYS
-    faults.raise_if_any()
+    errors.raise_if_any()
     return replace(venue, processes=processes, port_base=base)

@@ -1,4 +1,4 @@
-"""From a venue to what each of its processes is told: one ProcessConfig per process, in the order they start."""
+"""Derives one ProcessConfig per process from a Venue, in start order."""
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -25,11 +25,11 @@ from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, kind_of
 from operations.config.venue import AUDITOR, Process, Venue, family_of
 
 OPERATOR = "operator"
-"""Writes reference data and commands; the name of the peer that `run`, `admin` and `process CONFIG operator` are."""
+"""The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
 SEQUENCERS = "sequencers"
-"""The directory in the data directory that has those of further sequencers, each by its name."""
+"""The subdirectory of the data directory that holds one directory per additional sequencer."""
 OBSERVER = "observer"
-"""Reads and never writes; the name of the peer that `tail` and `audit` are to the sequencer."""
+"""The peer name of read-only tools such as `tail`."""
 
 START_ORDER = (
     "committer",
@@ -53,7 +53,7 @@ STOP_ORDER = (
     "sequencer",
     "committer",
 )
-"""What writes into the rest stops first; the sequencer and its committers, whom everybody needs to settle, last."""
+"""Publishers stop first. The sequencer and its committers stop last, because they settle the others' final records."""
 
 _ENTRY_MODULES = {
     "sequencer": "exchange.hosting.run_sequencer",
@@ -66,43 +66,43 @@ _ENTRY_MODULES = {
 
 
 def default_data_dir(config: Path) -> Path:
-    """Where a venue's data lies unless `--data` says otherwise."""
+    """Return the data directory to use without `--data`."""
     return Path("data") / config.stem
 
 
 def run_dir(data_dir: Path) -> Path:
-    """Where sockets and the processes' configs lie."""
+    """Return the directory for sockets and process configs."""
     return data_dir / "run"
 
 
 def sequencer_dir(venue: Venue, data_dir: Path, sequencer: str) -> Path:
-    """Where a sequencer's log lies: that of the command partition in the data directory itself."""
+    """Return a sequencer's data directory. The sequencer of the command partition uses `data_dir` itself."""
     return data_dir if venue.partitions[COMMAND].home == sequencer else data_dir / SEQUENCERS / sequencer
 
 
 def entry_module(process: Process) -> str:
-    """The module that is the process's program."""
+    """Return the module that the process runs."""
     return _ENTRY_MODULES[process.family]
 
 
-def process_of(config: ProcessConfig) -> Process:
-    """A process as its own config tells of it, for whoever starts and stops it."""
+def process_from_config(config: ProcessConfig) -> Process:
+    """Build a Process from a process config, with only the fields needed to start and stop it."""
     roles = tuple(map(Role.parse, config.roles))
     return Process(config.name, family_of(roles[0].kind), roles, None, None, None, "unix")
 
 
 def start_rank(process: Process) -> int:
-    """Processes start in the order of this number, those of one rank together."""
+    """Return the process's rank in the start order. Processes of equal rank start together."""
     return min(START_ORDER.index(role.kind.partition(".")[0]) for role in process.roles)
 
 
 def stop_rank(process: Process) -> int:
-    """Processes stop in the order of this number; one with several roles waits for the turn of its last."""
+    """Return the process's rank in the stop order. A process with several roles stops with the last of them."""
     return max(STOP_ORDER.index(role.kind.partition(".")[0]) for role in process.roles)
 
 
 def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
-    """The config of every process, in starting order."""
+    """Return the config of every process, in start order."""
     data_dir = data_dir.resolve()
     access = access_table(venue)
     ordered = sorted(venue.processes.values(), key=start_rank)
@@ -110,14 +110,14 @@ def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
 
 
 def peer_config(venue: Venue, data_dir: Path, peer: str) -> ProcessConfig:
-    """The config of a peer that is no process of the venue: OPERATOR or OBSERVER."""
+    """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER."""
     data_dir = data_dir.resolve()
     process = Process(peer, peer, (), None, None, None, "unix")
     return _process_config(venue, process, data_dir, access_table(venue))
 
 
 def access_table(venue: Venue) -> tuple[Access, ...]:
-    """Who may read and write which streams of which partition: least that its roles need."""
+    """Return the least-privilege stream permissions of every process in every partition."""
     allowed: dict[tuple[str, str], tuple[set[str], set[str]]] = {}
 
     def allow(process: str, partition: str, reads: Iterable[str], writes: Iterable[str]) -> None:
@@ -127,15 +127,15 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
 
     for process in venue.processes.values():
         for role in process.roles:
-            for partition, reads, writes in _needs(venue, role):
+            for partition, reads, writes in _role_permissions(venue, role):
                 allow(process.name, partition, reads, writes)
-    said: dict[str, tuple[str, ...]] = {
+    operator_writes: dict[str, tuple[str, ...]] = {
         COMMAND: (damage.STREAM, decoder_commands.STREAM),
         SESSION: (f"{passwords.STREAMS}*",),
     }
-    said |= dict.fromkeys(venue.symbol_partitions, (operator_commands.STREAM, reference_data.STREAM))
+    operator_writes |= dict.fromkeys(venue.symbol_partitions, (operator_commands.STREAM, reference_data.STREAM))
     for partition in venue.partitions:
-        allow(OPERATOR, partition, ("*",), said.get(partition, ()))
+        allow(OPERATOR, partition, ("*",), operator_writes.get(partition, ()))
         allow(OBSERVER, partition, ("*",), ())
     return tuple(
         Access(process, partition, tuple(sorted(reads)), tuple(sorted(writes)))
@@ -143,12 +143,14 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     )
 
 
-def _needs(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ...], tuple[str, ...]]]:
-    """(partition, reads, writes) of one role."""
+def _role_permissions(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ...], tuple[str, ...]]]:
+    """Return the (partition, reads, writes) permissions that a role needs."""
     if role.kind == "gateway":
-        # Never the tape: a gateway is told by user partitions what has settled (architecture, rule 3).
-        told = (operator_commands.STREAM, reference_data.STREAM)
-        orders = [(name, (*told, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions]
+        # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
+        control_streams = (operator_commands.STREAM, reference_data.STREAM)
+        orders = [
+            (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions
+        ]
         journal = (SESSION, ("*",), ("*",))
         return [*orders, *((name, ("*",), ()) for name in venue.user_partitions), journal]
     if role.partition is None or role.kind == AUDITOR:  # an auditor reads the log
@@ -156,23 +158,28 @@ def _needs(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ...], tuple[s
     if role.kind == "clock":
         return [(role.partition, (), (clock.STREAM,))]
     assert role.tag is not None  # checked by load_venue
-    named = checkpoint_stream(role.kind, role.partition, role.tag)
-    state = snapshot_stream(role.kind, role.partition, role.tag)
-    names_of_pair = checkpoint_stream(role.kind, role.partition, "*")
-    states_of_pair = snapshot_stream(role.kind, role.partition, "*")
-    kept = [(COMMAND, (decoder_commands.STREAM, names_of_pair), (named,)), (STATE, (states_of_pair,), (state,))]
+    own_checkpoints = checkpoint_stream(role.kind, role.partition, role.tag)
+    own_snapshots = snapshot_stream(role.kind, role.partition, role.tag)
+    pair_checkpoints = checkpoint_stream(role.kind, role.partition, "*")
+    pair_snapshots = snapshot_stream(role.kind, role.partition, "*")
+    checkpoint_access = [
+        (COMMAND, (decoder_commands.STREAM, pair_checkpoints), (own_checkpoints,)),
+        (STATE, (pair_snapshots,), (own_snapshots,)),
+    ]
     if role.kind == "matcher":
-        return [(role.partition, ("*",), (trade_tape.STREAM, heartbeat.STREAM)), *kept]
+        return [(role.partition, ("*",), (trade_tape.STREAM, heartbeat.STREAM)), *checkpoint_access]
     for name, projection in venue.projections.items():
         if role.kind == kind_of_projection(name):
             return [
-                (projection.partition, ("*",), ()), (projection.into, (), _written_by(venue, name, projection)), *kept,
-            ]  # fmt: skip
+                (projection.partition, ("*",), ()),
+                (projection.into, (), _projection_outputs(venue, name, projection)),
+                *checkpoint_access,
+            ]
     into = [(name, (), (f"{role.partition}/*",)) for name in venue.user_partitions]
-    return [(role.partition, ("*",), ()), *into, *kept]
+    return [(role.partition, ("*",), ()), *into, *checkpoint_access]
 
 
-def _written_by(venue: Venue, name: str, projection: ProjectionEntry) -> tuple[str, ...]:
+def _projection_outputs(venue: Venue, name: str, projection: ProjectionEntry) -> tuple[str, ...]:
     if projection.key != SCOPE:
         return (projection_stream(projection.partition, name),)
     owners = (ALL_PARTICIPANTS, *Scope.of(*projection.value).owners())
@@ -190,7 +197,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         roles=tuple(str(role) for role in process.roles),
         partitions=tuple(PartitionHome(name, table.home) for name, table in venue.partitions.items()),
         sequencers=_sequencers(venue, process, data_dir),
-        # Only the sequencer judges access; the others are told their own part of it.
+        # Only the sequencer enforces access. Other processes get just their own rows.
         access=tuple(row for row in access if runs_sequencer or row.process == process.name),
         settle_level=venue.settle_level,
         history=venue.history,
@@ -201,10 +208,10 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
             committer.name: CommitterEntry(
                 str(data_dir / str(committer.directory)),
                 str(_streams_socket(data_dir, committer.name)),
-                venue.copied_by(committer),
+                venue.replicated_sequencer(committer),
             )
-            for committer in venue.of_family("committer")
-            if not runs_sequencer or venue.copied_by(committer) == process.name
+            for committer in venue.processes_in_family("committer")
+            if not runs_sequencer or venue.replicated_sequencer(committer) == process.name
         },
         port_base=venue.port_base,
         projections=dict(venue.projections),
@@ -213,7 +220,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
 
 def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, SequencerAddress]:
     addresses = {}
-    for sequencer in venue.of_family("sequencer"):
+    for sequencer in venue.processes_in_family("sequencer"):
         tcp = {
             "tcp_host": venue.host,
             "tcp_port": sequencer.streams_port,
@@ -271,7 +278,7 @@ def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
 
 
 def decoder_roles(processes: Mapping[str, Process]) -> dict[str, tuple[str, ...]]:
-    """Process name to the roles that it runs, of processes that say how far they have come in a partition."""
+    """Return the roles of each decoder and auditor process, by name. These processes report an input position."""
     return {
         name: tuple(str(role) for role in process.roles)
         for name, process in processes.items()

@@ -1,4 +1,4 @@
-"""The tables of a venue's config, one class each. A field's description is what its key allows, as an error says it."""
+"""One model per config table. A field's description lists its allowed values and appears in error messages."""
 
 import re
 from collections.abc import Mapping
@@ -30,7 +30,7 @@ DecimalText = Annotated[
 
 
 class Table(BaseModel):
-    """Strict, frozen, and closed: no key beside those of the class."""
+    """Base model: strictly typed and frozen. Unknown keys are rejected."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -42,7 +42,7 @@ class VenueTable(Table):
     comp_id: Name
     credentials: str = Field(default="", description="the path of the credentials file, relative to this one")
     host: str = Field(default="127.0.0.1", min_length=1, description="the address that ports listen on, in quotes")
-    port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000: what --port-base replaces")
+    port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000 (overridden by --port-base)")
     day_end: str | None = Field(
         default=None, pattern=f"^{_TIME_OF_DAY.pattern}$", description='a time of day in UTC, in quotes such as "22:00"'
     )
@@ -52,7 +52,7 @@ class VenueTable(Table):
 
     @property
     def day_end_s(self) -> int | None:
-        """The day's end in seconds after midnight UTC, as records carry it."""
+        """The end of the trading day in seconds after midnight UTC, as stored in records."""
         if self.day_end is None:
             return None
         hours, minutes = self.day_end.split(":")
@@ -65,10 +65,10 @@ class TlsTable(Table):
     certificate: str = Field(min_length=1, description="the path of a PEM certificate, relative to this file")
     key: str = Field(min_length=1, description="the path of its key, in PEM without a password")
     client_authorities: str | None = Field(
-        default=None, min_length=1, description="the path of PEM certificates, one of which has signed each client's"
+        default=None, min_length=1, description="the path of the PEM CA certificates for verifying clients"
     )
     operator_authorities: str | None = Field(
-        default=None, min_length=1, description="the path of PEM certificates, one of which has signed each operator's"
+        default=None, min_length=1, description="the path of the PEM CA certificates for verifying operators"
     )
 
 
@@ -82,14 +82,14 @@ class ProcessTable(Table):
     """`[process.NAME]`."""
 
     runs: list[str] = Field(min_length=1, description='roles such as "sequencer" or "matcher:sym-1:a"')
-    order_entry_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a gateway only")
-    drop_copy_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a gateway only")
-    http_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a monitor only")
-    streams_port: Port | None = Field(default=None, description="a port, 1 to 65535; of a sequencer only")
+    order_entry_port: Port | None = Field(default=None, description="a port, 1 to 65535; gateways only")
+    drop_copy_port: Port | None = Field(default=None, description="a port, 1 to 65535; gateways only")
+    http_port: Port | None = Field(default=None, description="a port, 1 to 65535; monitors only")
+    streams_port: Port | None = Field(default=None, description="a port, 1 to 65535; sequencers only")
     directory: str | None = Field(
-        default=None, min_length=1, description="a path in quotes, on a disk of its own; of a committer only"
+        default=None, min_length=1, description="a path in quotes, on a separate disk; committers only"
     )
-    copies: str | None = Field(default=None, description="the name of a sequencer process; of a committer only")
+    copies: str | None = Field(default=None, description="the name of a sequencer process; committers only")
     reach_sequencer: Literal["unix", "tcp"] = Field(default="unix", description='"unix" (same node) or "tcp"')
 
 
@@ -113,12 +113,12 @@ class InstrumentTable(Table):
 
     @property
     def units(self) -> Units:
-        """The tick and the lot as the integers that records carry."""
+        """The tick size and lot size as the integers stored in records."""
         return mantissa_and_decimals(self.tick) + mantissa_and_decimals(self.lot)
 
     @property
     def band(self) -> int | None:
-        """The price band as records carry it, in hundredths of a percent."""
+        """The price band in hundredths of a percent, as stored in records."""
         if self.price_band is None:
             return None
         mantissa, decimals = mantissa_and_decimals(self.price_band)
@@ -162,15 +162,15 @@ class SessionTable(Table):
     copies_projections: list[str] = Field(
         default=[], description="projections of this file that have a scope, in brackets"
     )
-    beacon_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no beacon")
+    beacon_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")
     dialect: Literal["strict", "extended"] = Field(default="strict", description='"strict" or "extended"')
     addresses: list[Network] = Field(
         default=[], description='networks or addresses in brackets and quotes, such as ["10.1.0.0/16", "::1"]'
     )
     versions: list[Version] = Field(
-        default=[], description='"FIX.4.2", "FIX.4.4" and "FIX.5.0SP2" in brackets, or some of them; none: all'
+        default=[], description='"FIX.4.2", "FIX.4.4" and "FIX.5.0SP2" in brackets, or a subset; default: all'
     )
-    time_decimals: Literal[0, 3, 6] | None = Field(default=None, description="0, 3 or 6; without: 3 in FIX.4.2, else 6")
+    time_decimals: Literal[0, 3, 6] | None = Field(default=None, description="0, 3 or 6; default: 3 in FIX.4.2, else 6")
     ignored_tags: list[int] = Field(default=[], description="tags in brackets, such as [5001, 9303]")
     sequence_reset: bool = Field(default=True, description="true or false")
     reset_notice_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")
@@ -180,7 +180,7 @@ class SessionTable(Table):
 
     @property
     def options(self) -> SessionOptions:
-        """The optional keys as records and gateways carry them: a drop copy without a scope copies its participant."""
+        """The optional keys, as used by records and gateways. A drop copy's default scope is its participant."""
         given = {name: getattr(self, name) for name in SessionOptions._fields}
         lists: dict[str, Any] = {name: tuple(value) for name, value in given.items() if isinstance(value, list)}
         copied = [value for name, value in lists.items() if name.startswith("copies_")]
@@ -194,7 +194,7 @@ class ProjectionTable(Table):
 
     partition: str = Field(description="the name of a symbol or user partition of this file")
     into: str | None = Field(
-        default=None, description="the same partition, or of a symbol partition a user partition of this file"
+        default=None, description="the input partition, or a user partition if the input is a symbol partition"
     )
     instrument: str | None = Field(default=None, description="a symbol in quotes")
     fills_of: str | None = Field(default=None, description="the name of a participant")
@@ -206,13 +206,13 @@ class ProjectionTable(Table):
 
     @property
     def filters(self) -> dict[str, str]:
-        """The filter that it must have one of, by its key; the keys of a scope are one together."""
+        """The configured filters by key; a valid projection has exactly one. The scope keys count as one filter."""
         given = {key: getattr(self, key) for key in ("instrument", "fills_of", "account", "records")}
         has_scope = self.copies_participants or self.copies_accounts or self.copies_sessions
         return {key: value for key, value in given.items() if value is not None} | ({SCOPE: ""} if has_scope else {})
 
     def entry(self, accounts: Mapping[str, str], sessions: Mapping[str, str]) -> ProjectionEntry:
-        """What its decoder is told; `accounts` and `sessions` by name to their participants."""
+        """Build the projection decoder's config. `accounts` and `sessions` map names to participants."""
         ((key, value),) = self.filters.items()
         owned = (
             [(name, owners.get(name, "")) for name in names]
@@ -238,22 +238,22 @@ class CredentialsTables(Table):
 
 
 def mantissa_and_decimals(text: str) -> tuple[int, int]:
-    """`"0.05"` as (5, 2). The decimals written are the decimals shown, so `"0.10"` is (10, 2)."""
+    """Parse `"0.05"` as (5, 2). Trailing zeros set the display precision, so `"0.10"` is (10, 2)."""
     whole, _, fraction = text.partition(".")
     return int(whole + fraction), len(fraction)
 
 
-def shown(value: object) -> str:
-    """A value of a config as an error line shows it."""
+def format_value(value: object) -> str:
+    """Format a config value for an error message."""
     text = repr(value).replace("'", '"') if isinstance(value, str) else repr(value)
     return text if len(text) <= 60 else text[:57] + "..."
 
 
 def percent_text(hundredths: int) -> str:
-    """`1050` as `10.5`."""
+    """Format `1050` as `10.5`."""
     return decimal_text(hundredths, 2).decode().rstrip("0").rstrip(".")
 
 
 def time_of_day_text(seconds: int) -> str:
-    """`79200` as `22:00`."""
+    """Format `79200` as `22:00`."""
     return f"{seconds // 3600:02}:{seconds // 60 % 60:02}"

@@ -1,4 +1,4 @@
-"""A venue as its config describes it, validated: what the rest of operations works from."""
+"""The validated venue config, as used by the rest of `operations`."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping
@@ -13,31 +13,31 @@ from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.decoders import decoders_with
 from exchange.symbol_partition.projection import ProjectionEntry
 
-if TYPE_CHECKING:  # the monitor and auditors know the words of a venue, and import no validation library for them
+if TYPE_CHECKING:  # lets the monitor and auditors import this module without loading pydantic
     from operations.config.tables import AccountTable, InstrumentTable, ParticipantTable, PartitionTable, SessionTable
 
 DECODER_KINDS = ("matcher", "partitioner", "clock")
-"""Kinds of role that run as a pair on a symbol partition."""
+"""Role kinds that run as a replica pair on a symbol partition."""
 
 AUDITOR = "auditor"
-"""The kind of role that audits one partition for ever."""
+"""The role kind that audits one partition continuously."""
 
 FAMILIES = {kind: kind for kind in ("sequencer", "committer", "gateway", "monitor", AUDITOR)} | dict.fromkeys(
     DECODER_KINDS, "decoders"
 )
-"""Kind of role to family: roles of one family may share a process."""
+"""The family of each role kind. Roles of the same family may share a process."""
 
 PROJECTION = "projection"
-"""The kind of role that runs a projection; each projection is a kind of decoder of its own."""
+"""The role kind that runs a projection. Each projection is a separate decoder kind."""
 
 
 def family_of(kind: str) -> str:
-    """The family of a role."""
+    """Return the family of a role kind."""
     return "decoders" if kind.startswith(f"{PROJECTION}.") else FAMILIES[kind]
 
 
-MEMBERS_OF_A_PAIR = ("a", "b")
-"""The replica tags."""
+REPLICA_TAGS = ("a", "b")
+"""The tags of the two replicas in a pair."""
 
 PORT_KEYS = {
     "order_entry_port": "gateway",
@@ -45,14 +45,14 @@ PORT_KEYS = {
     "http_port": "monitor",
     "streams_port": "sequencer",
 }
-"""Key of a process's port to the family that listens on it."""
+"""Maps each port key to the process family that listens on the port."""
 
 _USER_PARTITION = re.compile(r"user-[1-9][0-9]{0,3}")
 
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """One `[process.NAME]` with its roles parsed and its ports moved to the port base."""
+    """A `[process.NAME]` table, with its roles parsed and its ports shifted to the port base."""
 
     name: str
     family: str
@@ -68,9 +68,10 @@ class Process:
 
 @dataclass(frozen=True, slots=True)
 class Venue:
-    """A config that passed every check. `limits` holds every `[limits]` key; hashes and secrets by their owner.
+    """A validated config.
 
-    `day_end` in seconds after midnight UTC. `session_reset` is a schedule (gateway.sessions.reset_schedule), empty for never.
+    `limits` has every `[limits]` key. `password_hashes` is keyed by session and `secrets` by process. `day_end` is in
+    seconds after midnight UTC. `session_reset` is a schedule (gateway.sessions.reset_schedule), or empty for none.
     """
 
     file: Path
@@ -96,33 +97,33 @@ class Venue:
 
     @property
     def echoes(self) -> bool:
-        """Whether nothing can be traded: there are neither instruments nor decoders, and gateways echo orders."""
-        return not self.instruments and not self.of_family("decoders")
+        """Whether this is an echo venue: it has no instruments or decoders, and its gateways echo orders back."""
+        return not self.instruments and not self.processes_in_family("decoders")
 
     @property
     def decoders(self) -> Mapping[str, Callable[[str], Decoder]]:
-        """Kind to what makes such a decoder for a partition, the venue's projections among them."""
+        """Decoder factories by kind, including projections. Each takes a partition name."""
         return decoders_with(self.projections)
 
     @property
     def symbol_partitions(self) -> tuple[str, ...]:
-        """Names of the partitions that hold order books, as the file orders them."""
+        """The names of the partitions that hold order books, in config order."""
         return symbol_partitions_of(self.partitions)
 
     @property
     def user_partitions(self) -> tuple[str, ...]:
-        """Names of the partitions that hold what participants are told, as the file orders them."""
+        """The names of the partitions that hold participants' reports, in config order."""
         return tuple(name for name in self.partitions if _USER_PARTITION.fullmatch(name))
 
-    def copied_by(self, committer: Process) -> str:
-        """The sequencer whose log an extra committer copies."""
-        return committer.copies or self.of_family("sequencer")[0].name
+    def replicated_sequencer(self, committer: Process) -> str:
+        """Return the name of the sequencer whose log an extra committer replicates."""
+        return committer.copies or self.processes_in_family("sequencer")[0].name
 
-    def of_family(self, family: str) -> tuple[Process, ...]:
-        """Processes of one family: `sequencer`, `committer`, `decoders`, `gateway`, `monitor` or `auditor`."""
+    def processes_in_family(self, family: str) -> tuple[Process, ...]:
+        """Return the processes of a family: `sequencer`, `committer`, `decoders`, `gateway`, `monitor` or `auditor`."""
         return tuple(process for process in self.processes.values() if process.family == family)
 
 
 def symbol_partitions_of(partitions: Iterable[str]) -> tuple[str, ...]:
-    """Those of the partitions that hold order books."""
+    """Return the symbol partitions among `partitions`."""
     return tuple(name for name in partitions if is_symbol_partition(name))

@@ -1,4 +1,4 @@
-"""`ordinal certify`: plays FIX transcripts against an acceptor or an initiator, and says which of them hold."""
+"""`ordinal certify`: play FIX transcripts against an acceptor or an initiator and report which pass."""
 
 import asyncio
 import json
@@ -13,24 +13,24 @@ from pathlib import Path
 from typing import NamedTuple
 
 from exchange.telemetry.reasons import reason_of, system_reason_of
-from gateway.fix.codec.fields import timestamp_text, whole_number
+from gateway.fix.codec.fields import parse_unsigned, timestamp_text
 from gateway.fix.codec.framing import Framing, OtherBeginString
 from gateway.fix.limits import DEFAULT_LIMITS
-from operations.errors import CheckFailedError, UnreachableError, UsageError, not_connected
+from operations.errors import CheckFailedError, UnreachableError, UsageError, connection_error
 from operations.fix_tools.transcript import (
     Action,
-    Side,
+    Placeholders,
     Step,
     TranscriptError,
-    difference,
+    compare_messages,
     frame_to_send,
+    mask_secrets,
     read_transcript,
     values_by_tag,
-    without_secrets,
 )
 
 TRANSCRIPTS = "*.fix", "*.def"
-"""The second are those of public suites."""
+"""File name patterns. The public acceptance suites use `*.def`."""
 _READ_BYTES = 65_536
 _PAUSE_S = 0.5
 _MSG_SEQ_NUM_DIGITS = 18
@@ -38,8 +38,8 @@ _IDENTITY_TAGS = ("50", "57", "95", "96", "553", "554", "1137")
 """Fields that the open-order check copies from a transcript's Logon: sub-IDs, credentials and DefaultApplVerID."""
 
 
-class Played(NamedTuple):
-    """How a transcript ended: `failure` is empty when it holds, else it begins with the line."""
+class TranscriptResult(NamedTuple):
+    """The result of one transcript. `failure` is empty if it passed; otherwise it starts with the line number."""
 
     name: str
     sha256: str
@@ -48,10 +48,10 @@ class Played(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Certification:
-    """Whom transcripts are played against, and what their placeholders stand for.
+    """Settings of a certification run: the peer's address and the values of the placeholders.
 
-    With `listen` the address is ours, and the peer connects. `wait_s` is how long anything expected may take.
-    With `check_orders`, nothing is played if a session has open orders.
+    With `listen`, the address is local and the peer connects to it. `wait_s` is the timeout of each step. With
+    `check_orders`, nothing is played if a session has open orders.
     """
 
     host: str
@@ -64,13 +64,13 @@ class Certification:
     check_orders: bool = True
 
 
-class _Failed(Exception):  # noqa: N818 (control flow inside this file: it leaves as an outcome)
-    """What did not happen, or happened instead."""
+class _StepFailed(Exception):  # noqa: N818 (internal control flow; callers get a result instead)
+    """A step did not have the expected result."""
 
 
 @dataclass(slots=True)
 class _Connection:
-    """One connection of a transcript, and the numbers of its session, which outlive it."""
+    """One connection of a transcript. Its sequence numbers are kept across reconnects."""
 
     names: Mapping[str, str]
     first_id: int
@@ -79,16 +79,16 @@ class _Connection:
     framing: Framing = field(init=False)
     next_out: int = 1
     next_in: int | None = None
-    passed_over: str = ""
-    """What has come instead of a message that is waited for, and might have been it."""
+    last_mismatch: str = ""
+    """The last mismatch that a W step skipped although the MsgType matched. Reported on timeout."""
 
     def attach(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
         self.framing = Framing(self.names["VERSION"].encode(), DEFAULT_LIMITS.message_bytes, 0)
 
     @property
-    def side(self) -> Side:
-        return Side(self.names, self.next_out, self.next_in, self.first_id)
+    def placeholders(self) -> Placeholders:
+        return Placeholders(self.names, self.next_out, self.next_in, self.first_id)
 
     def close(self) -> None:
         if self.writer is not None:
@@ -96,9 +96,9 @@ class _Connection:
         self.reader = self.writer = None
 
     async def next_message(self) -> str | None:
-        """The next message with `|` for SOH; None at the end of the connection."""
+        """Return the next message with `|` for SOH, or None if the peer closed the connection."""
         if self.reader is None:
-            raise _Failed("there is no connection")
+            raise _StepFailed("not connected")
         while True:
             body = self.framing.next_frame()
             if isinstance(body, OtherBeginString):
@@ -106,9 +106,9 @@ class _Connection:
             if body is not None:
                 return f"8={self.names['VERSION']}|{_text(body)}"
             if self.framing.garbled:
-                raise _Failed("what came is no FIX message: BodyLength or CheckSum does not hold")
+                raise _StepFailed("received a garbled message: BodyLength(9) or CheckSum(10) is wrong")
             if self.framing.failure:
-                raise _Failed(self.framing.failure)
+                raise _StepFailed(self.framing.failure)
             try:
                 data = await self.reader.read(_READ_BYTES)
             except ConnectionResetError:
@@ -122,8 +122,8 @@ def _text(data: bytes) -> str:
     return data.decode("latin-1").replace("\x01", "|")
 
 
-def transcripts_in(script: Path) -> list[Path]:
-    """The transcripts of a directory and those below it, by name; or the one that is named. Raises UsageError."""
+def find_transcripts(script: Path) -> list[Path]:
+    """Return the transcripts under a directory, sorted by path, or the given file. Raises UsageError if none exist."""
     found = sorted(file for kind in TRANSCRIPTS for file in script.rglob(kind)) if script.is_dir() else [script]
     if not found or not found[0].is_file():
         allowed = f"a file, or a directory with {' or '.join(TRANSCRIPTS)}"
@@ -131,21 +131,21 @@ def transcripts_in(script: Path) -> list[Path]:
     return found
 
 
-async def play_all(certification: Certification, script: Path) -> AsyncIterator[Played]:
-    """Play one transcript after the other. Raises UsageError, and UnreachableError when nobody listens.
+async def play_all(certification: Certification, script: Path) -> AsyncIterator[TranscriptResult]:
+    """Play the transcripts in order. Raises UsageError, or UnreachableError if the connection cannot be made.
 
     Raises CheckFailedError before the first transcript if a session has open orders or cannot be checked for them.
     """
-    files = transcripts_in(script)
+    files = find_transcripts(script)
     read = [(file, text, _read(file, text)) for file in files for text in [file.read_text("latin-1")]]
     if certification.check_orders and not certification.listen:
         for logon in _find_logons_to_check([steps for _, _, steps in read], certification.names):
             await _require_no_open_orders(certification, logon)
-    async with _accepted(certification) as accepted:
+    async with _listen(certification) as accepted:
         for file, text, steps in read:
             name = file.relative_to(script).as_posix() if script.is_dir() else file.name
             digest = sha256(text.encode("latin-1")).hexdigest()
-            yield Played(name, digest, await _play(certification, steps, accepted))
+            yield TranscriptResult(name, digest, await _play(certification, steps, accepted))
 
 
 def _read(file: Path, text: str) -> list[Step]:
@@ -180,7 +180,7 @@ def _render_valid_messages(steps: list[Step], names: Mapping[str, str]) -> Itera
         expects_logout = reply.action is Action.EXPECT and values_by_tag(reply.message).get("35") == "5"
         if reply.action is not Action.EXPECT_DISCONNECT and not expects_logout:
             with suppress(TranscriptError):  # reported with its line number when the transcript is played
-                yield values_by_tag(_text(frame_to_send(step.message, Side(names, 1, 1), 0)))
+                yield values_by_tag(_text(frame_to_send(step.message, Placeholders(names, 1, 1), 0)))
 
 
 async def _require_no_open_orders(certification: Certification, logon: Mapping[str, str]) -> None:
@@ -190,9 +190,9 @@ async def _require_no_open_orders(certification: Certification, logon: Mapping[s
     try:
         with closing(_Connection(names, time.time_ns() // 1_000)) as connection:
             async with asyncio.timeout(certification.wait_s):
-                connection.attach(*await _connected(certification))
+                connection.attach(*await _connect(certification))
                 count = await _count_open_orders(connection, logon)
-    except (_Failed, OSError) as error:
+    except (_StepFailed, OSError) as error:
         reason = f"no reply within {certification.wait_s:g} s" if isinstance(error, TimeoutError) else reason_of(error)
         raise CheckFailedError(
             f"Cannot check session {logon['49']} for open orders: {reason}. Nothing was played. "
@@ -211,13 +211,13 @@ async def _count_open_orders(connection: _Connection, logon: Mapping[str, str]) 
     # 8013=N: the end of this connection must not trigger cancel on disconnect.
     reply = await _request(connection, f"35=A|{identity}98=0|108=30|141=Y|8013=N|", {"35": "A"})
     if reply.get("35") != "A":
-        raise _Failed(f"the Logon was rejected: {reply.get('58', 'no reason given')}")
+        raise _StepFailed(f"the Logon was rejected: {reply.get('58', 'no reason given')}")
     count = 0
     if await _accepts_cancels(connection):
         reply = await _request(connection, "35=AF|584=<ID>|585=7|", {"584": str(connection.first_id), "912": "Y"})
-        count = whole_number(reply.get("911", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
+        count = parse_unsigned(reply.get("911", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
         if count < 0 or (count == 0 and "58" in reply):  # rejected, or a partition did not reply
-            raise _Failed(f"the mass status request failed: {reply.get('58', 'TotNumReports(911) is missing')}")
+            raise _StepFailed(f"the mass status request failed: {reply.get('58', 'TotNumReports(911) is missing')}")
     # Reports of a session that is in use stay unacknowledged, so that its owner receives them again.
     await _request(connection, "35=5|" if count else "35=5|369=<IN-1>|", {"35": "5"})
     return count
@@ -235,43 +235,43 @@ async def _request(connection: _Connection, message: str, expected: Mapping[str,
     seq_num = str(connection.next_out)
     await _send(Step(0, Action.SEND, 1, message), connection)
     while (text := await connection.next_message()) is not None:
-        connection.next_in = _following(text, connection.next_in or 1)
+        connection.next_in = _next_seq_num(text, connection.next_in or 1)
         reply = values_by_tag(text)
         is_reject = reply.get("45") == seq_num and reply.get("97") != "Y"
         if expected.items() <= reply.items() or is_reject or reply.get("35") == "5":
             return reply
-    raise _Failed(f"the acceptor closed the connection without a reply to {message.partition('|')[0]}")
+    raise _StepFailed(f"the acceptor closed the connection without a reply to {message.partition('|')[0]}")
 
 
-def record_of(certification: Certification, outcomes: Sequence[Played], began: int, ended: int) -> str:
-    """What a firm keeps: who was tried, when and how, with which transcripts, and how each ended.
+def render_record(certification: Certification, outcomes: Sequence[TranscriptResult], started: int, ended: int) -> str:
+    """Return the JSON certification record: peer, times, settings and the result of each transcript.
 
-    `began` and `ended` in nanoseconds UTC.
+    `started` and `ended` are in nanoseconds UTC.
     """
-    kept = {
-        "began": timestamp_text(began).decode(),
+    record = {
+        "started": timestamp_text(started).decode(),
         "ended": timestamp_text(ended).decode(),
         "program": f"ordinal {version('ordinal-exchange')}",
         "address": f"{certification.host}:{certification.port}",
-        "tried": "initiator" if certification.listen else "acceptor",
+        "peer_role": "initiator" if certification.listen else "acceptor",
         "tls": certification.tls is not None,
         "any_text": certification.any_text,
         "sender": certification.names["SENDER"],
         "target": certification.names["TARGET"],
         "version": certification.names["VERSION"],
-        "held": not any(outcome.failure for outcome in outcomes),
+        "passed": not any(outcome.failure for outcome in outcomes),
         "transcripts": [outcome._asdict() for outcome in outcomes],
     }
-    return json.dumps(kept, indent=2) + "\n"
+    return json.dumps(record, indent=2) + "\n"
 
 
-Accepted = asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]]
+AcceptQueue = asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]]
 
 
 @asynccontextmanager
-async def _accepted(certification: Certification) -> AsyncIterator[Accepted]:
-    """Connections that came to us, where we listen."""
-    accepted: Accepted = asyncio.Queue()
+async def _listen(certification: Certification) -> AsyncIterator[AcceptQueue]:
+    """Yield a queue of accepted connections. It stays empty unless `certification.listen` is set."""
+    accepted: AcceptQueue = asyncio.Queue()
     if not certification.listen:
         yield accepted
         return
@@ -286,8 +286,8 @@ async def _accepted(certification: Certification) -> AsyncIterator[Accepted]:
         yield accepted
 
 
-async def _play(certification: Certification, steps: list[Step], accepted: Accepted) -> str:
-    """Why a transcript does not hold; empty: it does."""
+async def _play(certification: Certification, steps: list[Step], accepted: AcceptQueue) -> str:
+    """Play one transcript. Return the failure, or an empty string if it passed."""
     connections: dict[int, _Connection] = {}
     first_id = time.time_ns() // 1_000
     try:
@@ -295,31 +295,31 @@ async def _play(certification: Certification, steps: list[Step], accepted: Accep
             connection = connections.setdefault(step.connection, _Connection(certification.names, first_id))
             try:
                 async with asyncio.timeout(certification.wait_s):
-                    await _take(certification, step, connection, accepted)
+                    await _run_step(certification, step, connection, accepted)
             except TimeoutError:
-                instead = connection.passed_over and f", but this: {connection.passed_over}"
-                return f"line {step.line}: {_shown(step)}: nothing came within {certification.wait_s:g} s{instead}"
-            except (_Failed, TranscriptError) as error:
-                return f"line {step.line}: {_shown(step)}: {error}"
-            except OSError as error:  # the peer has cut the connection, or its TLS rejects us by now
-                return f"line {step.line}: {_shown(step)}: {system_reason_of(error)}"
+                detail = connection.last_mismatch and f"; last mismatch: {connection.last_mismatch}"
+                return f"line {step.line}: {_describe_step(step)}: timed out after {certification.wait_s:g} s{detail}"
+            except (_StepFailed, TranscriptError) as error:
+                return f"line {step.line}: {_describe_step(step)}: {error}"
+            except OSError as error:  # the peer reset the connection, or rejected TLS after the handshake
+                return f"line {step.line}: {_describe_step(step)}: {system_reason_of(error)}"
     finally:
         for connection in connections.values():
             connection.close()
     return ""
 
 
-def _shown(step: Step) -> str:
-    return f"{step.action.value} {without_secrets(step.message)}".rstrip()
+def _describe_step(step: Step) -> str:
+    return f"{step.action.value} {mask_secrets(step.message)}".rstrip()
 
 
-async def _take(certification: Certification, step: Step, connection: _Connection, accepted: Accepted) -> None:
+async def _run_step(certification: Certification, step: Step, connection: _Connection, accepted: AcceptQueue) -> None:
     match step.action:
         case Action.CONNECT:
-            connection.attach(*await _connected(certification))
+            connection.attach(*await _connect(certification))
         case Action.EXPECT_CONNECT:
             if not certification.listen:
-                raise _Failed("only with --listen")
+                raise _StepFailed("this step requires --listen")
             connection.attach(*await accepted.get())
         case Action.DISCONNECT:
             connection.close()
@@ -328,54 +328,54 @@ async def _take(certification: Certification, step: Step, connection: _Connectio
         case Action.SEND:
             await _send(step, connection)
         case Action.EXPECT:
-            otherwise = await _next_difference(certification, step, connection)
-            if otherwise:
-                raise _Failed(otherwise)
+            mismatch = await _next_difference(certification, step, connection)
+            if mismatch:
+                raise _StepFailed(mismatch)
         case Action.WAIT_FOR:
-            connection.passed_over = ""
-            while otherwise := await _next_difference(certification, step, connection):
-                if f"|{step.message.partition('|')[0]}|" in otherwise:
-                    connection.passed_over = otherwise
+            connection.last_mismatch = ""
+            while mismatch := await _next_difference(certification, step, connection):
+                if f"|{step.message.partition('|')[0]}|" in mismatch:
+                    connection.last_mismatch = mismatch
         case Action.EXPECT_DISCONNECT:
             message = await connection.next_message()
             if message is not None:
-                raise _Failed(f"this came: {without_secrets(message)}")
+                raise _StepFailed(f"received: {mask_secrets(message)}")
             connection.close()
 
 
-async def _connected(certification: Certification) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _connect(certification: Certification) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     if certification.listen:
-        raise _Failed("not with --listen")
+        raise _StepFailed("this step cannot be used with --listen")
     try:
         return await asyncio.open_connection(certification.host, certification.port, ssl=certification.tls)
     except OSError as error:
-        raise not_connected(certification.host, certification.port, error) from error
+        raise connection_error(certification.host, certification.port, error) from error
 
 
 async def _send(step: Step, connection: _Connection) -> None:
     if connection.writer is None:
-        raise _Failed("there is no connection")
-    frame = frame_to_send(step.message, connection.side, time.time_ns())
+        raise _StepFailed("not connected")
+    frame = frame_to_send(step.message, connection.placeholders, time.time_ns())
     connection.writer.write(frame)
     await connection.writer.drain()
-    connection.next_out = _following(_text(frame), connection.next_out)
+    connection.next_out = _next_seq_num(_text(frame), connection.next_out)
 
 
 async def _next_difference(certification: Certification, step: Step, connection: _Connection) -> str:
-    """What the next message has otherwise than a step expects, and the message; empty: nothing."""
+    """Compare the next message with a step. Return the differences and the message, or "" if it matches."""
     message = await connection.next_message()
     if message is None:
-        raise _Failed("the connection was closed instead")
-    otherwise = difference(step.message, message, connection.side, certification.any_text)
-    connection.next_in = _following(message, connection.next_in or 1)
-    return otherwise and f"{otherwise}; this came: {without_secrets(message)}"
+        raise _StepFailed("the peer closed the connection")
+    mismatch = compare_messages(step.message, message, connection.placeholders, certification.any_text)
+    connection.next_in = _next_seq_num(message, connection.next_in or 1)
+    return mismatch and f"{mismatch}; received: {mask_secrets(message)}"
 
 
-def _following(message: str, present: int) -> int:
-    """The number behind a message: a SequenceReset names it, and one that is sent again changes nothing."""
+def _next_seq_num(message: str, current: int) -> int:
+    """Return the MsgSeqNum that follows a message. A SequenceReset sets it; a possible duplicate leaves it as is."""
     values = dict(field.split("=", 1) for field in message.split("|") if "=" in field)
     is_reset = values.get("35") == "4"
-    number = whole_number(values.get("36" if is_reset else "34", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
+    number = parse_unsigned(values.get("36" if is_reset else "34", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
     if values.get("43") == "Y" or number < 0:
-        return present
+        return current
     return number + (not is_reset)

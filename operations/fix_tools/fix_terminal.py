@@ -1,4 +1,4 @@
-"""`ordinal client`: a FIX terminal. One connection, commands in, reports out."""
+"""`ordinal client`: an interactive FIX terminal that sends commands and prints reports on one connection."""
 
 import asyncio
 import ssl
@@ -18,28 +18,28 @@ from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
 from gateway.fix.session.memory_session import MemorySession
-from operations.errors import CheckFailedError, not_connected
-from operations.fix_tools.terminal_language import NotUnderstoodError, Terminal
+from operations.errors import CheckFailedError, connection_error
+from operations.fix_tools.terminal_language import InvalidCommandError, Terminal
 from operations.history.record_text import printable
 
 _HEART_BT_INT_S = 30
 _RESEND_CHUNK = 100
 _APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B"))
 
-Say = Callable[[RenderableType], None]
+Display = Callable[[RenderableType], None]
 NextLine = Callable[[], Coroutine[Any, Any, str | None]]
 
-_WITHOUT_A_WORD = (
-    "the venue closed the connection without a word: it does not know --session or --target, the password is wrong, "
-    "the session is logged on already, this is not its order-entry port, or --tls or --certificate is missing",
-    "which of them it was stands in the venue's log and in: ordinal status CONFIG",
+_SILENT_DISCONNECT_HELP = (
+    "the venue closed the connection without a reply. Possible causes: unknown --session or --target, wrong password, "
+    "session already logged on, wrong port, or missing --tls or --certificate",
+    "for the exact reason, see the venue's log or run: ordinal status CONFIG",
 )
-_TO_GO_ON = "to log on again run the same command; if nobody answers, start the venue: ordinal run CONFIG"
+_RECONNECT_HELP = "to log on again, rerun this command; if it cannot connect, start the venue: ordinal run CONFIG"
 
 
 @dataclass(frozen=True, slots=True)
-class LogonAs:
-    """Where to connect, and as whom."""
+class LogonSettings:
+    """The venue's address and the logon credentials."""
 
     host: str
     port: int
@@ -49,50 +49,51 @@ class LogonAs:
     tls: ssl.SSLContext | None = None
 
 
-async def run_terminal(logon: LogonAs, say: Say) -> None:
-    """Log on, obey the lines of stdin, and log out at `quit` or the end of input.
+async def run_terminal(logon: LogonSettings, display: Display) -> None:
+    """Log on, execute commands from stdin, and log out on `quit` or end of input.
 
-    Input that is no terminal is read in step: the next line waits for the answer to the last. At a terminal the orders
-    that are live are told at the end, however it comes.
-    Raises UnreachableError when nobody listens, CheckFailedError when the venue ends the session.
+    With piped input, each command waits for the reply to the previous one. An interactive run lists its live orders on
+    exit, even after an error.
+
+    Raises UnreachableError if the connection fails, and CheckFailedError if the venue ends the session.
     """
     loop = asyncio.get_running_loop()
-    connection = _Connection(logon, say)
+    connection = _Connection(logon, display)
     try:
         await loop.create_connection(lambda: connection, logon.host, logon.port, ssl=logon.tls)
     except OSError as error:
-        raise not_connected(logon.host, logon.port, error) from error
-    await connection.progress(connection.logged_on)
+        raise connection_error(logon.host, logon.port, error) from error
+    await connection.wait_for(connection.logged_on)
     interactive = sys.stdin.isatty()
     try:
-        with _typed_lines(f"{logon.session}> ") as next_line:
+        with _open_input(f"{logon.session}> ") as next_line:
             while not connection.ended.is_set():
-                line = await _unless_ended(next_line(), connection.ended)
+                line = await _read_unless_ended(next_line(), connection.ended)
                 if line is None or line.strip().lower() in ("quit", "exit"):
                     break
                 if line.strip():
-                    connection.obey(line.strip())
+                    connection.execute(line.strip())
                 if not interactive:
-                    await connection.progress(connection.answered)
+                    await connection.wait_for(connection.answered)
         await connection.log_out()
     finally:
         if interactive:
-            connection.tell_live_orders()
+            connection.print_live_orders()
 
 
 @contextmanager
-def _typed_lines(prompt: str) -> Iterator[NextLine]:
+def _open_input(prompt: str) -> Iterator[NextLine]:
     if sys.stdin.isatty() and sys.stdout.isatty():
-        from operations.fix_tools.terminal_prompt import terminal_prompt  # a pipe starts faster without it
+        from operations.fix_tools.terminal_prompt import terminal_prompt  # slow import; pipes do not need it
 
         with terminal_prompt(prompt) as typed:
             yield typed.next_line
     else:
-        yield _lines_of_stdin(asyncio.get_running_loop()).get
+        yield _read_stdin(asyncio.get_running_loop()).get
 
 
-def _lines_of_stdin(loop: asyncio.AbstractEventLoop) -> "asyncio.Queue[str | None]":
-    """Lines from a thread of their own: a pipe and a file can both be read that way."""
+def _read_stdin(loop: asyncio.AbstractEventLoop) -> "asyncio.Queue[str | None]":
+    """Read stdin into a queue on a separate thread, which works for both pipes and files."""
     lines: asyncio.Queue[str | None] = asyncio.Queue()
 
     def read() -> None:
@@ -106,31 +107,31 @@ def _lines_of_stdin(loop: asyncio.AbstractEventLoop) -> "asyncio.Queue[str | Non
     return lines
 
 
-async def _unless_ended(next_line: Coroutine[Any, Any, str | None], ended: asyncio.Event) -> str | None:
-    line, over = asyncio.ensure_future(next_line), asyncio.ensure_future(ended.wait())
-    await asyncio.wait((line, over), return_when=asyncio.FIRST_COMPLETED)
-    over.cancel()
+async def _read_unless_ended(next_line: Coroutine[Any, Any, str | None], ended: asyncio.Event) -> str | None:
+    line, closed = asyncio.ensure_future(next_line), asyncio.ensure_future(ended.wait())
+    await asyncio.wait((line, closed), return_when=asyncio.FIRST_COMPLETED)
+    closed.cancel()
     if line.done():
         return line.result()
     line.cancel()
-    await asyncio.wait((line,))  # a prompt leaves the terminal as it found it
+    await asyncio.wait((line,))  # let the prompt restore the terminal settings
     return None
 
 
 class _Connection(asyncio.Protocol):
-    """The socket in front of the FIX session: bytes to the core, what it rendered out, events to the screen."""
+    """Connects the sans-I/O FIX session to a socket and displays its events."""
 
-    def __init__(self, logon: LogonAs, say: Say) -> None:
+    def __init__(self, logon: LogonSettings, display: Display) -> None:
         self._logon = logon
-        self._say = say
+        self._display = display
         self._loop = asyncio.get_running_loop()
         self._fix = MemorySession(logon.session.encode(), logon.target.encode(), _APPLICATION_TYPES)
-        # ClOrdIDs of a participant are remembered by the venue, so each run of the terminal has its own.
+        # The venue rejects duplicate ClOrdIDs, so each run uses a new prefix.
         self._terminal = Terminal(f"{logon.session}-{time.time_ns() // 1_000_000:x}")
         self._sent: list[tuple[bytes, bytes]] = []
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._last_words = ""
+        self._close_reason = ""
         self.logged_on = asyncio.Event()
         self.answered = asyncio.Event()
         self.ended = asyncio.Event()
@@ -145,83 +146,83 @@ class _Connection(asyncio.Protocol):
         events = self._fix.receive(data, _now())
         self._write()
         for event in events:
-            self._act(event)
+            self._on_event(event)
         self._write()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._last_words = self._last_words or self._fix.close_reason
+        self._close_reason = self._close_reason or self._fix.close_reason
         self._transport = None
         if self._timer is not None:
             self._timer.cancel()
         self._fix.disconnected()
         self.ended.set()
 
-    async def progress(self, reached: asyncio.Event) -> None:
-        """Wait for an event. CheckFailedError when the session ends first."""
+    async def wait_for(self, reached: asyncio.Event) -> None:
+        """Wait for an event. Raises CheckFailedError if the session ends first."""
         waiting, ended = asyncio.ensure_future(reached.wait()), asyncio.ensure_future(self.ended.wait())
         await asyncio.wait((waiting, ended), return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
         ended.cancel()
         if reached.is_set():
             return
-        if not self._last_words and not self.logged_on.is_set():
-            raise CheckFailedError(_WITHOUT_A_WORD)
-        what = f"the venue ended the session: {self._last_words or 'it closed the connection'}"
-        raise CheckFailedError((what, _TO_GO_ON) if self.logged_on.is_set() else what)
+        if not self._close_reason and not self.logged_on.is_set():
+            raise CheckFailedError(_SILENT_DISCONNECT_HELP)
+        message = f"the venue ended the session: {self._close_reason or 'it closed the connection'}"
+        raise CheckFailedError((message, _RECONNECT_HELP) if self.logged_on.is_set() else message)
 
     async def log_out(self) -> None:
-        """Say Logout and wait for the answer. CheckFailedError when the session had ended without us."""
+        """Send Logout and wait for the reply. Raises CheckFailedError if the session has already ended."""
         if self.ended.is_set():
-            await self.progress(asyncio.Event())
-        self._fix.logout("", _now(), receipt=True)
+            await self.wait_for(asyncio.Event())
+        self._fix.logout("", _now(), acknowledge=True)
         self._write()
         await self.ended.wait()
 
-    def obey(self, line: str) -> None:
-        """Do what a line says."""
+    def execute(self, line: str) -> None:
+        """Execute one command line."""
         self.answered.set()
         try:
             command = self._terminal.command(line, time.time_ns())
-        except NotUnderstoodError as error:
-            self._say(Text(str(error), "red"))
+        except InvalidCommandError as error:
+            self._display(Text(str(error), "red"))
             return
         if not isinstance(command, tuple):
-            self._say(command)
+            self._display(command)
             return
         self.answered.clear()
         self._sent.append(command)
         self._fix.send_application(*command, 0, len(self._sent) - 1, _now())
         self._write()
 
-    def tell_live_orders(self) -> None:
-        """Say which orders of this terminal outlive it, if any do."""
+    def print_live_orders(self) -> None:
+        """Print this terminal's orders that remain live, if any."""
         live = self._terminal.live_orders()
         if live is not None:
-            self._say("these orders stay live; any later terminal ends one by: cancel ORDERID SYMBOL buy|sell")
-            self._say(live)
+            self._display("these orders stay live; to cancel one from a later run: cancel ORDERID SYMBOL buy|sell")
+            self._display(live)
 
-    def _act(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         if isinstance(event, LoggedOn):
-            self._say(Text(f"logged on as {self._logon.session}; help shows the commands", "bold"))
+            self._display(Text(f"logged on as {self._logon.session}; help shows the commands", "bold"))
             self.logged_on.set()
         elif isinstance(event, ApplicationMessage):
             self._show(self._terminal.report, event.fields)
         elif isinstance(event, RejectReceived):
             self._show(self._terminal.rejected, event.fields)
         elif isinstance(event, ResendRequested):
-            self._send_again()
+            self._resend()
         elif isinstance(event, LoggedOut):
-            self._last_words = printable(event.text.decode("latin-1"))
+            self._close_reason = printable(event.text.decode("latin-1"))
 
     def _show(self, describe: Callable[[Fields], Text], fields: Fields) -> None:
-        self._say(describe(fields))
-        if not self._terminal.waits:
+        self._display(describe(fields))
+        if not self._terminal.has_pending:
             self.answered.set()
 
-    def _send_again(self) -> None:
+    def _resend(self) -> None:
         while items := self._fix.next_resend_chunk(_RESEND_CHUNK):
             for item in items:
-                self._fix.resend(item, *self._sent[item.reference.position], _now())
+                self._fix.resend_item(item, *self._sent[item.reference.position], _now())
 
     def _write(self) -> None:
         if self._transport is None:
@@ -239,7 +240,7 @@ class _Connection(asyncio.Protocol):
 
     def _on_time(self) -> None:
         for event in self._fix.on_time(_now()):
-            self._act(event)
+            self._on_event(event)
         self._write()
 
 

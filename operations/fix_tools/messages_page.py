@@ -1,4 +1,4 @@
-"""docs/reference/messages.md, made of the table of messages: `python -m operations.fix_tools.messages_page > docs/reference/messages.md`."""
+"""Generate docs/reference/messages.md from the message table."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
@@ -13,9 +13,9 @@ from gateway.fix.dictionary.message_table import (
     Part,
     Port,
     fields,
+    inbound_messages,
     messages,
     parts,
-    taken_messages,
 )
 from gateway.fix.dictionary.version import Version
 
@@ -23,35 +23,37 @@ _INTRODUCTION = """\
 # Messages
 
 Every message between a member and the venue, with its fields in the order in which the venue sends them. Members may
-send the fields of a body in any order. [fix.md](../members/fix.md) says how a session goes, and [engines.md](../members/engines.md) how to
-set up an engine for it.
+send the fields of a body in any order. [fix.md](../members/fix.md) describes the session protocol, and
+[engines.md](../members/engines.md) explains how to configure a FIX engine.
 
-A field with *yes* stands in each such message. When the venue sends one of the others is said in
-[fix.md](../members/fix.md#what-the-venue-sends). *Only in* names the versions of FIX that have a field, and brackets those that
-have a value; without them it is in all. The extended dialect is for drop copies that
-[are agreed to have it](../members/drop-copy.md#the-extended-dialect).
+A *required* field is present in every message of its type. For when the venue sends the optional fields, see
+[fix.md](../members/fix.md#what-the-venue-sends). *Only in* lists the FIX versions that have a field, and
+brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy sessions
+[configured for it](../members/drop-copy.md#the-extended-dialect).
 
-Other tags are accepted if they are informational, and rejected otherwise: see [rules.md](../members/rules.md#other-tags).
+Other tags are accepted if they are informational, and rejected otherwise: see
+[rules.md](../members/rules.md#other-tags).
 `ordinal dictionary` prints this page as a data dictionary for QuickFIX.
 
-It is made of [`message_table.py`](../../gateway/fix/dictionary/message_table.py) by
+The page is generated from [`message_table.py`](../../gateway/fix/dictionary/message_table.py) by
 `python -m operations.fix_tools.messages_page > docs/reference/messages.md`.
 """
 _FRAME = """\
-## Around each message
+## Header and trailer
 """
 _SESSION = """\
-## Of the session
+## Session messages
 
-Both ends send these. A member's Logon has its password in Password(554); the venue's has none of 464, 553, 554, 925
+Both sides send these. A member's Logon has its password in Password(554); the venue's has none of 464, 553, 554, 925
 and 8013.
 """
-_TAKEN = """\
+_INBOUND = """\
 ## From members
 
-An order needs OrderQty(38), too, a limit order Price(44), and a cancel or a replacement OrigClOrdID(41) or OrderID(37).
+In addition to the required fields, an order needs OrderQty(38), a limit order needs Price(44), and a cancel or replace
+request needs OrigClOrdID(41) or OrderID(37).
 """
-_SENT = """\
+_OUTBOUND = """\
 ## From the venue
 """
 
@@ -60,103 +62,103 @@ _PORTS: Final = {Port.ORDER_ENTRY: "Order entry", Port.DROP_COPY: "Drop copy"}
 _TYPES: Final = {
     "BOOLEAN": "`Y` or `N`",
     "CHAR": "a character",
-    "INT": "a whole number",
-    "LENGTH": "a whole number",
+    "INT": "an integer",
+    "LENGTH": "an integer",
     "LOCALMKTDATE": "a date",
-    "NUMINGROUP": "how many entries follow",
+    "NUMINGROUP": "number of entries",
     "PRICE": "a decimal number",
     "QTY": "a decimal number",
-    "SEQNUM": "a whole number",
+    "SEQNUM": "an integer",
     "STRING": "text",
     "UTCTIMESTAMP": "a time in UTC",
 }
 
 Edition = tuple[Version, Dialect]
 Path = tuple[int, ...]
-"""Tags that lead from a message to a place in it: those of the groups, and its own."""
+"""The location of a field in a message: the count tags of its enclosing groups, then its own tag."""
 
 _EDITIONS: Final = list(product(Version, Dialect))
 _FIELDS: Final = {edition: {field.number: field for field in fields(*edition)} for edition in _EDITIONS}
 
 
 def messages_page() -> str:
-    """The whole page."""
-    taken = {message.msg_type for message in taken_messages(Version.FIX_4_4, Dialect.EXTENDED)}
-    told: dict[str, dict[Edition, Message]] = {}
+    """Return the page as Markdown."""
+    inbound = {message.msg_type for message in inbound_messages(Version.FIX_4_4, Dialect.EXTENDED)}
+    by_type: dict[str, dict[Edition, Message]] = {}
     for edition in _EDITIONS:
         for message in messages(*edition):
-            told.setdefault(message.msg_type, {})[edition] = message
-    sections: dict[str, list[str]] = {_SESSION: [], _TAKEN: [], _SENT: []}
-    for msg_type, editions in told.items():
+            by_type.setdefault(message.msg_type, {})[edition] = message
+    sections: dict[str, list[str]] = {_SESSION: [], _INBOUND: [], _OUTBOUND: []}
+    for msg_type, editions in by_type.items():
         is_admin = next(iter(editions.values())).is_admin
-        section = _SESSION if is_admin else _TAKEN if msg_type in taken else _SENT
-        sections[section].append(_message(editions, is_ours=section is not _TAKEN))
+        section = _SESSION if is_admin else _INBOUND if msg_type in inbound else _OUTBOUND
+        sections[section].append(_message(editions, is_outbound=section is not _INBOUND))
     frame = {edition: (*parts(HEADER, edition[0]), *parts(TRAILER, edition[0])) for edition in _EDITIONS}
     written = (part for section, texts in sections.items() for part in (section, *texts))
-    return "\n".join([_INTRODUCTION, _FRAME, _table(frame, is_ours=True), *written])
+    return "\n".join([_INTRODUCTION, _FRAME, _table(frame, is_outbound=True), *written])
 
 
-def _message(editions: Mapping[Edition, Message], is_ours: bool) -> str:
-    """One message, with where it goes and its fields. `is_ours`: the venue sends it."""
+def _message(editions: Mapping[Edition, Message], is_outbound: bool) -> str:
+    """Render one message with its ports and fields. `is_outbound` is true if the venue sends it."""
     message = next(iter(editions.values()))
     ports = [name for port, name in _PORTS.items() if message.msg_type in APPLICATION_MESSAGES[port]]
-    only = _only(editions, _EDITIONS)
+    only = _describe_editions(editions, _EDITIONS)
     where = [" and ".join(ports).capitalize()] * bool(ports) + [f"only in {only}"] * bool(only)
     heading = f"### {message.name}({message.msg_type})\n\n" + f"{', '.join(where)}.\n\n" * bool(where)
-    return heading + _table({edition: it.parts for edition, it in editions.items()}, is_ours)
+    return heading + _table({edition: it.parts for edition, it in editions.items()}, is_outbound)
 
 
-def _table(editions: Mapping[Edition, tuple[Part, ...]], is_ours: bool) -> str:
-    places = {edition: dict(_places(of)) for edition, of in editions.items()}
-    rows = ["| tag | field | in each | value | only in |", "|---|---|---|---|---|"]
-    for path in _in_order(places.values()):
-        having = [edition for edition, of in places.items() if path in of]
-        field = _FIELDS[having[0]][path[-1]]
+def _table(editions: Mapping[Edition, tuple[Part, ...]], is_outbound: bool) -> str:
+    paths = {edition: dict(_walk_fields(entries)) for edition, entries in editions.items()}
+    rows = ["| tag | field | required | value | only in |", "|---|---|---|---|---|"]
+    for path in _merge_paths(paths.values()):
+        supported = [edition for edition, entries in paths.items() if path in entries]
+        field = _FIELDS[supported[0]][path[-1]]
         name = field.name + "".join(f", in each entry of {group}" for group in path[-2:-1])
-        required = "yes" if places[having[0]][path] else ""
-        value = _values(path[-1], having, is_ours) or _TYPES[field.type]
-        rows.append(f"| {path[-1]} | {name} | {required} | {value} | {_only(having, editions)} |")
+        required = "yes" if paths[supported[0]][path] else ""
+        value = _values(path[-1], supported, is_outbound) or _TYPES[field.type]
+        rows.append(f"| {path[-1]} | {name} | {required} | {value} | {_describe_editions(supported, editions)} |")
     return "\n".join(rows) + "\n"
 
 
-def _places(of: Iterable[Part], above: Path = ()) -> Iterator[tuple[Path, bool]]:
-    """Each place and whether it is required, those of a group behind its count."""
-    for part in of:
+def _walk_fields(entries: Iterable[Part], above: Path = ()) -> Iterator[tuple[Path, bool]]:
+    """Yield the path of each field and whether it is required. A group's fields follow its count."""
+    for part in entries:
         yield (*above, part.tag), part.required
-        yield from _places(part.parts, (*above, part.tag))
+        yield from _walk_fields(part.parts, (*above, part.tag))
 
 
-def _in_order(editions: Iterable[Iterable[Path]]) -> list[Path]:
-    """The places of all editions: what some do not have stands behind the same place as in the others."""
+def _merge_paths(editions: Iterable[Iterable[Path]]) -> list[Path]:
+    """Merge the paths of all editions. A field that only some have keeps its predecessor from those editions."""
     found: list[Path] = []
-    for places in editions:
-        at = 0
-        for path in places:
+    for paths in editions:
+        insert_at = 0
+        for path in paths:
             if path not in found:
-                found.insert(at, path)
-            at = found.index(path) + 1
+                found.insert(insert_at, path)
+            insert_at = found.index(path) + 1
     return found
 
 
-def _values(tag: int, editions: Iterable[Edition], is_ours: bool) -> str:
-    """What a tag may say, if it may not say anything. What only the venue says is left out of a member's message."""
-    having: dict[tuple[str, str], list[Edition]] = {}
+def _values(tag: int, editions: Iterable[Edition], is_outbound: bool) -> str:
+    """Render a tag's enumerated values, if any. Inbound messages omit the values that only the venue sends."""
+    supported: dict[tuple[str, str], list[Edition]] = {}
     editions = list(editions)
     for edition in editions:
         field = _FIELDS[edition][tag]
         for value, name in field.values.items():
-            if is_ours or value not in field.ours:
-                having.setdefault((value, name), []).append(edition)
-    said = []
-    for (value, name), of in having.items():
-        only = _only(of, editions)
-        said.append(f"`{value}` {name.replace('_', ' ').lower()}" + f" ({only})" * bool(only))
-    return ", ".join(said)
+            if is_outbound or value not in field.outbound_only:
+                supported.setdefault((value, name), []).append(edition)
+    descriptions = []
+    for (value, name), entries in supported.items():
+        only = _describe_editions(entries, editions)
+        descriptions.append(f"`{value}` {name.replace('_', ' ').lower()}" + f" ({only})" * bool(only))
+    return ", ".join(descriptions)
 
 
-def _only(having: Iterable[Edition], among: Iterable[Edition]) -> str:
-    """Which versions and which dialect have something, if not all of those that could."""
-    own, others = set(having), set(among)
+def _describe_editions(supported: Iterable[Edition], among: Iterable[Edition]) -> str:
+    """Name the versions and dialect in `supported`, or return "" if they are the same as in `among`."""
+    own, others = set(supported), set(among)
     versions, all_versions = ({version for version, _ in editions} for editions in (own, others))
     only = [_NAMES[version] for version in Version if version in versions] if versions != all_versions else []
     is_extended = {dialect for _, dialect in own} != {dialect for _, dialect in others}

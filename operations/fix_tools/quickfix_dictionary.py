@@ -1,4 +1,4 @@
-"""`ordinal dictionary`: the table of messages as data dictionaries of QuickFIX."""
+"""`ordinal dictionary`: export the message table as QuickFIX data dictionaries."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -27,17 +27,17 @@ _FIXT: Final = ("FIXT11", {"type": "FIXT", "major": "1", "minor": "1", "servicep
 
 
 def quickfix_dictionaries(version: Version, dialect: Dialect, port: Port) -> dict[str, str]:
-    """The XML that QuickFIX, QuickFIX/J and QuickFIX/n read, by the usual name of its file.
+    """Return the XML for QuickFIX, QuickFIX/J and QuickFIX/n, keyed by conventional file name.
 
-    One is a DataDictionary; of FIX 5.0 SP2 there are two, TransportDataDictionary and AppDataDictionary.
+    FIX 4.x has one DataDictionary. FIX 5.0 SP2 has a TransportDataDictionary and an AppDataDictionary.
     """
-    at_port = APPLICATION_MESSAGES[port]
-    told = [message for message in messages(version, dialect) if message.is_admin or message.msg_type in at_port]
+    port_types = APPLICATION_MESSAGES[port]
+    included = [message for message in messages(version, dialect) if message.is_admin or message.msg_type in port_types]
     frame = parts(HEADER, version), parts(TRAILER, version)
     if version is not Version.FIX_5_0_SP2:
-        return dict([_dictionary(*_NAMES[version], version, dialect, frame, told)])
-    session = [message for message in told if message.is_admin]
-    application = [message for message in told if not message.is_admin]
+        return dict([_dictionary(*_NAMES[version], version, dialect, frame, included)])
+    session = [message for message in included if message.is_admin]
+    application = [message for message in included if not message.is_admin]
     return dict(
         [
             _dictionary(*_FIXT, version, dialect, frame, session),
@@ -52,38 +52,38 @@ def _dictionary(
     version: Version,
     dialect: Dialect,
     frame: tuple[Sequence[Part], Sequence[Part]],
-    told: Iterable[Message],
+    included: Iterable[Message],
 ) -> tuple[str, str]:
     header, trailer = frame
     known = {field.number: field for field in fields(version, dialect)}
     names = {number: field.name for number, field in known.items()}
     root = ElementTree.Element("fix", dict(attributes))
     used = _add(ElementTree.SubElement(root, "header"), header, names)
-    listed = ElementTree.SubElement(root, "messages")
-    for message in told:
+    messages_element = ElementTree.SubElement(root, "messages")
+    for message in included:
         category = "admin" if message.is_admin else "app"
         element = ElementTree.SubElement(
-            listed, "message", name=message.name, msgtype=message.msg_type, msgcat=category
+            messages_element, "message", name=message.name, msgtype=message.msg_type, msgcat=category
         )
         used |= _add(element, message.parts, names)
     used |= _add(ElementTree.SubElement(root, "trailer"), trailer, names)
     ElementTree.SubElement(root, "components")
-    described = ElementTree.SubElement(root, "fields")
+    fields_element = ElementTree.SubElement(root, "fields")
     for number in sorted(used):
         field = known[number]
-        element = ElementTree.SubElement(described, "field", number=str(number), name=field.name, type=field.type)
+        element = ElementTree.SubElement(fields_element, "field", number=str(number), name=field.name, type=field.type)
         for value, value_name in field.values.items():
             ElementTree.SubElement(element, "value", enum=value, description=value_name)
     ElementTree.indent(root)
     return f"{name}.xml", ElementTree.tostring(root, encoding="unicode") + "\n"
 
 
-def _add(element: ElementTree.Element, places: Iterable[Part], names: Mapping[int, str]) -> set[int]:
-    """Put the places into an element; the tags that they need."""
+def _add(element: ElementTree.Element, members: Iterable[Part], names: Mapping[int, str]) -> set[int]:
+    """Add fields and groups to an element. Return the tags used."""
     used = set()
-    for place in places:
-        kind = "group" if place.parts else "field"
-        required = "Y" if place.required else "N"
-        child = ElementTree.SubElement(element, kind, name=names[place.tag], required=required)
-        used |= {place.tag, *_add(child, place.parts, names)}
+    for member in members:
+        kind = "group" if member.parts else "field"
+        required = "Y" if member.required else "N"
+        child = ElementTree.SubElement(element, kind, name=names[member.tag], required=required)
+        used |= {member.tag, *_add(child, member.parts, names)}
     return used

@@ -1,4 +1,4 @@
-"""The line one types at a terminal: edited, remembered, and kept whole while reports are printed above it."""
+"""An interactive prompt with line editing and history. Reports print above the line being typed."""
 
 from collections import deque
 from collections.abc import Iterator
@@ -9,14 +9,14 @@ from prompt_toolkit.patch_stdout import patch_stdout
 
 
 class TerminalPrompt:
-    """Reads the lines of a terminal behind `prompt`."""
+    """Reads lines from a terminal, displaying `prompt`."""
 
     def __init__(self, prompt: str) -> None:
         self._session: PromptSession[str] = PromptSession(prompt)
         self._lines: deque[str] = deque()
 
     async def next_line(self) -> str | None:
-        """The next line; None at Ctrl-D and Ctrl-C."""
+        """Return the next line, or None on Ctrl-D or Ctrl-C."""
         while not self._lines:
             try:
                 typed = await self._session.prompt_async()
@@ -28,6 +28,6 @@ class TerminalPrompt:
 
 @contextmanager
 def terminal_prompt(prompt: str) -> Iterator[TerminalPrompt]:
-    """A prompt; what is printed meanwhile appears above it."""
+    """Yield a prompt. While it is active, output appears above it."""
     with patch_stdout(raw=True):
         yield TerminalPrompt(prompt)

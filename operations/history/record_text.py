@@ -1,4 +1,4 @@
-"""Records for people and tools: a payload as the names and values that its kind says."""
+"""Formats records as text or JSON, with the field names of their kind."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -40,7 +40,7 @@ _MODULES = (
 
 
 def _class_of(kind: Kind) -> Any:
-    """The class of a kind has its name: OrderAccepted of ORDER_ACCEPTED."""
+    """Find a kind's record class by name: OrderAccepted for ORDER_ACCEPTED."""
     name = kind.name.title().replace("_", "")
     return next(getattr(module, name) for module in _MODULES if hasattr(module, name))
 
@@ -62,32 +62,33 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
     "ord_status": _names_of(order_entry.OrdStatus),
     "scope": _names_of(order_entry.MassScope),
 }
-"""By field: what its numbers are called."""
+"""Enum member names, by field name and value."""
 HIDDEN = "***"
-"""In place of a password's hash: whoever has it can try passwords at leisure."""
+"""Shown instead of a password hash, which would allow offline guessing."""
 _NANOSECONDS = 1_000_000_000
 
 
 def describe_payload(payload: bytes) -> tuple[str, dict[str, Any]]:
-    """(name of the kind, fields by name, bytes in hex). What no version of ours wrote is `unreadable`, in hex too.
+    """Return the kind's name and the fields by name, with bytes in hex.
 
-    The `request` of a PossDupRequest is shown the same way, with its `kind` in front.
+    An unknown or malformed payload has the kind `unreadable` and is shown in hex. The `request` of a PossDupRequest is
+    decoded too, and starts with its `kind`.
     """
     try:
         kind, named = _describe(decode_fields(payload))
     except (MalformedPayloadError, ValueError, TypeError, IndexError):
         return "unreadable", {"bytes": payload.hex()}
-    if kind == "sent_again":
-        named["request"] = _request(named["request"])
+    if kind == "poss_dup_request":
+        named["request"] = _describe_request(named["request"])
     return kind, named
 
 
 def _describe(fields: tuple[Any, ...]) -> tuple[str, dict[str, Any]]:
-    """ValueError, TypeError or IndexError for the fields of no record."""
+    """Name a record's kind and fields. Raise ValueError, TypeError or IndexError if they are not a valid record."""
     kind = Kind(fields[0])
     if kind is Kind.TICK:
         return "tick", {}
-    named = _with_route(_CLASSES[kind], fields)
+    named = _name_fields(_CLASSES[kind], fields)
     del named["kind"]
     if "password_hash" in named:
         named["password_hash"] = HIDDEN
@@ -95,32 +96,32 @@ def _describe(fields: tuple[Any, ...]) -> tuple[str, dict[str, Any]]:
         named["options"] = reference_data.SessionOptions(*named["options"])._asdict()
     for half in ("maker", "taker"):
         if half in named:
-            named[half] = _trade_half(named[half])
-    return kind.name.lower(), {name: _in_hex(value) for name, value in named.items()}
+            named[half] = _describe_trade_half(named[half])
+    return kind.name.lower(), {name: _hex_encode(value) for name, value in named.items()}
 
 
-def _with_route(record: Any, fields: tuple[Any, ...]) -> dict[str, Any]:
-    """The fields by the names of a record's class, and behind them its `route` as FIX text, if it has one."""
+def _name_fields(record: Any, fields: tuple[Any, ...]) -> dict[str, Any]:
+    """Name the fields after the record class. Append any reply routing fields as FIX text, under `route`."""
     fields, route = (fields, b"") if len(fields) <= len(record._fields) else split_route(fields)
     named: dict[str, Any] = record(*fields)._asdict()
     return named | {"route": route.decode("latin-1").replace("\x01", "|")} if route else named
 
 
-def _in_hex(value: Any) -> Any:
-    """A value without bytes, however deep they lie: JSON has none."""
+def _hex_encode(value: Any) -> Any:
+    """Convert bytes to hex recursively, because JSON has no bytes type."""
     if type(value) is bytes:
         return value.hex()
-    return tuple(map(_in_hex, value)) if type(value) is tuple else value
+    return tuple(map(_hex_encode, value)) if type(value) is tuple else value
 
 
-def _trade_half(fields: Any) -> Any:
+def _describe_trade_half(fields: Any) -> Any:
     try:
-        return _with_route(trade_tape.TradeHalf, fields)
+        return _name_fields(trade_tape.TradeHalf, fields)
     except TypeError:
         return fields
 
 
-def _request(fields: Any) -> Any:
+def _describe_request(fields: Any) -> Any:
     try:
         kind, named = _describe(fields)
     except (ValueError, TypeError, IndexError):
@@ -129,7 +130,7 @@ def _request(fields: Any) -> Any:
 
 
 def record_to_json(record: Record) -> dict[str, Any]:
-    """What `--json` prints: positions, times in integer nanoseconds UTC, and the payload by name."""
+    """Return the `--json` form: positions, times in integer nanoseconds UTC, and the payload fields by name."""
     kind, payload = describe_payload(record.payload)
     return {
         "position": record.position,
@@ -143,26 +144,26 @@ def record_to_json(record: Record) -> dict[str, Any]:
 
 
 def record_to_line(record: Record) -> str:
-    """One line for a human: position, time, stream and its position, kind, values."""
+    """Format a record as one line: position, time, stream, stream position, kind and fields."""
     kind, payload = describe_payload(record.payload)
     values = " ".join(f"{name}={value_text(name, value)}" for name, value in payload.items())
-    place = f"{record.stream}[{record.stream_position}]"
-    return f"{record.position:>10}  {time_text(record.sequencing_time)}  {place:<28} {kind:<16} {values}".rstrip()
+    location = f"{record.stream}[{record.stream_position}]"
+    return f"{record.position:>10}  {time_text(record.sequencing_time)}  {location:<28} {kind:<16} {values}".rstrip()
 
 
 def payload_text(payload: bytes) -> str:
-    """A payload alone, in one line."""
+    """Format a payload as one line."""
     kind, fields = describe_payload(payload)
     return " ".join([kind, *(f"{name}={value_text(name, value)}" for name, value in fields.items())])
 
 
 def printable(text: str) -> str:
-    """Text that others wrote, for a terminal: what it would obey or hide is shown as Python escapes it, `\\x1b`."""
+    """Make untrusted text safe for a terminal by escaping non-printable characters, such as `\\x1b`."""
     return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
 def value_text(name: str, value: Any) -> str:
-    """A value of a payload for a human: enumerations by name, text as `printable` shows it."""
+    """Format a field value, with enums by name and text escaped by `printable`."""
     if value is None:
         return "-"
     if isinstance(value, dict):
@@ -173,16 +174,16 @@ def value_text(name: str, value: Any) -> str:
 
 
 def price_text(ticks: int, units: Units) -> str:
-    """A price as the instrument's ticks write it: `10.50`."""
+    """Format a price in ticks with the decimals of the tick size: `10.50`."""
     return decimal_text(ticks * units[0], units[1]).decode()
 
 
 def quantity_text(lots: int, units: Units) -> str:
-    """A quantity as the instrument's lots write it."""
+    """Format a quantity in lots with the decimals of the lot size."""
     return decimal_text(lots * units[2], units[3]).decode()
 
 
 def time_text(nanoseconds: int) -> str:
-    """An instant as ISO 8601 UTC with microseconds."""
+    """Format a timestamp as ISO 8601 UTC with microseconds."""
     seconds, rest = divmod(nanoseconds, _NANOSECONDS)
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest // 1000:06d}Z"

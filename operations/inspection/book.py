@@ -1,6 +1,6 @@
-"""`ordinal book`: an instrument's order book, now or as it stood at any position of its partition.
+"""`ordinal book`: an instrument's order book, now or as of any position of its partition.
 
-A matcher reads the partition from the nearest checkpoint on, as one that starts does; what it emits is dropped.
+A matcher replays the partition from the nearest checkpoint, as it does at start-up. Its output is discarded.
 """
 
 import gc
@@ -30,11 +30,11 @@ from operations.history.record_text import price_text, quantity_text
 from operations.history.venue_log import VenueLog, listings, read_log
 
 _REPORT_EVERY = 4_096
-"""Blocks."""
+"""Blocks between progress updates."""
 
 
 class PriceLevel(NamedTuple):
-    """What rests at one price: decimal texts, and how many orders."""
+    """One price level: price and total quantity as decimal text, and the number of orders."""
 
     price: str
     quantity: str
@@ -52,7 +52,7 @@ class BookView:
     halted: bool
 
     def to_json(self) -> dict[str, Any]:
-        """What `--json` prints."""
+        """Return the `--json` output."""
         sides = {"bids": self.bids, "asks": self.asks}
         levels = {name: [level._asdict() for level in side] for name, side in sides.items()}
         return {"symbol": self.symbol, "position": self.position, "halted": self.halted} | levels
@@ -61,10 +61,10 @@ class BookView:
 def view_book(
     venue: Venue, data_dir: Path, settled: Mapping[str, End], symbol: str, as_of: int | None, progress: Progress
 ) -> BookView:
-    """The book of `symbol` as of an end of its partition; None: as of its settled end, for which see `settled_ends`.
+    """Return the book of `symbol` at the partition end `as_of`, by default the settled end (see `settled_ends`).
 
-    Before its instrument was listed a book is empty. Raises UsageError for an unknown symbol and for an end that
-    the partition has not reached, and as `read_log` does.
+    The book is empty before the instrument was listed. Raises UsageError for an unknown symbol or an end that the
+    partition has not reached, and the errors of `read_log`.
     """
     log = read_log(data_dir)
     listed = listings(venue, log)
@@ -83,36 +83,38 @@ def view_book(
 
 
 def replay_matcher(log: VenueLog, partition: str, end: End, progress: Progress) -> Matcher:
-    """The matcher of a partition after all records below `end`."""
+    """Return a matcher that has applied all records of the partition below `end`."""
     matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
     outputs = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).outputs
     table = log.partitions[partition]
-    read = {number: stream.name for number, stream in table.streams.items() if matcher.reads(stream.name)}
-    with _no_cycles_collected():
+    input_streams = {number: stream.name for number, stream in table.streams.items() if matcher.reads(stream.name)}
+    with _gc_disabled():
         for count, (header, block) in enumerate(log.reader_of(partition).blocks(table.number, Position(cut.end))):
             if header.first >= end:
                 break
             if count % _REPORT_EVERY == 0:
                 progress(partition, header.first, end)
             for run in parse_runs(block, HEADER_SIZE):
-                name, first = read.get(run.stream), header.first + run.offset
+                name, first = input_streams.get(run.stream), header.first + run.offset
                 if name is None or first >= end:
                     continue
-                ahead, passed = run.first - first, max(0, cut.end - first)
+                stream_offset, skipped = run.first - first, max(0, cut.end - first)
                 position = first
                 try:
-                    for position, payload in enumerate(run.payloads()[passed : end - first], first + passed):
-                        outputs(position, name, position + ahead, run.event_time, header.sequencing_time, payload)
+                    for position, payload in enumerate(run.payloads()[skipped : end - first], first + skipped):
+                        outputs(
+                            position, name, position + stream_offset, run.event_time, header.sequencing_time, payload
+                        )
                 except Exception as error:
-                    why = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
-                    raise CheckFailedError(f"{why}; --as-of {position} shows the book before it") from error
+                    reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
+                    raise CheckFailedError(f"{reason}; --as-of {position} shows the book before it") from error
     progress(partition, end, end)
     return matcher
 
 
 @contextmanager
-def _no_cycles_collected() -> Iterator[None]:
-    """A book makes no cycles, and looking for them takes longer the more orders rest."""
+def _gc_disabled() -> Iterator[None]:
+    """Disable the cycle collector: a book leaves no cyclic garbage, and collections slow down as it grows."""
     gc.disable()
     try:
         yield
@@ -131,7 +133,7 @@ def _price(order: Order) -> int:
 
 
 def print_book(view: BookView, console: Console) -> None:
-    """The book for a human: bids on the left, asks on the right."""
+    """Print the book with bids on the left and asks on the right."""
     state = ", halted" if view.halted else ""
     table = Table(
         title=f"{view.symbol} at position {view.position}{state}", title_justify="left", box=None, pad_edge=False

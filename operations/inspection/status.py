@@ -1,4 +1,4 @@
-"""`ordinal status`: what the venue's processes say of themselves, gathered once."""
+"""`ordinal status`: poll each process once and combine the results."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,54 +15,54 @@ from operations.errors import UnreachableError
 from operations.history.record_text import printable, time_text
 from operations.history.venue_log import VenueLog, read_log
 from operations.monitoring.health import NODE
-from operations.monitoring.rejected_logons import grouped
-from operations.monitoring.status_poller import Polled, StatusPoller
+from operations.monitoring.rejected_logons import group_rejected_logons
+from operations.monitoring.status_poller import PollResult, StatusPoller
 
-Status = dict[str, Any]
+VenueStatus = dict[str, Any]
 
 
-async def venue_status(venue: Venue, data_dir: Path) -> Status:
-    """The status document. Of a stopped venue it has what the log says. UnreachableError when there is neither."""
+async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
+    """Return the status document, from the log if the venue is stopped. Raises UnreachableError if it has no log."""
     poller = StatusPoller(run_dir(data_dir), (*venue.processes, NODE))
     await poller.poll_once()
-    answered = {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
-    partitions = [_partition(entry) for status in answered.values() for entry in status.get("partitions", [])]
-    copies = [entry for status in answered.values() for entry in status.get("decoders", [])]
+    statuses = {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
+    partitions = [_partition(entry) for status in statuses.values() for entry in status.get("partitions", [])]
+    replicas = [entry for status in statuses.values() for entry in status.get("decoders", [])]
     return {
         "processes": _processes(venue, poller.latest),
-        "partitions": partitions or _partitions_of_log(_log(data_dir, bool(answered))),
-        "decoders": [_decoder(entry) for entry in copies if entry["kind"] != "clock"],
+        "partitions": partitions or _partitions_of_log(_log(data_dir, bool(statuses))),
+        "decoders": [_decoder(entry) for entry in replicas if entry["kind"] != "clock"],
         "installed_versions": {kind: decoder("").version for kind, decoder in venue.decoders.items()},
-        "clocks": [_clock(entry) for entry in copies if entry["kind"] == "clock"],
+        "clocks": [_clock(entry) for entry in replicas if entry["kind"] == "clock"],
         "sessions": [
-            _session(name, entry) for name, status in answered.items() for entry in status.get("sessions", [])
+            _session(name, entry) for name, status in statuses.items() for entry in status.get("sessions", [])
         ],
-        "halted": _halted(answered),
+        "halted": _halted(statuses),
         "history": [
-            {"sequencer": name} | status["retention"] for name, status in answered.items() if "retention" in status
+            {"sequencer": name} | status["retention"] for name, status in statuses.items() if "retention" in status
         ],
-        "rejected_logons": [entry for status in answered.values() for entry in status.get("rejected_logons", [])],
-        "health": _health(answered),
+        "rejected_logons": [entry for status in statuses.values() for entry in status.get("rejected_logons", [])],
+        "health": _health(statuses),
     }
 
 
-def _log(data_dir: Path, something_runs: bool) -> VenueLog | None:
+def _log(data_dir: Path, any_running: bool) -> VenueLog | None:
     try:
         return read_log(data_dir)
     except UnreachableError:
-        if something_runs:
+        if any_running:
             return None
         raise
 
 
-def _processes(venue: Venue, latest: Mapping[str, Polled]) -> list[ProcessStatus]:
+def _processes(venue: Venue, latest: Mapping[str, PollResult]) -> list[ProcessStatus]:
     node = latest[NODE].status
     if node is not None:
         return list(node["processes"])
     return [_unsupervised(name, latest[name]) for name in venue.processes]
 
 
-def _unsupervised(name: str, polled: Polled) -> ProcessStatus:
+def _unsupervised(name: str, polled: PollResult) -> ProcessStatus:
     if polled.status is None:
         return {"name": name, "pid": None, "state": "stopped"}
     return {"name": name, "pid": polled.status["pid"], "state": "running" if polled.status.get("ready") else "starting"}
@@ -86,7 +86,7 @@ def _decoder(entry: ProcessStatus) -> ProcessStatus:
 
 
 def _clock(entry: ProcessStatus) -> ProcessStatus:
-    """A clock reads no partition: its end is that of its own stream, and no lag can be made of it."""
+    """Summarize a clock. It reads no partition, so its position is a tick count and it has no lag."""
     return {"tag": entry["tag"], "partition": entry["partition"], "ticks": entry["position"]}
 
 
@@ -96,26 +96,26 @@ def _session(gateway: str, entry: ProcessStatus) -> ProcessStatus:
     }
 
 
-def _halted(answered: Mapping[str, ProcessStatus]) -> list[ProcessStatus]:
-    """Halted instruments, each once: both copies of a matcher say so."""
+def _halted(statuses: Mapping[str, ProcessStatus]) -> list[ProcessStatus]:
+    """Return the halted instruments without duplicates: both matcher replicas report them."""
     halted = [
-        (entry["partition"], entry["symbol"]) for status in answered.values() for entry in status.get("halted", [])
+        (entry["partition"], entry["symbol"]) for status in statuses.values() for entry in status.get("halted", [])
     ]
     return [{"symbol": symbol, "partition": partition} for partition, symbol in sorted(set(halted))]
 
 
-def _health(answered: Mapping[str, ProcessStatus]) -> ProcessStatus:
-    """The monitor's verdict: it alone watches positions move, which one look cannot tell."""
-    for status in answered.values():
+def _health(statuses: Mapping[str, ProcessStatus]) -> ProcessStatus:
+    """Return the monitor's health result. A single poll cannot show whether positions are advancing."""
+    for status in statuses.values():
         if "health" in status:
             health: ProcessStatus = status["health"]
             return health
-    why = "the monitor does not run" if answered else "the venue does not run"
-    return {"status": "failed", "checks": [], "reason": why}
+    explanation = "the monitor is not running" if statuses else "the venue is not running"
+    return {"status": "failed", "checks": [], "reason": explanation}
 
 
-def print_status(status: Status, console: Console) -> None:
-    """The status for a human."""
+def print_status(status: VenueStatus, console: Console) -> None:
+    """Print the status as tables."""
     health = status["health"]
     reason = f", {health['reason']}" if "reason" in health else ""
     console.print(f"health: {health['status']}{reason}", highlight=False)
@@ -124,17 +124,19 @@ def print_status(status: Status, console: Console) -> None:
             console.print(f"  {check['name']}: {printable(check['reason'])}", highlight=False, markup=False)
     levels = status["partitions"][0]["levels"] if status["partitions"] else ()
     partitions = [entry | entry["levels"] for entry in status["partitions"]]
-    decoders = [entry | {"behind": max(0, entry["input_end"] - entry["position"])} for entry in status["decoders"]]
+    decoders = [entry | {"lag": max(0, entry["input_end"] - entry["position"])} for entry in status["decoders"]]
     versions = [{"decoder": kind, "version": version} for kind, version in status["installed_versions"].items()]
-    rejected = [entry | {"last": time_text(entry["time"])} for entry in grouped(status["rejected_logons"])]
+    rejected = [
+        entry | {"last": time_text(entry["time"])} for entry in group_rejected_logons(status["rejected_logons"])
+    ]
     for title, rows, columns in (
         ("processes", status["processes"], ("name", "pid", "state", "deaths", "last_death")),
         ("partitions", partitions, ("name", "epoch", *levels)),
-        ("decoders", decoders, ("name", "partition", "tag", "position", "behind", "version")),
+        ("decoders", decoders, ("name", "partition", "tag", "position", "lag", "version")),
         ("installed versions", versions, ("decoder", "version")),
         ("clocks", status["clocks"], ("partition", "tag", "ticks")),
         ("sessions", status["sessions"], ("name", "gateway", "connected", "next_in", "next_out", "in_flight")),
-        ("old history", status["history"], ("sequencer", "history", "segments")),
+        ("retention", status["history"], ("sequencer", "history", "segments")),
         ("halted instruments", status["halted"], ("symbol", "partition")),
         ("rejected logons", rejected, ("last", "times", "session", "reason")),
     ):
@@ -148,6 +150,6 @@ def _table(columns: tuple[str, ...], rows: list[ProcessStatus]) -> Table:
     for column in columns:
         table.add_column(column.replace("_", " "))
     for row in rows:
-        # Text, because a member's words are no markup.
+        # Wrap in Text so that client-supplied strings are not interpreted as markup.
         table.add_row(*(Text("-" if row.get(column) is None else printable(str(row[column]))) for column in columns))
     return table

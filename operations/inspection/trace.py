@@ -1,8 +1,8 @@
-"""`ordinal trace`: everything that one order caused, in the order of the log.
+"""`ordinal trace`: every record that one order caused, in log order.
 
-An order's OrderID is the place of its own record, and whatever follows from it lies behind that place in the log, in
-whatever partition. So one reading forward finds it all. Most blocks are passed over unparsed: a record that tells of
-the order holds its position, one of its ClOrdIDs, or the position of a request that named it, each spelled one way.
+An OrderID is the position of the order's record, and all its effects come later in the log, in any partition, so one
+forward scan finds them. Most blocks are skipped without parsing: a relevant record contains the order's position, one
+of its ClOrdIDs, or the position of a request that refers to it, and each of these has exactly one encoding.
 """
 
 from collections.abc import Iterator, Mapping
@@ -24,7 +24,7 @@ from exchange.streams.local.storage.log_reader import records_of
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
-from operations.history.published_output import first_of_cause
+from operations.history.published_output import find_by_cause
 from operations.history.record_text import (
     describe_payload,
     price_text,
@@ -40,24 +40,35 @@ _EXECUTIONS = (
     "order_accepted", "order_rejected", "trade", "fill", "order_canceled", "order_replaced", "order_expired",
     "order_restated",
 )  # fmt: skip
-"""What is reported with an ExecID(17) of its own."""
-_HEADINGS = ("partition", "position", "stream", "time", "kind", "ExecID", "session", "epoch", "MsgSeqNum", "says")
-_DROPPED_FIRST = ("epoch", "MsgSeqNum", "stream", "session", "time", "ExecID")
-_ROOM_TO_SAY = 40
+"""Record kinds that are reported with their own ExecID(17)."""
+_HEADINGS = (
+    "partition",
+    "position",
+    "stream",
+    "time",
+    "kind",
+    "ExecID",
+    "session",
+    "seq_index",
+    "MsgSeqNum",
+    "details",
+)
+_DROPPED_FIRST = ("seq_index", "MsgSeqNum", "stream", "session", "time", "ExecID")
+_MIN_DETAILS_WIDTH = 40
 _GAP = 2
 _WIDTH = 1_000
-"""In a pipe a record is one line, however long."""
+"""Console width for piped output, so that each record stays on one line."""
 _REPORT_EVERY = 10_000
 
-_TOLD_OF_REQUESTS = (
-    "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price", "reject_reason", "detail",
-    "who", "why",
+_REQUEST_FIELDS = (
+    "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price", "reject_reason",
+    "detail", "who", "why",
 )  # fmt: skip
-_TOLD_OF_ANSWERS = (
+_RESPONSE_FIELDS = (
     "last_quantity", "last_price", "liquidity", "cumulative", "leaves", "keeps_priority", "ord_status", "reason",
     "reject_reason", "detail",
 )  # fmt: skip
-"""What a human is shown of a record, in this order; `--json` has the rest."""
+"""Fields shown in the table, in this order. `--json` prints all fields."""
 _QUANTITIES = ("quantity", "last_quantity", "cumulative", "leaves")
 _PRICES = ("price", "last_price")
 
@@ -66,12 +77,12 @@ class Request(NamedTuple):
     """The FIX message that a record comes from or answers."""
 
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
 
 
-class Traced(NamedTuple):
-    """One record about the order. `fields` are its payload's by name; of a trade those of the order's own half."""
+class TraceEntry(NamedTuple):
+    """One record about the order. `fields` are its payload fields by name; for a trade, those of the order's side."""
 
     partition: str
     record: Record
@@ -81,26 +92,26 @@ class Traced(NamedTuple):
     fields: Mapping[str, Any]
 
     def to_json(self) -> dict[str, Any]:
-        """What `--json` prints: as `tail` does, with the partition, the ExecID(17) and the request."""
+        """Return the `--json` output: that of `tail`, plus the partition, the ExecID(17) and the request."""
         request = None if self.request is None else self.request._asdict()
         return {"partition": self.partition, "exec_id": self.exec_id, "request": request} | record_to_json(self.record)
 
 
 def trace_order(
     venue: Venue, data_dir: Path, settled: Mapping[str, End], order_id: str, progress: Progress
-) -> tuple[list[Traced], Units | None]:
-    """The settled records about an order, and the units of its instrument (None when the venue has no such).
+) -> tuple[list[TraceEntry], Units | None]:
+    """Return the settled records about an order, and its instrument's units (None if the symbol is unknown).
 
-    For `settled` see `settled_ends`. Raises UsageError for what is no OrderID(37) of this venue, CheckFailedError
-    when no order has it, and as `read_log` does.
+    For `settled`, see `settled_ends`. Raises UsageError for a malformed OrderID(37), CheckFailedError if no order has
+    it, and the errors of `read_log`.
     """
     partition, position = parse_order_id(venue, order_id)
     log = read_log(data_dir)
     ends = {name: settled.get(name, table.end) for name, table in log.partitions.items()}
-    traced: list[Traced] = []
+    traced: list[TraceEntry] = []
     if position < ends.get(partition, 0):
         order = next(log.records(partition, position, End(position + 1)))
-        if _asked(*_describe(order.payload)) in _ORDERS:
+        if _request_kind(*_describe(order.payload)) in _ORDERS:
             traced = _Search(log, partition, order).run(ends, progress)
     if not traced:
         raise CheckFailedError(f"{order_id}: no order has this OrderID")
@@ -109,19 +120,19 @@ def trace_order(
 
 
 def _describe(payload: bytes) -> tuple[str, dict[str, Any]]:
-    """As `describe_payload`, but what was sent again has the fields of its request as its own, `kind` among them."""
+    """Decode like `describe_payload`, but flatten the request inside a PossDupRequest, including its `kind`."""
     kind, fields = describe_payload(payload)
     request = fields.get("request")
     return kind, fields | request if isinstance(request, dict) else fields
 
 
-def _asked(kind: str, fields: Mapping[str, Any]) -> str:
-    """The kind of a request, whether it was sent again or not."""
+def _request_kind(kind: str, fields: Mapping[str, Any]) -> str:
+    """Return the kind of a request, looking through a PossDupRequest wrapper."""
     return str(fields.get("kind", kind))
 
 
 class _Search:
-    """Reads the log from the order on, learning which bytes tell of it."""
+    """Scans the log forward from the order, collecting the byte patterns that identify related records."""
 
     def __init__(self, log: VenueLog, partition: str, order: Record) -> None:
         self._venue_log = log
@@ -134,108 +145,110 @@ class _Search:
         self._cl_ord_ids: set[str] = set()
         self._causes: set[int] = set()
         self._needles: dict[bytes, None] = {}
-        self._found: dict[tuple[str, int], Traced] = {}
+        self._found: dict[tuple[str, int], TraceEntry] = {}
 
-    def run(self, ends: Mapping[str, End], progress: Progress) -> list[Traced]:
+    def run(self, ends: Mapping[str, End], progress: Progress) -> list[TraceEntry]:
         names = {
             table.number: {stream.number: stream.name for stream in table.streams.values()}
             for table in self._log.partitions.values()
         }
         partitions = {table.number: table.name for table in self._log.partitions.values()}
-        self._take_request(self._order, *_describe(self._order.payload))
+        self._on_request(self._order, *_describe(self._order.payload))
         number = self._log.partitions[self._partition].number
         reported = 0
         for header, block in self._log.blocks_of_all(number, self._order.position):
             if header.partition == number and header.first >= reported:
                 progress(self._partition, header.first, ends[self._partition])
                 reported = header.first + _REPORT_EVERY
-            if not self._is_told_of_in(block):
+            if not self._has_needle(block):
                 continue
             partition = partitions[header.partition]
             for record in records_of(header, block, names[header.partition]):
-                if record.position < ends[partition] and self._is_told_of_in(record.payload):
-                    self._take(partition, record)
-        told_elsewhere = [name for name in self._venue_log.partitions if name not in self._log.partitions]
-        if not told_elsewhere:
+                if record.position < ends[partition] and self._has_needle(record.payload):
+                    self._on_record(partition, record)
+        in_other_logs = [name for name in self._venue_log.partitions if name not in self._log.partitions]
+        if not in_other_logs:
             return list(self._found.values())
-        for partition in told_elsewhere:
-            for record in self._told_since(partition):
-                if record.position < ends[partition] and self._is_told_of_in(record.payload):
-                    self._take(partition, record)
+        for partition in in_other_logs:
+            for record in self._reports_since_order(partition):
+                if record.position < ends[partition] and self._has_needle(record.payload):
+                    self._on_record(partition, record)
         return sorted(self._found.values(), key=lambda traced: traced.record.sequencing_time)
 
-    def _told_since(self, partition: str) -> Iterator[Record]:
-        """What the order's participant was told since, in a partition of another log, where no place is behind it."""
-        first = first_of_cause(self._venue_log, partition, self._user_stream, self._order.position)
+    def _reports_since_order(self, partition: str) -> Iterator[Record]:
+        """Yield the participant's reports since the order from another log, which the forward scan does not cover."""
+        first = find_by_cause(self._venue_log, partition, self._user_stream, self._order.position)
         yield from self._venue_log.stream_records(partition, self._user_stream, StreamPosition(first))
 
-    def _learn(self, what: int | str) -> None:
-        self._needles[encode((what,))[1:]] = None
+    def _add_needle(self, identifier: int | str) -> None:
+        self._needles[encode((identifier,))[1:]] = None
 
-    def _is_told_of_in(self, data: bytes) -> bool:
+    def _has_needle(self, data: bytes) -> bool:
         return any(needle in data for needle in self._needles)
 
-    def _take(self, partition: str, record: Record) -> None:
-        # Every symbol partition has a tape, and positions mean other orders there.
+    def _on_record(self, partition: str, record: Record) -> None:
+        # Every symbol partition has a tape, and the same position is a different order in each.
         is_home = partition == self._partition
         if record.stream == self._user_stream or (is_home and record.stream == trade_tape.STREAM):
-            self._take_answer(partition, record, *_describe(record.payload))
+            self._on_response(partition, record, *_describe(record.payload))
         elif is_home and record.position > self._order.position:
             kind, fields = _describe(record.payload)
-            if record.stream.startswith(self._requests) and self._is_named_by(kind, fields):
-                self._take_request(record, kind, fields)
+            if record.stream.startswith(self._requests) and self._refers_to_order(kind, fields):
+                self._on_request(record, kind, fields)
 
-    def _is_named_by(self, kind: str, fields: Mapping[str, Any]) -> bool:
-        """Whether a request names the order: by OrderID(37) if it has one, else by a ClOrdID."""
+    def _refers_to_order(self, kind: str, fields: Mapping[str, Any]) -> bool:
+        """Whether a request refers to the order: by OrderID(37) if it has one, otherwise by ClOrdID."""
         if fields.get("order_position") is not None:
             return bool(fields["order_position"] == self._order.position)
-        asks_for_state = kind == "status_request" or fields.get("may_be_known")
-        named = fields.get("cl_ord_id" if asks_for_state else "orig_cl_ord_id")
-        return named in self._cl_ord_ids
+        requests_status = kind == "status_request" or fields.get("poss_resend")
+        referenced = fields.get("cl_ord_id" if requests_status else "orig_cl_ord_id")
+        return referenced in self._cl_ord_ids
 
-    def _take_request(self, record: Record, kind: str, fields: Mapping[str, Any]) -> None:
+    def _on_request(self, record: Record, kind: str, fields: Mapping[str, Any]) -> None:
         self._causes.add(record.position)
-        self._learn(record.position)
-        if _asked(kind, fields) in (*_ORDERS, "replace_order", "cancel_order"):
+        self._add_needle(record.position)
+        if _request_kind(kind, fields) in (*_ORDERS, "replace_order", "cancel_order"):
             self._cl_ord_ids.add(fields["cl_ord_id"])
-            self._learn(fields["cl_ord_id"])
+            self._add_needle(fields["cl_ord_id"])
         _, _, session = record.stream.rpartition("/")
-        request = Request(session, fields["session_epoch"], fields["msg_seq_num"]) if "msg_seq_num" in fields else None
-        self._found[self._partition, record.position] = Traced(self._partition, record, kind, None, request, fields)
+        request = Request(session, fields["sequence_index"], fields["msg_seq_num"]) if "msg_seq_num" in fields else None
+        self._found[self._partition, record.position] = TraceEntry(self._partition, record, kind, None, request, fields)
 
-    def _take_answer(self, partition: str, record: Record, kind: str, fields: dict[str, Any]) -> None:
+    def _on_response(self, partition: str, record: Record, kind: str, fields: dict[str, Any]) -> None:
         ordinal = fields.get("ordinal", 0)
         if kind == "trade":
-            half = next((name for name in ("maker", "taker") if self._is_half(fields[name])), None)
-            if half is None:
+            trade_side = next((name for name in ("maker", "taker") if self._is_own_side(fields[name])), None)
+            if trade_side is None:
                 return
-            ordinal += half == "taker"
-            liquidity = Liquidity.REMOVED if half == "taker" else Liquidity.ADDED
+            ordinal += trade_side == "taker"
+            liquidity = Liquidity.REMOVED if trade_side == "taker" else Liquidity.ADDED
             trade = {"last_quantity": fields["quantity"], "last_price": fields["price"], "liquidity": liquidity}
-            fields = fields | fields[half] | trade
-        cause, named = fields.get("cause", -1), fields.get("order_position")
-        if named is None and cause not in self._causes:
+            fields = fields | fields[trade_side] | trade
+        cause, referenced = fields.get("cause", -1), fields.get("order_position")
+        if referenced is None and cause not in self._causes:
             return
-        if named is not None and named != self._order.position:
-            if kind != "fill":  # the venue had forgotten the order, and its ClOrdID meant another one by then
+        if referenced is not None and referenced != self._order.position:
+            if kind != "fill":  # the matcher had evicted the order, and another order reused its ClOrdID
                 self._found.pop((self._partition, cause), None)
             return
         exec_id = f"{self._partition}-{cause}-{ordinal}" if kind in _EXECUTIONS else None
-        self._found[partition, record.position] = Traced(partition, record, kind, exec_id, _answered(fields), fields)
+        self._found[partition, record.position] = TraceEntry(
+            partition, record, kind, exec_id, _originating_request(fields), fields
+        )
 
-    def _is_half(self, half: Any) -> bool:
-        return isinstance(half, dict) and half["order_position"] == self._order.position
+    def _is_own_side(self, trade_side: Any) -> bool:
+        return isinstance(trade_side, dict) and trade_side["order_position"] == self._order.position
 
 
-def _answered(fields: Mapping[str, Any]) -> Request | None:
-    """The request that a record of the tape answers, if it answers one."""
+def _originating_request(fields: Mapping[str, Any]) -> Request | None:
+    """Return the request that a tape record responds to, if any."""
     if fields.get("msg_seq_num") is None:
         return None
-    return Request(fields.get("requester") or fields["session"], fields["session_epoch"], fields["msg_seq_num"])
+    return Request(fields.get("requester") or fields["session"], fields["sequence_index"], fields["msg_seq_num"])
 
 
-def print_trace(traced: list[Traced], units: Units | None, console: Console) -> None:
-    """The records for a human: in a pipe one each line, on a terminal with the columns that fit."""
+def print_trace(traced: list[TraceEntry], units: Units | None, console: Console) -> None:
+    """Print the records as a table: one line each in a pipe, and only the columns that fit on a terminal."""
     columns = list(zip(_HEADINGS, *_rows(traced, units), strict=True))
     if console.is_terminal:
         columns = _columns_that_fit(columns, console.width)
@@ -250,24 +263,24 @@ def print_trace(traced: list[Traced], units: Units | None, console: Console) -> 
 
 
 def _columns_that_fit(columns: list[tuple[str, ...]], width: int) -> list[tuple[str, ...]]:
-    """Without the ones that are missed least, as far as `says` needs their room."""
+    """Drop the least important columns until the details column has enough room."""
     for heading in _DROPPED_FIRST:
-        if sum(max(map(len, column)) + _GAP for column in columns[:-1]) + _ROOM_TO_SAY <= width:
+        if sum(max(map(len, column)) + _GAP for column in columns[:-1]) + _MIN_DETAILS_WIDTH <= width:
             break
         columns = [column for column in columns if column[0] != heading]
     return columns
 
 
-def _rows(traced: list[Traced], units: Units | None) -> Iterator[tuple[str, ...]]:
+def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, ...]]:
     for partition, record, kind, exec_id, request, fields in traced:
-        place = f"{record.stream}[{record.stream_position}]"
-        told = _TOLD_OF_ANSWERS if "cause" in fields else _TOLD_OF_REQUESTS
-        says = " ".join(
-            f"{name}={_text(name, fields[name], units)}" for name in told if fields.get(name) not in (None, "")
+        location = f"{record.stream}[{record.stream_position}]"
+        shown = _RESPONSE_FIELDS if "cause" in fields else _REQUEST_FIELDS
+        details = " ".join(
+            f"{name}={_text(name, fields[name], units)}" for name in shown if fields.get(name) not in (None, "")
         )
         yield (
-            partition, str(record.position), place, time_text(record.sequencing_time), kind, exec_id or "-",
-            *(("-", "-", "-") if request is None else map(str, request)), says,
+            partition, str(record.position), location, time_text(record.sequencing_time), kind, exec_id or "-",
+            *(("-", "-", "-") if request is None else map(str, request)), details,
         )  # fmt: skip
 
 

@@ -1,11 +1,11 @@
-"""The console: one plain page of what the monitor knows, for a human with a browser and no dashboard."""
+"""The console: a single HTML status page, for use without a dashboard."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 
 from operations.monitoring.health import Health
-from operations.monitoring.rejected_logons import grouped
-from operations.monitoring.status_poller import Polled
+from operations.monitoring.rejected_logons import group_rejected_logons
+from operations.monitoring.status_poller import PollResult
 
 _STYLE = """
 body { font: 15px/1.5 system-ui, sans-serif; margin: 2rem auto; max-width: 60rem; padding: 0 1rem; color: #1c2733 }
@@ -20,8 +20,8 @@ th { font-weight: 600; border-bottom: 1px solid #c9d2dc } td { border-bottom: 1p
 """
 
 
-def console_page(venue: str, polled: Mapping[str, Polled], health: Health) -> str:
-    """The page as HTML. It asks for itself again every two seconds."""
+def console_page(venue: str, polled: Mapping[str, PollResult], health: Health) -> str:
+    """Render the page as HTML. It reloads every two seconds."""
     return "".join(
         (
             '<!doctype html><html lang="en"><head><meta charset="utf-8"><meta http-equiv="refresh" content="2">',
@@ -30,7 +30,7 @@ def console_page(venue: str, polled: Mapping[str, Polled], health: Health) -> st
             f'<h1>{escape(venue)}: <span class="{health.status}">{health.status}</span></h1>',
             _table("Health", ("check", "connected", "caught up", "current", "age", "reason"), _health_rows(health)),
             _table("Partitions", ("partition", "epoch", "levels", "streams"), _partitions(polled)),
-            _table("Decoders", ("decoder", "partition", "copy", "position", "behind"), _decoders(polled)),
+            _table("Decoders", ("decoder", "partition", "replica", "position", "lag"), _decoders(polled)),
             _table("Sessions", ("session", "gateway", "connected", "next in", "next out"), _sessions(polled)),
             _table("Rejected logons", ("times", "session", "reason"), _rejected_logons(polled)),
             '<p><a href="/metrics">metrics</a> · <a href="/health/ready">health</a></p></body></html>',
@@ -38,45 +38,45 @@ def console_page(venue: str, polled: Mapping[str, Polled], health: Health) -> st
     )
 
 
-def _table(title: str, heads: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    head = "".join(f"<th>{escape(text)}</th>" for text in heads)
+def _table(title: str, headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    head = "".join(f"<th>{escape(text)}</th>" for text in headings)
     body = "".join(f"<tr>{''.join(f'<td>{_text(cell)}</td>' for cell in row)}</tr>" for row in rows)
     return f"<h2>{escape(title)}</h2><table><tr>{head}</tr>{body}</table>"
 
 
-def _yes(value: bool) -> str:
+def _yes_no(value: bool) -> str:
     return "yes" if value else "no"
 
 
 def _health_rows(health: Health) -> Iterable[Sequence[object]]:
     for check in health.checks:
-        status = (_yes(check.connected), _yes(check.caught_up), _yes(check.current))
-        yield (check.name, *status, f"{check.age_s:.1f} s", check.reason)
+        conditions = (_yes_no(check.connected), _yes_no(check.caught_up), _yes_no(check.current))
+        yield (check.name, *conditions, f"{check.age_s:.1f} s", check.reason)
 
 
-def _partitions(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
-    for answer in polled.values():
-        for row in (answer.status or {}).get("partitions", []):
+def _partitions(polled: Mapping[str, PollResult]) -> Iterable[Sequence[object]]:
+    for result in polled.values():
+        for row in (result.status or {}).get("partitions", []):
             levels = ", ".join(f"{level} {end}" for level, end in row["levels"].items())
             yield row["name"], row["epoch"], levels, row["streams"]
 
 
-def _decoders(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
-    for answer in polled.values():
-        for row in (answer.status or {}).get("decoders", []):
-            behind = max(0, row["input_end"] - row["position"])
-            yield row["kind"], row["partition"], row["tag"], row["position"], behind
+def _decoders(polled: Mapping[str, PollResult]) -> Iterable[Sequence[object]]:
+    for result in polled.values():
+        for row in (result.status or {}).get("decoders", []):
+            lag = max(0, row["input_end"] - row["position"])
+            yield row["kind"], row["partition"], row["tag"], row["position"], lag
 
 
-def _sessions(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
-    for name, answer in polled.items():
-        for row in (answer.status or {}).get("sessions", []):
-            yield row["name"], name, _yes(row["connected"]), row["next_in"], row["next_out"]
+def _sessions(polled: Mapping[str, PollResult]) -> Iterable[Sequence[object]]:
+    for name, result in polled.items():
+        for row in (result.status or {}).get("sessions", []):
+            yield row["name"], name, _yes_no(row["connected"]), row["next_in"], row["next_out"]
 
 
-def _rejected_logons(polled: Mapping[str, Polled]) -> Iterable[Sequence[object]]:
-    rejected = [row for answer in polled.values() for row in (answer.status or {}).get("rejected_logons", [])]
-    for row in reversed(grouped(rejected)):
+def _rejected_logons(polled: Mapping[str, PollResult]) -> Iterable[Sequence[object]]:
+    rejected = [row for result in polled.values() for row in (result.status or {}).get("rejected_logons", [])]
+    for row in reversed(group_rejected_logons(rejected)):
         yield row["times"], row["session"] or "", row["reason"]
 
 

@@ -1,8 +1,8 @@
-"""Health: connected, caught up and current are three facts, each judged for itself (architecture, rule 12). Pure.
+"""Health checks. Connected, caught up and current are evaluated separately (architecture, rule 12). Sans-I/O.
 
-What the processes say of themselves comes in, one verdict per partition, decoder copy and gateway goes out. A process
-that answers proves only that it lives, so every verdict rests on positions: where they stand against where the venue
-stood a moment ago, and whether they move while ticks come every 100 ms.
+The input is the status of each process; the output is one check per partition, decoder replica and gateway. A reply to
+a poll shows only that a process is up, so checks are based on positions: whether a reader has reached a recent position
+of its source, and whether it keeps advancing, as it must with a clock tick every 100 ms.
 """
 
 import math
@@ -16,17 +16,17 @@ from exchange.records.partitions import VENUE_PARTITIONS
 from exchange.telemetry.status import ProcessStatus
 from operations.config.venue import AUDITOR
 from operations.monitoring.replica_states import ReplicaStates, StateDifference
-from operations.monitoring.status_poller import NEVER, Polled
+from operations.monitoring.status_poller import NOT_POLLED, PollResult
 
 OK, DEGRADED, FAILED = "ok", "degraded", "failed"
 NODE = "node"
-BEGINS_WITHIN_S = 30.0
-"""So long a partition that a running venue gains may take to trade: until then what the venue had trades on."""
+NEW_PARTITION_GRACE_S = 30.0
+"""How long a partition added to a running venue may take to start trading before health fails."""
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One verdict. `age_s`: seconds since its position last moved. `reason` is empty when all is well."""
+    """One health check. `age_s` is the time since its position last advanced. `reason` is empty if it is healthy."""
 
     name: str
     connected: bool
@@ -37,20 +37,20 @@ class Check:
 
     @property
     def alive(self) -> bool:
-        """Whether it does its work, late or not: what a pair needs one of."""
+        """Whether the component is working, even if it lags. Each replica pair needs one that is."""
         return self.connected and self.current
 
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """`ok`; `degraded`: redundancy or time is lost, trading goes on; `failed`: it does not."""
+    """Venue health: `ok`, `degraded` (trading, but with lag or reduced redundancy) or `failed` (not trading)."""
 
     status: str
     checks: tuple[Check, ...]
     state_differences: tuple[StateDifference, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
-        """What `/health/ready` answers."""
+        """Return the body of `/health/ready`."""
         return {
             "status": self.status,
             "checks": [asdict(check) for check in self.checks],
@@ -58,8 +58,8 @@ class Health:
         }
 
 
-class _Track:
-    """One position over time: when it last moved, and where it stood `stale_after_s` ago."""
+class _PositionTracker:
+    """Tracks one position over time: when it last changed, and its value `stale_after_s` ago."""
 
     def __init__(self, stale_after_s: float) -> None:
         self._stale_after_s = stale_after_s
@@ -78,10 +78,10 @@ class _Track:
         return self.moved_at is None or now - self.moved_at > self._stale_after_s
 
     @property
-    def a_moment_ago(self) -> int:
-        """Where it stood `stale_after_s` ago, or at the first observation since; 0 when it was seen but once.
+    def earlier_end(self) -> int:
+        """The position `stale_after_s` ago, or the oldest one observed; 0 if there is only one observation.
 
-        What was there at the first look may have come just then: whoever has yet to pass it is not behind.
+        Records seen by the first poll may have only just arrived, so a reader that lacks them is not lagging.
         """
         return self._past[0][1] if len(self._past) > 1 else 0
 
@@ -90,26 +90,26 @@ class _Track:
 
 
 class HealthEvaluator:
-    """Judges rounds of polled facts. `config` is the monitor's own: it names all that there should be."""
+    """Evaluates rounds of poll results. `config` is the monitor's config, which lists the expected components."""
 
     def __init__(self, config: ProcessConfig) -> None:
         self._stale_after_s = config.limits["stale_after_ms"] / 1000
-        self._tracks: dict[str, _Track] = {}
+        self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()
         self._homes: dict[str, str] = {}
-        self._beginning: dict[str, float] = {}
-        """By partition that was gained of late: until when it may take to trade."""
+        self._grace_deadlines: dict[str, float] = {}
+        """For each recently added partition, the deadline to start trading."""
         self.expect(config)
 
     def expect(self, config: ProcessConfig) -> None:
-        """From now on there should be what this config of the monitor names; what was seen until now counts."""
+        """Set the expected components from the monitor's config, keeping earlier observations."""
         assert config.monitor is not None
         if self._homes:
-            gained = {home.name for home in config.partitions} - self._homes.keys()
-            self._beginning |= dict.fromkeys(gained, math.inf)
+            added = {home.name for home in config.partitions} - self._homes.keys()
+            self._grace_deadlines |= dict.fromkeys(added, math.inf)
         self._homes = {home.name: home.sequencer for home in config.partitions}
         self._without_ticks = {*VENUE_PARTITIONS, *config.monitor.without_participants}
-        self._copies = [
+        self._replicas = [
             (process, Role.parse(role)) for process, roles in config.monitor.decoder_roles.items() for role in roles
         ]
         self._committers = {name: committer.sequencer for name, committer in config.committers.items()}
@@ -117,111 +117,127 @@ class HealthEvaluator:
         others = {*config.sequencers, *config.monitor.decoder_roles, *self._committers, config.name}
         self.gateways = [name for name in config.monitor.processes if name not in others]
 
-    def judge(self, polled: Mapping[str, Polled], now: float) -> Health:
-        """The verdict on a round; `now` in monotonic seconds. Rounds must come in order of time."""
-        node = _node_reasons(polled.get(NODE, NEVER).status)
-        partitions = {name: self._partition(name, polled, node, now) for name in self._homes}
-        for process, role in self._copies:
-            self._states.observe(role, decoder_fact(polled[process].status, role))
-        copies = [(role, self._copy(process, role, polled, node, now)) for process, role in self._copies]
-        gateways = [self._gateway(name, polled, node, now) for name in self.gateways]
-        committers = [self._committer(name, polled, node, now) for name in self._committers]
+    def evaluate(self, polled: Mapping[str, PollResult], now: float) -> Health:
+        """Evaluate one round. `now` is in monotonic seconds and must not decrease between calls."""
+        node = _node_reasons(polled.get(NODE, NOT_POLLED).status)
+        partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
+        for process, role in self._replicas:
+            self._states.observe(role, find_decoder_status(polled[process].status, role))
+        replicas = [(role, self._check_replica(process, role, polled, node, now)) for process, role in self._replicas]
+        gateways = [self._check_gateway(name, polled, node, now) for name in self.gateways]
+        committers = [self._check_committer(name, polled, node, now) for name in self._committers]
         damaged = {name: _log_damage(name, polled) for name in (*self._homes.values(), *self._committers)}
-        checks = (*partitions.values(), *(check for _, check in copies), *gateways, *committers)
+        checks = (*partitions.values(), *(check for _, check in replicas), *gateways, *committers)
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
-        differing = bool(states) or any(_tells_of_difference(answer.status) for answer in polled.values())
-        trading = self._trades(partitions, copies, now) and any(check.alive for check in gateways)
-        # Damage in a committer's copy only costs redundancy. In a sequencer's log it can lock members out.
+        differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
+        trading = self._is_trading(partitions, replicas, now) and any(check.alive for check in gateways)
+        # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
         if differing or not trading or any(damaged[name] for name in self._homes.values()):
             return Health(FAILED, checks, states)
         return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
 
-    def _trades(self, partitions: Mapping[str, Check], copies: list[tuple[Role, Check]], now: float) -> bool:
-        """Whether every partition is sequenced and has one of each pair, but for those that are only just beginning."""
+    def _is_trading(self, partitions: Mapping[str, Check], replicas: list[tuple[Role, Check]], now: float) -> bool:
+        """Whether every partition is sequencing and has a live replica of each pair. New partitions are exempt."""
         pairs: dict[tuple[str | None, str], list[Check]] = {}
-        for role, check in copies:
+        for role, check in replicas:
             if role.kind != AUDITOR:  # the venue trades without it
                 pairs.setdefault((role.partition, role.kind), []).append(check)
         idle = {name for name, check in partitions.items() if not check.alive}
         idle |= {str(partition) for (partition, _), pair in pairs.items() if not any(check.alive for check in pair)}
-        self._beginning = {
-            name: min(until, now + BEGINS_WITHIN_S) for name, until in self._beginning.items() if now < until
+        self._grace_deadlines = {
+            name: min(until, now + NEW_PARTITION_GRACE_S)
+            for name, until in self._grace_deadlines.items()
+            if now < until
         }
-        return idle <= self._beginning.keys()
+        return idle <= self._grace_deadlines.keys()
 
-    def _partition(self, name: str, polled: Mapping[str, Polled], node: Mapping[str, str], now: float) -> Check:
+    def _check_partition(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+    ) -> Check:
         sequencer = self._homes[name]
         status = polled[sequencer].status
-        track = self._track(name)
+        tracker = self._tracker(name)
         if status is None:
-            return _lost(name, track, node.get(sequencer) or f"{sequencer} {polled[sequencer].reason}", now)
+            return _disconnected_check(
+                name, tracker, node.get(sequencer) or f"{sequencer} {polled[sequencer].reason}", now
+            )
         levels = _partition_levels(status, name)
-        track.observe(levels["sequenced"], now)
-        settled = self._track(f"{name} {self._settled}")
+        tracker.observe(levels["sequenced"], now)
+        settled = self._tracker(f"{name} {self._settled}")
         settled.observe(levels.get(self._settled, 0), now)
-        caught_up = settled.end >= track.a_moment_ago
-        settles = caught_up or not settled.stale(now)
+        caught_up = settled.end >= tracker.earlier_end
+        is_settling = caught_up or not settled.stale(now)
         log = status["log"]
         failed = log.get("failed")
-        sequences = name in self._without_ticks or not track.stale(now)
-        current = failed is None and sequences and settles
-        silence = f"nothing was sequenced for {track.age_s(now):.1f} s: no clock ticks reach it"
+        is_sequencing = name in self._without_ticks or not tracker.stale(now)
+        current = failed is None and is_sequencing and is_settling
+        silence = f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
         reasons = [
             f"the log failed: {failed}" if failed else "",
-            "" if sequences or failed else silence,
-            "" if settles or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
-            "" if caught_up else f"{self._settled} {settled.end} of {track.end}",
+            "" if is_sequencing or failed else silence,
+            "" if is_settling or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
+            "" if caught_up else f"{self._settled} {settled.end} of {tracker.end}",
             f"the disk is nearly full: {log['free_bytes']} bytes free" if log.get("free_bytes_low") else "",
             *_differences(status, name),
         ]
-        return Check(name, True, caught_up, current, track.age_s(now), _joined(reasons))
+        return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
 
-    def _copy(
-        self, process: str, role: Role, polled: Mapping[str, Polled], node: Mapping[str, str], now: float
+    def _check_replica(
+        self, process: str, role: Role, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
     ) -> Check:
         name = str(role)
-        track = self._track(name)
-        lost = self._not_connected(process, polled, node)
-        fact = decoder_fact(polled[process].status, role)
-        if lost or fact is None:
-            return _lost(name, track, lost or f"{process} does not run it", now)
+        tracker = self._tracker(name)
+        down_reason = self._disconnect_reason(process, polled, node)
+        decoder = find_decoder_status(polled[process].status, role)
+        if down_reason or decoder is None:
+            return _disconnected_check(name, tracker, down_reason or f"{process} does not host this role", now)
         assert role.partition is not None
-        track.observe(fact["position"], now)
-        partition = self._track(role.partition)
-        if fact.get("stopped"):
-            return Check(name, True, False, False, track.age_s(now), fact["stopped"])
-        ended = partition.a_moment_ago if role.kind != "clock" else 0
-        moving = self._moving(name, track, ended, partition, now)
+        tracker.observe(decoder["position"], now)
+        partition = self._tracker(role.partition)
+        if decoder.get("stopped"):
+            return Check(name, True, False, False, tracker.age_s(now), decoder["stopped"])
+        required_end = partition.earlier_end if role.kind != "clock" else 0
+        progress = self._check_progress(name, tracker, required_end, partition, now)
         states = self._states.differences.get((role.kind, role.partition))
-        reasons = (fact.get("difference") or "", "" if states is None else str(states), moving.reason)
-        return replace(moving, reason=_joined(reasons))
+        reasons = (decoder.get("difference") or "", "" if states is None else str(states), progress.reason)
+        return replace(progress, reason=_join_reasons(reasons))
 
-    def _committer(self, name: str, polled: Mapping[str, Polled], node: Mapping[str, str], now: float) -> Check:
-        """An extra committer against the log that it copies, both in bytes, as its sequencer knows them."""
+    def _check_committer(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+    ) -> Check:
+        """Check an extra committer against the log it replicates, using the byte offsets its sequencer reports."""
         sequencer = self._committers[name]
-        track, source = self._track(name), self._track(f"{sequencer} log")
+        tracker, source = self._tracker(name), self._tracker(f"{sequencer} log")
         link = (polled[sequencer].status or {}).get("committers", {}).get(name)
-        lost = self._not_connected(name, polled, node) or ("" if link else f"{sequencer} does not know it")
-        if lost or not link["connected"]:
-            return _lost(name, track, lost or f"not connected to {sequencer}: {link['reason']}", now)
+        down_reason = self._disconnect_reason(name, polled, node) or (
+            "" if link else f"{sequencer} does not report this committer"
+        )
+        if down_reason or not link["connected"]:
+            return _disconnected_check(
+                name, tracker, down_reason or f"not connected to {sequencer}: {link['reason']}", now
+            )
         source.observe(link["end"], now)
-        track.observe(link["position"], now)
-        return self._moving(name, track, source.a_moment_ago, source, now)
+        tracker.observe(link["position"], now)
+        return self._check_progress(name, tracker, source.earlier_end, source, now)
 
-    def _gateway(self, name: str, polled: Mapping[str, Polled], node: Mapping[str, str], now: float) -> Check:
-        lost = self._not_connected(name, polled, node)
+    def _check_gateway(self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float) -> Check:
+        down_reason = self._disconnect_reason(name, polled, node)
         status = polled[name].status
-        if lost or status is None:
-            readings = [track for key, track in self._tracks.items() if key.startswith(f"{name} ")]
-            return Check(name, False, False, False, max((track.age_s(now) for track in readings), default=0.0), lost)
+        if down_reason or status is None:
+            readings = [tracker for key, tracker in self._trackers.items() if key.startswith(f"{name} ")]
+            return Check(
+                name, False, False, False, max((tracker.age_s(now) for tracker in readings), default=0.0), down_reason
+            )
         checks = []
         for partition, reading in status.get("user_partitions", {}).items():
-            track = self._track(f"{name} {partition}")
-            track.observe(reading["position"], now)
-            source = self._track(partition)
-            checks.append(self._moving(partition, track, source.a_moment_ago, source, now))
-        stalled = [partition for partition in status.get("stalled_partitions", ()) if partition not in self._beginning]
+            tracker = self._tracker(f"{name} {partition}")
+            tracker.observe(reading["position"], now)
+            source = self._tracker(partition)
+            checks.append(self._check_progress(partition, tracker, source.earlier_end, source, now))
+        stalled = [
+            partition for partition in status.get("stalled_partitions", ()) if partition not in self._grace_deadlines
+        ]
         checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
         full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
         checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.get("full_ports", ())]
@@ -231,22 +247,24 @@ class HealthEvaluator:
             all(check.caught_up for check in checks),
             all(check.current for check in checks),
             max((check.age_s for check in checks), default=0.0),
-            _joined(f"{check.name} {check.reason}" for check in checks if check.reason),
+            _join_reasons(f"{check.name} {check.reason}" for check in checks if check.reason),
         )
 
-    def _moving(self, name: str, track: _Track, ended: int, source: _Track, now: float) -> Check:
-        """A reader of `source` that should have passed `ended` by now, and that should move while the source does."""
-        caught_up = track.end >= ended
-        # A reader at the end of a source that stands still is not to blame; the source has a check of its own.
-        current = not track.stale(now) or (source.stale(now) and caught_up)
+    def _check_progress(
+        self, name: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: float
+    ) -> Check:
+        """Check that a reader of `source` has reached `required_end` and advances while the source does."""
+        caught_up = tracker.end >= required_end
+        # A reader that has caught up with a stalled source is healthy. The source has its own check.
+        current = not tracker.stale(now) or (source.stale(now) and caught_up)
         reasons = [
-            "" if current else f"position {track.end} has not moved for {track.age_s(now):.1f} s",
-            "" if caught_up else f"position {track.end} of {source.end}",
+            "" if current else f"position {tracker.end} has not moved for {tracker.age_s(now):.1f} s",
+            "" if caught_up else f"position {tracker.end} of {source.end}",
         ]
-        return Check(name, True, caught_up, current, track.age_s(now), _joined(reasons))
+        return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
 
-    def _not_connected(self, process: str, polled: Mapping[str, Polled], node: Mapping[str, str]) -> str:
-        """Why a process counts as not connected; empty when it is."""
+    def _disconnect_reason(self, process: str, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> str:
+        """Return why a process counts as disconnected, or "" if it is connected."""
         status = polled[process].status
         if status is None:
             return node.get(process) or f"{process} {polled[process].reason}"
@@ -255,24 +273,24 @@ class HealthEvaluator:
                 return f"not connected to {sequencer}: {link['reason']}"
         return "" if status.get("ready") else f"{process} is starting"
 
-    def _track(self, name: str) -> _Track:
-        return self._tracks.setdefault(name, _Track(self._stale_after_s))
+    def _tracker(self, name: str) -> _PositionTracker:
+        return self._trackers.setdefault(name, _PositionTracker(self._stale_after_s))
 
 
-def _lost(name: str, track: _Track, reason: str, now: float) -> Check:
-    return Check(name, False, False, False, track.age_s(now), reason)
+def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: float) -> Check:
+    return Check(name, False, False, False, tracker.age_s(now), reason)
 
 
-def _log_damage(process: str, polled: Mapping[str, Polled]) -> Check | None:
+def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     """Return a failing check that names the damaged files in a process's log, if there are any."""
     damage = (polled[process].status or {}).get("damage")
     if not damage:
         return None
     remedy = "restore the file or accept the loss (docs/operators/operations.md, Damaged segments)"
-    return Check(f"{process} log", True, True, False, 0.0, _joined([*damage, remedy]))
+    return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*damage, remedy]))
 
 
-def _joined(reasons: Iterable[str]) -> str:
+def _join_reasons(reasons: Iterable[str]) -> str:
     return "; ".join(reason for reason in reasons if reason)
 
 
@@ -284,15 +302,17 @@ def _partition_levels(status: ProcessStatus, name: str) -> dict[str, int]:
     return {"sequenced": -1}
 
 
-def decoder_fact(status: ProcessStatus | None, role: Role) -> ProcessStatus | None:
-    """What a process says of one of its roles, None when it says nothing of it."""
+def find_decoder_status(status: ProcessStatus | None, role: Role) -> ProcessStatus | None:
+    """Return the entry for one role in a process's status, or None if there is none."""
     wanted = (role.kind, role.partition, role.tag)
     decoders: list[ProcessStatus] = [] if status is None else status.get("decoders", [])
-    return next((fact for fact in decoders if (fact["kind"], fact["partition"], fact["tag"]) == wanted), None)
+    return next(
+        (decoder for decoder in decoders if (decoder["kind"], decoder["partition"], decoder["tag"]) == wanted), None
+    )
 
 
 def _node_reasons(status: ProcessStatus | None) -> dict[str, str]:
-    """What the supervisor knows of processes that do not run; nothing in containers, where there is none."""
+    """Return the supervisor's reason for each process that is down. Empty in containers, which have no supervisor."""
     processes: list[ProcessStatus] = [] if status is None else status["processes"]
     return {
         process["name"]: f"{process['name']} is {process['state']}: {process['last_death']}"
@@ -302,7 +322,7 @@ def _node_reasons(status: ProcessStatus | None) -> dict[str, str]:
 
 
 def _differences(sequencer: ProcessStatus, partition: str) -> list[str]:
-    """Replicas that wrote different bytes at one position: one of them is wrong, and nobody can say which."""
+    """Describe where replicas wrote different bytes at one position. The sequencer cannot tell which is wrong."""
     return [
         f"replicas differ at {entry['stream']} {entry['stream_position']}"
         for entry in sequencer["replica_differences"]
@@ -310,8 +330,10 @@ def _differences(sequencer: ProcessStatus, partition: str) -> list[str]:
     ]
 
 
-def _tells_of_difference(status: ProcessStatus | None) -> bool:
-    """Whether a sequencer has met replicas that differ, or an auditor what no input explains."""
+def _reports_mismatch(status: ProcessStatus | None) -> bool:
+    """Whether a sequencer reports a replica mismatch or an auditor reports an audit mismatch."""
     if status is None:
         return False
-    return bool(status.get("replica_differences")) or any(copy.get("difference") for copy in status.get("decoders", []))
+    return bool(status.get("replica_differences")) or any(
+        replica.get("difference") for replica in status.get("decoders", [])
+    )

@@ -1,4 +1,4 @@
-"""Metrics from polled facts. Labels come from the config and the code, never from traffic, so their number is fixed."""
+"""Prometheus metrics from polled status. Labels come from config and code, never traffic, to bound cardinality."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -8,7 +8,7 @@ from prometheus_client.registry import Collector
 from exchange.telemetry.status import ProcessStatus
 from gateway.messages.order_rejects import CODES
 from operations.monitoring.health import DEGRADED, FAILED, NODE, OK, Health
-from operations.monitoring.status_poller import Polled
+from operations.monitoring.status_poller import PollResult
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECONDS = 1_000_000
@@ -17,28 +17,28 @@ Samples = Iterable[tuple[tuple[str, ...], float]]
 
 
 class VenueCollector(Collector):
-    """Renders the round that was told last; a scrape asks no process anything."""
+    """Exports the latest poll results. A scrape does not contact any process."""
 
     def __init__(self) -> None:
-        self._polled: Mapping[str, Polled] = {}
+        self._polled: Mapping[str, PollResult] = {}
         self._health: Health | None = None
 
-    def observe(self, polled: Mapping[str, Polled], health: Health) -> None:
-        """Take a round of polled facts and the verdict on it."""
+    def observe(self, polled: Mapping[str, PollResult], health: Health) -> None:
+        """Store a round of poll results and its health result."""
         self._polled, self._health = dict(polled), health
 
     def collect(self) -> Iterator[Metric]:
-        """The metric families of the last round."""
+        """Yield the metric families of the latest round."""
         if self._health is None:
             return
-        answered = {name: polled.status for name, polled in self._polled.items() if polled.status is not None}
+        statuses = {name: polled.status for name, polled in self._polled.items() if polled.status is not None}
         yield from _health_metrics(self._health)
-        yield from _process_metrics(self._polled, answered)
-        sequencers = {name: status for name, status in answered.items() if "log" in status}
+        yield from _process_metrics(self._polled, statuses)
+        sequencers = {name: status for name, status in statuses.items() if "log" in status}
         yield from _partition_metrics(sequencers)
         yield from _log_metrics(sequencers)
-        yield from _decoder_metrics(answered.values(), self._health)
-        yield from _gateway_metrics({name: status for name, status in answered.items() if "sessions" in status})
+        yield from _decoder_metrics(statuses.values(), self._health)
+        yield from _gateway_metrics({name: status for name, status in statuses.items() if "sessions" in status})
 
 
 def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
@@ -57,25 +57,25 @@ def _counter(name: str, text: str, labels: tuple[str, ...], samples: Samples) ->
 
 def _health_metrics(health: Health) -> Iterator[Metric]:
     yield _gauge(
-        "health", "1 for the venue's present status.", ("status",),
+        "health", "1 for the venue's current status.", ("status",),
         (((status,), float(status == health.status)) for status in (OK, DEGRADED, FAILED)),
     )  # fmt: skip
     yield _gauge(
-        "check", "1 where a fact of a health check holds.", ("check", "fact"),
+        "check", "1 if this condition of a health check is met.", ("check", "condition"),
         (
-            ((check.name, fact), float(getattr(check, fact)))
+            ((check.name, condition), float(getattr(check, condition)))
             for check in health.checks
-            for fact in ("connected", "caught_up", "current")
+            for condition in ("connected", "caught_up", "current")
         ),
     )  # fmt: skip
 
 
-def _process_metrics(polled: Mapping[str, Polled], answered: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
-    processes = {name: status for name, status in answered.items() if name != NODE}
+def _process_metrics(polled: Mapping[str, PollResult], statuses: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
+    processes = {name: status for name, status in statuses.items() if name != NODE}
     label = ("process",)
     yield _gauge(
         "process_up", "1 for a process that answered the last poll.", label,
-        (((name,), float(answer.status is not None)) for name, answer in polled.items() if name != NODE),
+        (((name,), float(result.status is not None)) for name, result in polled.items() if name != NODE),
     )  # fmt: skip
     yield _gauge(
         "process_resident_bytes", "Resident memory.", label,
@@ -89,9 +89,9 @@ def _process_metrics(polled: Mapping[str, Polled], answered: Mapping[str, Proces
         "process_start_time_seconds", "When the process started, in seconds UTC.", label,
         (((name,), status["started"] / _NANOSECONDS) for name, status in processes.items()),
     )  # fmt: skip
-    supervised: list[ProcessStatus] = answered[NODE]["processes"] if NODE in answered else []
+    supervised: list[ProcessStatus] = statuses[NODE]["processes"] if NODE in statuses else []
     yield _counter(
-        "process_deaths", "Deaths since the venue was started on this node.", label,
+        "process_deaths", "Unexpected exits since the venue was started on this node.", label,
         (((process["name"],), process["deaths"]) for process in supervised),
     )  # fmt: skip
 
@@ -103,18 +103,21 @@ def _partition_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metr
         "position", "End of a partition at a level: a count of records.", ("partition", "level"),
         (((p["name"], level), end) for p in partitions for level, end in p["levels"].items()),
     )  # fmt: skip
-    yield _gauge("epoch", "The partition's present epoch.", label, (((p["name"],), p["epoch"]) for p in partitions))
-    yield _gauge("streams", "Streams bound in it.", label, (((p["name"],), p["streams"]) for p in partitions))
+    yield _gauge("epoch", "The partition's current epoch.", label, (((p["name"],), p["epoch"]) for p in partitions))
+    yield _gauge("streams", "Streams in the partition.", label, (((p["name"],), p["streams"]) for p in partitions))
     labels = ("partition", "writer", "tag")
-    for fact, text in (("fills", "Records of a copy that filled."), ("absorbed", "Records of a copy absorbed.")):
-        yield _counter(fact, text, labels, _by_writer(sequencers, fact).items())
+    for name, counter, text in (
+        ("records_appended", "appended", "Published records that were appended."),
+        ("absorbed", "absorbed", "Published records that were absorbed as duplicates."),
+    ):
+        yield _counter(name, text, labels, _by_writer(sequencers, counter).items())
 
 
-def _by_writer(sequencers: Mapping[str, ProcessStatus], fact: str) -> dict[tuple[str, ...], float]:
-    """Counts by partition, kind of writer and tag: a stream's name may hold a member's, so streams are summed."""
+def _by_writer(sequencers: Mapping[str, ProcessStatus], counter: str) -> dict[tuple[str, ...], float]:
+    """Sum a counter by partition, writer kind and tag. Stream names may contain member names, so are not labels."""
     counts: dict[tuple[str, ...], float] = {}
     for status in sequencers.values():
-        for partition, streams in status[fact].items():
+        for partition, streams in status[counter].items():
             for stream, by_tag in streams.items():
                 writer = _writer_of(stream)
                 for tag, count in by_tag.items():
@@ -152,15 +155,15 @@ def _log_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
     )  # fmt: skip
     retained = [(name, status["retention"]) for name, status in sequencers.items()]
     yield _gauge(
-        "log_free_point_bytes", "Log offset from which on history was needed, when some was last old enough to go.",
+        "log_free_point_bytes", "Oldest log offset still needed, as of the last time history was due for retention.",
         label, (((name,), retention["free_point"]) for name, retention in retained),
     )  # fmt: skip
     yield _gauge(
-        "log_segments_retained", "Segments that retention has seen to since the start.", label,
+        "log_segments_retained", "Segments processed by retention since start-up.", label,
         (((name,), retention["segments"]) for name, retention in retained),
     )  # fmt: skip
     yield _counter(
-        "rejected_peers", "Peers rejected for their protocol or their rights.", label,
+        "rejected_peers", "Peers rejected for a protocol or authorization error.", label,
         (((name,), status["rejected_peers"]) for name, status in sequencers.items()),
     )  # fmt: skip
     yield _counter(
@@ -169,26 +172,26 @@ def _log_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _decoder_metrics(answered: Iterable[ProcessStatus], health: Health) -> Iterator[Metric]:
-    decoders = [decoder for status in answered for decoder in status.get("decoders", [])]
+def _decoder_metrics(statuses: Iterable[ProcessStatus], health: Health) -> Iterator[Metric]:
+    decoders = [decoder for status in statuses for decoder in status.get("decoders", [])]
     labels = ("decoder", "partition", "tag")
     keys = [(decoder["kind"], decoder["partition"], decoder["tag"] or "") for decoder in decoders]
     yield _gauge(
-        "decoder_position", "How far a decoder has read its partition (a clock: its stream); an end.", labels,
+        "decoder_position", "Records of its partition that a decoder has read; for a clock, its stream end.", labels,
         ((key, decoder["position"]) for key, decoder in zip(keys, decoders, strict=True)),
     )  # fmt: skip
     yield _counter(
-        "decoder_rewinds", "Times a decoder went back because an epoch ended below what it had read.", labels,
+        "decoder_rewinds", "Times a decoder rewound because an epoch ended below its read position.", labels,
         ((key, decoder["rewinds"]) for key, decoder in zip(keys, decoders, strict=True)),
     )  # fmt: skip
     differing = {(difference.decoder, difference.partition) for difference in health.state_differences}
     pairs = dict.fromkeys((entry["kind"], entry["partition"]) for entry in decoders if "digests" in entry)
     yield _gauge(
-        "replica_states_differ", "1 where the copies of a decoder have different states.", ("decoder", "partition"),
+        "replica_states_differ", "1 if the replicas of a decoder have different states.", ("decoder", "partition"),
         ((pair, float(pair in differing)) for pair in pairs),
     )  # fmt: skip
     yield _gauge(
-        "audit_difference", "1 for a partition in which an auditor has found what no input explains.", ("partition",),
+        "audit_difference", "1 if an auditor found published output that differs from replay.", ("partition",),
         (
             ((decoder["partition"],), float(decoder["difference"] is not None))
             for decoder in decoders
@@ -196,11 +199,11 @@ def _decoder_metrics(answered: Iterable[ProcessStatus], health: Health) -> Itera
         ),
     )  # fmt: skip
     yield _gauge(
-        "checkpoint_hold_seconds_longest", "The longest time for which a checkpoint held up a decoder.", labels,
+        "checkpoint_hold_seconds_longest", "Longest decoder pause caused by a checkpoint.", labels,
         (
             (key, decoder["checkpoint_hold_ns"] / _NANOSECONDS)
             for key, decoder in zip(keys, decoders, strict=True)
-            if "checkpoint_hold_ns" in decoder  # a clock takes none
+            if "checkpoint_hold_ns" in decoder  # clocks have no checkpoints
         ),
     )  # fmt: skip
 
@@ -211,14 +214,14 @@ def _gateway_metrics(gateways: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
     for key, text in (
         ("connected", "1 for a session that is logged on."),
         ("in_flight", "Orders sequenced for a session and not yet answered."),
-        ("next_in", "The next number expected from the session's peer."),
-        ("next_out", "The next number that the session is sent."),
+        ("next_in", "Next expected inbound MsgSeqNum."),
+        ("next_out", "Next outbound MsgSeqNum."),
     ):
-        # A gateway knows no numbers of a session that has never been there.
+        # A gateway has no sequence numbers for a session that it has never served.
         known = (((name, row["name"]), float(row[key])) for name, row in rows if row[key] is not None)
         yield _gauge(f"session_{key}", text, labels, known)
     yield _gauge(
-        "gateway_position", "How far a gateway has read a user partition; an end.", ("gateway", "partition"),
+        "gateway_position", "Records of a user partition that a gateway has read.", ("gateway", "partition"),
         (
             ((name, partition), reading["position"])
             for name, status in gateways.items()
@@ -226,7 +229,7 @@ def _gateway_metrics(gateways: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
         ),
     )  # fmt: skip
     yield _counter(
-        "rejections", "What members were rejected, by the code in their Text(58).", ("gateway", "code"),
+        "rejects", "Rejects of client messages, by the code in Text(58).", ("gateway", "code"),
         (
             ((name, code), status.get("rejections", {}).get(code, 0))
             for name, status in gateways.items()
@@ -234,6 +237,6 @@ def _gateway_metrics(gateways: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
         ),
     )  # fmt: skip
     yield _counter(
-        "gateway_events", "What a gateway counts, by the name that its code gives it.", ("gateway", "event"),
+        "gateway_events", "Gateway events, by name.", ("gateway", "event"),
         (((name, event), n) for name, status in gateways.items() for event, n in status.get("counters", {}).items()),
     )  # fmt: skip

@@ -1,6 +1,6 @@
-"""The monitor: polls every process's facts and serves metrics, health and a console over HTTP.
+"""The monitor: polls the status of every process and serves metrics, health and a console over HTTP.
 
-Polling is off the request path, so a scrape costs one rendering of what is known, however the processes fare.
+Polling runs in the background and requests are served from the latest results, so a hung process cannot delay a scrape.
 """
 
 import asyncio
@@ -23,61 +23,61 @@ log = logger()
 
 
 class Monitor:
-    """What the HTTP handlers answer from, kept up to date by `watch`."""
+    """The HTTP handlers and their state, which `watch` keeps up to date."""
 
     def __init__(self, config: ProcessConfig) -> None:
         assert config.monitor is not None
         self._config = config
         self._poller = StatusPoller(Path(config.run_dir), (*config.monitor.processes, NODE))
-        self._judge = HealthEvaluator(config)
+        self._evaluator = HealthEvaluator(config)
         self._collector = VenueCollector()
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
-        self._health = self._judge.judge(self._poller.latest, time.monotonic())
+        self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
 
-    async def first_round(self) -> None:
-        """Ask everybody once, so that the first verdict rests on answers."""
+    async def poll_once(self) -> None:
+        """Poll every process once, so that the first health result is based on real data."""
         await self._poller.poll_once()
         self._observe()
 
     async def watch(self) -> None:
-        """Poll and judge until cancelled."""
+        """Poll and evaluate health until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._poller.poll_for_ever())
-            group.create_task(self._judge_for_ever())
+            group.create_task(self._poller.poll_forever())
+            group.create_task(self._evaluate_forever())
 
-    async def grow(self, config: ProcessConfig) -> None:
-        """Watch what the venue has gained, too."""
+    async def reload(self, config: ProcessConfig) -> None:
+        """Start monitoring the processes and partitions that a reloaded config adds."""
         assert config.monitor is not None
         self._config = config
         self._poller.add(config.monitor.processes)
-        self._judge.expect(config)
+        self._evaluator.expect(config)
 
-    async def _judge_for_ever(self) -> None:
+    async def _evaluate_forever(self) -> None:
         while True:
-            await asyncio.sleep(INTERVAL_S)  # the first round has been judged
+            await asyncio.sleep(INTERVAL_S)  # the first round is already evaluated
             self._observe()
 
     def _observe(self) -> None:
-        health = self._judge.judge(self._poller.latest, time.monotonic())
+        health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
         if health.status != self._health.status:
             reasons = {check.name: check.reason for check in health.checks if check.reason}
-            tell = log.info if health.status == OK else log.warning
-            tell("health changed", was=self._health.status, now=health.status, reasons=reasons)
+            emit = log.info if health.status == OK else log.warning
+            emit("health changed", was=self._health.status, now=health.status, reasons=reasons)
         self._health = health
         self._collector.observe(self._poller.latest, health)
 
     @property
     def health(self) -> Health:
-        """The last verdict."""
+        """The latest health result."""
         return self._health
 
     def status(self) -> ProcessStatus:
-        """What the monitor says of itself on its own facts socket: the verdict, for `ordinal status`."""
+        """Return the monitor's own status, which includes the health result for `ordinal status`."""
         return {"ready": True, "sequencers": {}, "health": self._health.to_json()}
 
     def application(self) -> web.Application:
-        """The HTTP side."""
+        """Build the HTTP application."""
         application = web.Application()
         application.add_routes(
             [
@@ -97,7 +97,7 @@ class Monitor:
         return web.Response(body=generate_latest(self._registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     async def _live(self, _request: web.Request) -> web.Response:
-        """This process answers: no more, so that nobody restarts a monitor because a matcher died."""
+        """Report only that this process is up, so that a matcher failure does not get the monitor restarted."""
         return web.json_response({"status": "ok"})
 
     async def _ready(self, _request: web.Request) -> web.Response:

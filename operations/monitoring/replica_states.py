@@ -1,6 +1,6 @@
-"""Whether the copies of a decoder have the same state: each tells the digests of its newest ones.
+"""Compares the state digests that a decoder's replicas report for their latest cuts. Sans-I/O.
 
-Cuts lie at the same positions for both copies, so one position with two digests means that one copy is wrong. Pure.
+Both replicas take cuts at the same positions, so different digests at one position mean that one replica is wrong.
 """
 
 from collections.abc import Mapping
@@ -13,10 +13,10 @@ from exchange.telemetry.status import ProcessStatus
 
 @dataclass(frozen=True, slots=True)
 class StateDifference:
-    """The copies' states differ at the end `position` of `partition`, the first one known to.
+    """The earliest known end, `position`, of `partition` at which the replicas' states differ.
 
-    `equal_at` is the last end below it at which they were equal: the record that parted them lies between. None: it
-    lies further back than the copies tell.
+    `equal_at` is the last earlier end at which they matched, so they diverged between the two. It is None if the
+    reported digests do not go back that far.
     """
 
     decoder: str
@@ -26,35 +26,35 @@ class StateDifference:
 
     def __str__(self) -> str:
         before = "" if self.equal_at is None else f", and were equal at {self.equal_at}"
-        return f"the states of its copies differ at position {self.position}{before}"
+        return f"replica states differ at position {self.position}{before}"
 
     def to_json(self) -> dict[str, Any]:
-        """What `/health/ready` answers."""
+        """Return the entry for `/health/ready`."""
         return asdict(self)
 
 
 class ReplicaStates:
-    """Remembers what each copy told last, so that a copy that is away still counts, and the first difference found."""
+    """Keeps each replica's latest digests, even while it is down, and the first difference found."""
 
     def __init__(self) -> None:
-        self._told: dict[tuple[str, str | None], dict[str | None, tuple[str, Mapping[int, str]]]] = {}
+        self._reported: dict[tuple[str, str | None], dict[str | None, tuple[str, Mapping[int, str]]]] = {}
         self.differences: dict[tuple[str, str | None], StateDifference] = {}
 
-    def observe(self, role: Role, fact: ProcessStatus | None) -> None:
-        """Take what a copy says of itself, if it says anything."""
-        if fact is None or "digests" not in fact:
+    def observe(self, role: Role, status: ProcessStatus | None) -> None:
+        """Record the digests in a replica's status, if it has any."""
+        if status is None or "digests" not in status:
             return
         pair = (role.kind, role.partition)
-        copies = self._told.setdefault(pair, {})
-        copies[role.tag] = (fact["version"], dict(fact["digests"]))
-        if len(copies) == 2:
-            self._compare(pair, *copies.values())
+        replicas = self._reported.setdefault(pair, {})
+        replicas[role.tag] = (status["version"], dict(status["digests"]))
+        if len(replicas) == 2:
+            self._compare(pair, *replicas.values())
 
     def _compare(
         self, pair: tuple[str, str | None], one: tuple[str, Mapping[int, str]], other: tuple[str, Mapping[int, str]]
     ) -> None:
         (version, digests), (other_version, others) = one, other
-        # Another version may spell the same state in other bytes.
+        # Different versions may encode the same state differently.
         common = sorted(digests.keys() & others.keys()) if version == other_version else []
         differing = [end for end in common if digests[end] != others[end]]
         if not differing:

@@ -16,19 +16,19 @@ log = logger()
 
 
 async def run_monitor(config: ProcessConfig, stop: Stop) -> int:
-    """Watch the venue and answer HTTP until told to stop. 1 when the port cannot be had."""
+    """Monitor the venue and serve HTTP until stopped. Return the exit code: 1 if the port cannot be bound."""
     assert config.monitor is not None
     monitor = Monitor(config)
-    await monitor.first_round()
+    await monitor.poll_once()
     runner = web.AppRunner(monitor.application(), access_log=None, handle_signals=False)
     await runner.setup()
     try:
         await web.TCPSite(runner, config.monitor.host, config.monitor.port, ssl_context=_tls(config.monitor)).start()
     except OSError as error:
-        log.error("port cannot be used", port=config.monitor.port, reason=error.strerror)
+        log.error("cannot listen on port", port=config.monitor.port, reason=error.strerror)
         return 1
     watching: asyncio.Future[None] = asyncio.ensure_future(monitor.watch())
-    status_server = await serve(config, monitor.status, stop, monitor.grow)
+    status_server = await serve(config, monitor.status, stop, monitor.reload)
     try:
         await stop.wait((watching,))
     finally:
@@ -39,12 +39,12 @@ async def run_monitor(config: ProcessConfig, stop: Stop) -> int:
 
 
 def _tls(entry: MonitorEntry) -> ssl.SSLContext | None:
-    """Whoever looks at a monitor is an operator, where operators have authorities of their own."""
+    """Build the TLS context. Clients are verified against the operator CAs if configured, else the client CAs."""
     if entry.tls is None:
         return None
     authorities = entry.tls.operator_authorities or entry.tls.client_authorities
     context = server_context(replace(entry.tls, client_authorities=authorities))
-    watch_handshakes(context, lambda why: log.warning("TLS handshake failed", reason=why))
+    watch_handshakes(context, lambda reason: log.warning("TLS handshake failed", reason=reason))
     return context
 
 

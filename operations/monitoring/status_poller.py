@@ -1,4 +1,4 @@
-"""Asks every process for its facts, again and again, each in its own time: one that hangs holds up no other."""
+"""Polls the status of every process. Each is polled independently, so one that hangs does not delay the others."""
 
 import asyncio
 import time
@@ -14,45 +14,45 @@ TIMEOUT_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Polled:
-    """The last answer of one process. `status` is None when the last poll was not answered, and `reason` says why."""
+class PollResult:
+    """The latest poll result of one process. If the poll failed, `status` is None and `reason` explains why."""
 
     status: ProcessStatus | None
     reason: str
     answered_at: float | None
-    """Monotonic seconds of the last answer; None when there was none."""
+    """Time of the last reply in monotonic seconds, or None if there has been none."""
 
 
-NEVER = Polled(None, "not asked yet", None)
+NOT_POLLED = PollResult(None, "not polled yet", None)
 
 
 class StatusPoller:
-    """Polls processes' facts sockets in `run_dir`; `latest` holds what each said last."""
+    """Polls the status sockets in `run_dir`. `latest` holds the most recent result for each process."""
 
     def __init__(self, run_dir: Path, names: Iterable[str]) -> None:
-        self.latest: dict[str, Polled] = dict.fromkeys(names, NEVER)
+        self.latest: dict[str, PollResult] = dict.fromkeys(names, NOT_POLLED)
         self._run_dir = run_dir
         self._group: asyncio.TaskGroup | None = None
 
     def add(self, names: Iterable[str]) -> None:
-        """Ask these too, from now on."""
+        """Add processes to poll."""
         added = [name for name in names if name not in self.latest]
-        self.latest |= dict.fromkeys(added, NEVER)
+        self.latest |= dict.fromkeys(added, NOT_POLLED)
         if self._group is not None:
             for name in added:
-                self._group.create_task(self._poll_one_for_ever(name))
+                self._group.create_task(self._poll_one_forever(name))
 
-    async def poll_for_ever(self) -> None:
+    async def poll_forever(self) -> None:
         """Poll until cancelled."""
         async with asyncio.TaskGroup() as self._group:
             for name in self.latest:
-                self._group.create_task(self._poll_one_for_ever(name))
+                self._group.create_task(self._poll_one_forever(name))
 
     async def poll_once(self) -> None:
-        """One round; for tools that ask once."""
+        """Poll every process once."""
         await asyncio.gather(*(self._poll(name) for name in self.latest))
 
-    async def _poll_one_for_ever(self, name: str) -> None:
+    async def _poll_one_forever(self, name: str) -> None:
         while True:
             await self._poll(name)
             await asyncio.sleep(INTERVAL_S)
@@ -61,14 +61,14 @@ class StatusPoller:
         try:
             status = await fetch_status(self._run_dir / f"{name}.sock", TIMEOUT_S)
         except (OSError, ValueError) as error:
-            self.latest[name] = Polled(None, _reason(error), self.latest[name].answered_at)
+            self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at)
         else:
-            self.latest[name] = Polled(status, "", time.monotonic())
+            self.latest[name] = PollResult(status, "", time.monotonic())
 
 
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return f"did not answer within {TIMEOUT_S:g} s"
     if isinstance(error, FileNotFoundError | ConnectionError):
-        return "does not run"
+        return "is not running"
     return f"does not answer: {reason_of(error)}"

@@ -1,4 +1,4 @@
-"""One child process: started so that it dies with its parent, awaited without polling."""
+"""A child process that is killed when its parent exits, and can be awaited without polling."""
 
 import asyncio
 import ctypes
@@ -10,20 +10,20 @@ from pathlib import Path
 
 _PR_SET_PDEATHSIG = 1
 _PIDFD_OPEN = 434
-"""The number of the system call on x86-64, ARM and RISC-V."""
+"""The system call number on x86-64, ARM and RISC-V."""
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def command_line(module: str, config: Path) -> list[str]:
-    """How a process is run: its entry module with its one argument; nothing is imported from the working directory."""
+    """Return the command that runs `module` with its config file. `-P` keeps the working directory off sys.path."""
     return [sys.executable, "-P", "-m", module, str(config)]
 
 
 class ChildProcess:
-    """A running child. It shares our stdout and stderr, and the kernel kills it when we die, however we die."""
+    """A running child. It inherits stdout and stderr, and the kernel kills it if the parent exits for any reason."""
 
     def __init__(self, command: list[str]) -> None:
-        """Start it. OSError when it cannot be."""
+        """Start the process. Raise OSError on failure."""
         parent = os.getpid()
 
         def die_with_parent() -> None:
@@ -31,8 +31,8 @@ class ChildProcess:
             if os.getppid() != parent:
                 os._exit(1)  # the parent died before the line above
 
-        # A process group of its own: Ctrl-C in a terminal is for the parent, which stops its children in order.
-        # The hook is unsafe among threads; a supervisor has none, and the hook makes two system calls.
+        # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.
+        # preexec_fn is unsafe if other threads hold locks, so the hook only makes two system calls.
         self._process = subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
@@ -42,11 +42,11 @@ class ChildProcess:
         self.pid = self._process.pid
 
     async def exited(self) -> int:
-        """Wait for its end; the exit code, or minus the number of the signal that ended it."""
+        """Wait for the process to exit. Return its exit code, or the negated number of the signal that killed it."""
         loop, over = asyncio.get_running_loop(), asyncio.Event()
         try:
             watched = pidfd_open(self.pid)
-        except ProcessLookupError:  # it has ended, and asking it to end has taken note of that already
+        except ProcessLookupError:  # already reaped, for example by terminate()
             return self._process.wait()
         loop.add_reader(watched, over.set)
         try:
@@ -57,18 +57,18 @@ class ChildProcess:
         return self._process.wait()
 
     def terminate(self) -> None:
-        """Ask it to stop in its own order (SIGTERM)."""
+        """Request a graceful shutdown (SIGTERM)."""
         self._process.terminate()
 
     def kill(self) -> None:
-        """End it at once (SIGKILL)."""
+        """Kill the process (SIGKILL)."""
         self._process.kill()
 
 
 def pidfd_open(pid: int) -> int:
-    """A descriptor that is readable once the process has ended. ProcessLookupError when there is none of that id.
+    """Open a descriptor that becomes readable when the process exits. Raise ProcessLookupError for an unknown pid.
 
-    os.pidfd_open is missing in Pythons that are built to run on old systems, too: conda's, for one.
+    Python builds that also target old systems, such as conda's, lack os.pidfd_open.
     """
     descriptor = int(_libc.syscall(_PIDFD_OPEN, pid, 0))
     if descriptor < 0:
@@ -78,7 +78,7 @@ def pidfd_open(pid: int) -> int:
 
 
 def describe_exit(code: int) -> str:
-    """An exit code in words: `exit code 1`, `signal SIGKILL`."""
+    """Format an exit status: `exit code 1`, `signal SIGKILL`."""
     if code >= 0:
         return f"exit code {code}"
     try:

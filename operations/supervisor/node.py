@@ -1,4 +1,4 @@
-"""`ordinal run`: every process of the venue on this node, started in order, watched, stopped in order."""
+"""`ordinal run`: starts the node's processes in order, supervises them and stops them in order."""
 
 import asyncio
 import fcntl
@@ -17,51 +17,59 @@ from exchange.telemetry.reasons import system_reason_of
 from exchange.telemetry.status import serve_status
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
-from operations.config.process_plan import entry_module, plan_processes, process_of, run_dir, start_rank, stop_rank
+from operations.config.process_plan import (
+    entry_module,
+    plan_processes,
+    process_from_config,
+    run_dir,
+    start_rank,
+    stop_rank,
+)
 from operations.config.venue import PORT_KEYS, Venue
-from operations.errors import CheckFailedError, ConfigFaults, UsageError
+from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.supervisor.child_process import command_line
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.supervision import State, SupervisedProcess
 
 NODE = "node"
-"""The name of the supervisor's facts socket."""
-_GAINED = "gained-processes"
-"""The file that names processes which were added since the start, one a line."""
-_LOOK_S = 0.25
-"""How often the supervisor looks into it."""
+"""The name of the supervisor's status socket."""
+_ADDED_FILE = "added-processes"
+"""The file that lists the processes added by reloads, one per line."""
+_POLL_S = 0.25
+"""How often the supervisor reads that file."""
 
 
 async def run_venue(venue: Venue, data_dir: Path, announce: Callable[[Venue], None]) -> None:
-    """Run the venue until SIGTERM, SIGINT or SIGHUP; `announce` is called once every process is ready.
+    """Run the venue until SIGTERM, SIGINT or SIGHUP. Call `announce` once every process is ready.
 
-    Raises UsageError when another venue runs in `data_dir`, a port is taken or the reference data was changed,
-    CheckFailedError when a process fails before the venue is open. Whatever happens, what was started has been stopped
-    on return.
+    Raises UsageError if `data_dir` or a port is in use or the reference data was changed, and CheckFailedError if a
+    process fails during start-up. In every case, all started processes are stopped first.
     """
     plan = plan_processes(venue, data_dir)
-    with locked(data_dir):
+    with lock_data_dir(data_dir):
         check_ports_free(venue)
-        (run_dir(data_dir) / _GAINED).unlink(missing_ok=True)
+        (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
         for config in plan.values():
             write_process_config(config)
         await _Node(venue, data_dir, plan).run(announce)
 
 
 @contextmanager
-def locked(data_dir: Path) -> Iterator[None]:
-    """Hold the data directory, made if need be: one venue in each. UsageError when another holds it."""
+def lock_data_dir(data_dir: Path) -> Iterator[None]:
+    """Lock the data directory, creating it if needed. Raise UsageError if another venue holds the lock."""
     directory = run_dir(data_dir)
     try:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        raise UsageError(f"--data {data_dir}: {error.strerror}; allowed: a directory that can be written") from error
+        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
         os.close(lock)
-        raise UsageError(f"--data {data_dir}: a venue runs in it; allowed: a directory of its own") from error
+        raise UsageError(
+            f"--data {data_dir}: in use by a running venue; stop it, or choose another directory"
+        ) from error
     try:
         yield
     finally:
@@ -69,11 +77,11 @@ def locked(data_dir: Path) -> Iterator[None]:
 
 
 def check_ports_free(venue: Venue, own: Container[int] = ()) -> None:
-    """UsageError when a port is taken. Gateways share ports, so two venues would share theirs unnoticed.
+    """Raise UsageError if a port is in use. `own` lists the ports that this venue has already bound.
 
-    `own` are those that this venue has taken itself.
+    Gateways use SO_REUSEPORT, so two venues would otherwise share a port unnoticed.
     """
-    faults = ConfigFaults(venue.file)
+    errors = ConfigErrors(venue.file)
     for process in venue.processes.values():
         for key in PORT_KEYS:
             port = getattr(process, key)
@@ -84,51 +92,53 @@ def check_ports_free(venue: Venue, own: Container[int] = ()) -> None:
                 try:
                     probe.bind((venue.host, port))
                 except OSError as error:
-                    what = f"{port} on {venue.host}: {system_reason_of(error).lower()}"
-                    faults.add(f"process.{process.name}.{key}", f"{what}; allowed: a free port (--port-base moves all)")
-    faults.raise_if_any()
+                    message = f"{port} on {venue.host}: {system_reason_of(error).lower()}"
+                    errors.add(
+                        f"process.{process.name}.{key}", f"{message}; choose a free port, or shift all with --port-base"
+                    )
+    errors.raise_if_any()
 
 
 def write_process_config(config: ProcessConfig) -> Path:
-    """Write the file that the process reads; mode 0600, since a gateway's holds password hashes."""
+    """Write a process's config file with mode 0600, because a gateway's config contains password hashes."""
     path = config.path
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    fresh = path.with_suffix(".json.new")
-    fresh.unlink(missing_ok=True)
-    with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+    temporary = path.with_suffix(".json.new")
+    temporary.unlink(missing_ok=True)
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
         file.write(config.to_json())
-    fresh.replace(path)  # a process that reads at this moment sees the whole of one of them
+    temporary.replace(path)  # atomic, so a concurrent reader never sees a partial file
     return path
 
 
 def start_processes(data_dir: Path, names: Iterable[str]) -> None:
-    """Have the supervisor of a running venue start processes that it does not know; their configs are written."""
-    path = run_dir(data_dir) / _GAINED
-    fresh = path.with_suffix(".new")
-    fresh.write_text("".join(f"{name}\n" for name in dict.fromkeys([*gained_processes(data_dir), *names])))
-    fresh.replace(path)
+    """Ask the running supervisor to start new processes. Their config files must already exist."""
+    path = run_dir(data_dir) / _ADDED_FILE
+    temporary = path.with_suffix(".new")
+    temporary.write_text("".join(f"{name}\n" for name in dict.fromkeys([*added_processes(data_dir), *names])))
+    temporary.replace(path)
 
 
-def gained_processes(data_dir: Path) -> list[str]:
-    """The names of processes that the venue has gained since it was started."""
-    path = run_dir(data_dir) / _GAINED
+def added_processes(data_dir: Path) -> list[str]:
+    """Return the names of the processes added since the venue started."""
+    path = run_dir(data_dir) / _ADDED_FILE
     return path.read_text().split() if path.exists() else []
 
 
 class _Node:
-    """The venue's processes and the order among them."""
+    """Starts and stops the venue's processes in dependency order."""
 
     def __init__(self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig]) -> None:
         self._venue = venue
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
         self._known = dict(venue.processes)
-        self._processes = {name: self._supervised(config) for name, config in plan.items()}
-        self._lives: list[asyncio.Task[None]] = []
-        self._told_to_stop = asyncio.Event()
-        self._hurry = asyncio.Event()
+        self._processes = {name: self._supervise(config) for name, config in plan.items()}
+        self._tasks: list[asyncio.Task[None]] = []
+        self._stop_requested = asyncio.Event()
+        self._force_stop = asyncio.Event()
 
-    def _supervised(self, config: ProcessConfig) -> SupervisedProcess:
+    def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
         command = command_line(entry_module(self._known[config.name]), config.path)
         policy = RestartPolicy(self._venue.limits["deaths_per_minute"])
         hang_timeout_s = self._venue.limits["hang_timeout_s"]
@@ -139,23 +149,23 @@ class _Node:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
         # Never counts as a second signal: both the shell and the kernel send SIGHUP when a terminal closes.
-        handle_hangup(self._told_to_stop.set)
+        handle_hangup(self._stop_requested.set)
         path = run_dir(self._data_dir) / f"{NODE}.sock"
         server = await serve_status(path, NODE, lambda: self._status)
         opening = asyncio.ensure_future(self._open(announce))
-        stopping = asyncio.ensure_future(self._told_to_stop.wait())
-        growing: asyncio.Future[None] | None = None
+        stopping = asyncio.ensure_future(self._stop_requested.wait())
+        adding: asyncio.Future[None] | None = None
         try:
             await asyncio.wait((opening, stopping), return_when=asyncio.FIRST_COMPLETED)
             if opening.done():
                 opening.result()
-                growing = asyncio.ensure_future(self._grow())
-                await asyncio.wait((growing, stopping), return_when=asyncio.FIRST_COMPLETED)
-                if growing.done():
-                    growing.result()
+                adding = asyncio.ensure_future(self._start_added_processes())
+                await asyncio.wait((adding, stopping), return_when=asyncio.FIRST_COMPLETED)
+                if adding.done():
+                    adding.result()
         finally:
-            if growing is not None:
-                growing.cancel()
+            if adding is not None:
+                adding.cancel()
             opening.cancel()
             stopping.cancel()
             await self._stop()
@@ -167,12 +177,12 @@ class _Node:
         return {"ready": True, "processes": [process.status for process in self._processes.values()]}
 
     def _on_signal(self) -> None:
-        if self._told_to_stop.is_set():
-            self._hurry.set()  # told twice: do not wait for anybody
-        self._told_to_stop.set()
+        if self._stop_requested.is_set():
+            self._force_stop.set()  # a second signal skips the grace period
+        self._stop_requested.set()
 
     async def _open(self, announce: Callable[[Venue], None]) -> None:
-        for group in self._ranked(start_rank):
+        for group in self._group_by_rank(start_rank):
             await asyncio.gather(*(self._start(process) for process in group))
             if self._venue.processes[group[0].name].family == "sequencer":
                 await publish_reference_data(self._venue, self._data_dir)
@@ -180,27 +190,27 @@ class _Node:
         self._log.info("venue open", data=str(self._data_dir))
         announce(self._venue)
 
-    async def _grow(self) -> None:
-        """Start the processes that the venue gains while it runs, in the order of a start."""
+    async def _start_added_processes(self) -> None:
+        """Start the processes that a reload adds, in the usual start order."""
         while True:
-            await asyncio.sleep(_LOOK_S)
-            gained = [name for name in gained_processes(self._data_dir) if name not in self._processes]
-            for name in gained:
-                told = load_process_config(run_dir(self._data_dir) / f"{name}.json")
-                self._known[name] = process_of(told)
-                self._processes[name] = self._supervised(told)
-            for group in self._ranked(start_rank):
-                starting = (self._start(process) for process in group if process.name in gained)
+            await asyncio.sleep(_POLL_S)
+            added = [name for name in added_processes(self._data_dir) if name not in self._processes]
+            for name in added:
+                added_config = load_process_config(run_dir(self._data_dir) / f"{name}.json")
+                self._known[name] = process_from_config(added_config)
+                self._processes[name] = self._supervise(added_config)
+            for group in self._group_by_rank(start_rank):
+                starting = (self._start(process) for process in group if process.name in added)
                 for outcome in await asyncio.gather(*starting, return_exceptions=True):
                     if isinstance(outcome, CheckFailedError):
-                        self._log.error("process failed", reason=str(outcome))  # the venue trades on without it
+                        self._log.error("process failed", reason=str(outcome))  # the venue continues without it
                     elif outcome is not None:
                         raise outcome
 
     async def _start(self, process: SupervisedProcess) -> None:
-        self._lives.append(asyncio.ensure_future(process.keep_running()))
+        self._tasks.append(asyncio.ensure_future(process.keep_running()))
         if self._known[process.name].family == "committer":
-            return  # the sequencer waits for as many of them as it needs, and trades without the others
+            return  # the sequencer itself waits for the committers that it needs
         ready = asyncio.ensure_future(process.became_ready.wait())
         gave_up = asyncio.ensure_future(process.gave_up.wait())
         try:
@@ -215,14 +225,14 @@ class _Node:
     async def _stop(self) -> None:
         grace_s = self._venue.limits["stop_grace_ms"] / 1000
         self._log.info("venue stopping")
-        for group in self._ranked(stop_rank):
+        for group in self._group_by_rank(stop_rank):
             started = [process for process in group if process.state is not State.WAITING]
-            await asyncio.gather(*(process.stop(grace_s, self._hurry) for process in started))
-        await asyncio.gather(*self._lives)
+            await asyncio.gather(*(process.stop(grace_s, self._force_stop) for process in started))
+        await asyncio.gather(*self._tasks)
         self._log.info("venue stopped")
 
-    def _ranked(self, rank: Callable[..., int]) -> list[list[SupervisedProcess]]:
-        """Groups of equal rank, lowest first."""
+    def _group_by_rank(self, rank: Callable[..., int]) -> list[list[SupervisedProcess]]:
+        """Group the processes by rank, lowest first."""
         ranks = {name: rank(self._known[name]) for name in self._processes}
         return [
             [process for name, process in self._processes.items() if ranks[name] == number]

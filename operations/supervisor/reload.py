@@ -1,8 +1,8 @@
-"""`ordinal admin CONFIG reload`: a running venue gains what its config has by now, and what it has goes on.
+"""`ordinal admin CONFIG reload`: applies config additions to a running venue without interrupting it.
 
-Everything is compared before anything happens. Then the venue grows against the stream, so that nobody is told of what
-nobody serves yet: sequencers begin the new partitions, decoders learn of them, reference data names who trades what,
-and gateways let members in. Every process is told by its own file (decision 21).
+All changes are validated first. They are then applied in dependency order, so that nothing is used before it is
+available: sequencers create the new partitions, decoders attach to them, reference data is published, and gateways
+accept the new sessions. Each process is updated through its own config file (decision 21).
 """
 
 import asyncio
@@ -20,63 +20,65 @@ from exchange.records.trading.reference_data import CONFIG, SessionRemoved
 from exchange.streams.tls import TlsEntry
 from exchange.telemetry.status import ProcessStatus
 from operations.admin.activation import activate_installed
-from operations.admin.operator_peer import PATIENCE_S, OperatorPeer, operator_peer
-from operations.admin.reference_data import News, key_of, missing_records
+from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
+from operations.admin.reference_data import RefdataRecord, config_key, missing_records
 from operations.config.loader import load_venue
-from operations.config.process_plan import plan_processes, process_of, run_dir
+from operations.config.process_plan import plan_processes, process_from_config, run_dir
 from operations.config.venue import Venue, symbol_partitions_of
-from operations.errors import CheckFailedError, ConfigFaults, UnreachableError
+from operations.errors import CheckFailedError, ConfigErrors, UnreachableError
 from operations.monitoring.status_poller import StatusPoller
 from operations.supervisor.node import NODE, check_ports_free, start_processes, write_process_config
 
 _REFDATA = reference_data.STREAM
 _POLL_S = 0.05
-_ONLY_AT_A_START = ("sequencer", "committer")
-"""Families of processes that no running venue can gain."""
+_STARTUP_ONLY_FAMILIES = ("sequencer", "committer")
+"""Process families that cannot be added to a running venue."""
 
-Fixed = dict[str, dict[str, Any]]
-"""Table to key to value, as a config has them."""
+FixedSettings = dict[str, dict[str, Any]]
+"""Config values by table and key."""
 
 
 async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
-    """Let the venue grow; what was added, and where the records stand.
+    """Apply the config's additions, and return a summary with the positions of the published records.
 
-    Raises ConfigError for what a running venue cannot change, before anything has happened; UnreachableError when it
-    does not run; CheckFailedError when something did not follow in time.
+    Raises ConfigError, before applying anything, for a change that a running venue cannot make. Raises UnreachableError
+    if the venue is not running, and CheckFailedError if a process does not apply the reload in time.
     """
-    told = await _told(data_dir)
-    places = [(config.port_base, config.gateway.host) for config in told.values() if config.gateway is not None]
-    if not places:
-        raise UnreachableError(f"{data_dir}: no gateway runs; nothing was published")
-    venue = load_venue(file, *places[0])
+    current = await _load_running_configs(data_dir)
+    endpoints = [(config.port_base, config.gateway.host) for config in current.values() if config.gateway is not None]
+    if not endpoints:
+        raise UnreachableError(f"{data_dir}: no gateway is running; nothing was published")
+    venue = load_venue(file, *endpoints[0])
     plan = plan_processes(venue, data_dir)
-    _reject_changes(venue, told, plan)
-    check_ports_free(venue, own=_ports(told))
+    _reject_changes(venue, current, plan)
+    check_ports_free(venue, own=_ports(current))
     async with operator_peer(venue, data_dir) as peer:
-        return await _Growth(venue, data_dir, peer, told, plan).run(f"reload by {who}" + (f": {why}" if why else ""))
+        return await _Reloader(venue, data_dir, peer, current, plan).run(
+            f"reload by {who}" + (f": {why}" if why else "")
+        )
 
 
-async def _told(data_dir: Path) -> dict[str, ProcessConfig]:
-    """What each process of the running venue was told last."""
+async def _load_running_configs(data_dir: Path) -> dict[str, ProcessConfig]:
+    """Load the current config file of each process of the running venue."""
     files = {path.stem: path for path in run_dir(data_dir).glob("*.json")}
-    answers = await _status(data_dir, (*files, NODE))
-    if not answers:
-        raise UnreachableError(f"{data_dir}: the venue does not run; nothing was published")
-    # One that dies just now is started again by the supervisor; where there is none, it is not there.
-    running = [entry["name"] for entry in answers[NODE]["processes"]] if NODE in answers else answers
+    statuses = await _poll_status(data_dir, (*files, NODE))
+    if not statuses:
+        raise UnreachableError(f"{data_dir}: the venue is not running; nothing was published")
+    # The supervisor's list includes restarting processes. Without a supervisor, count only those that respond.
+    running = [entry["name"] for entry in statuses[NODE]["processes"]] if NODE in statuses else statuses
     return {name: load_process_config(files[name]) for name in running}
 
 
-async def _status(data_dir: Path, names: Iterable[str]) -> dict[str, ProcessStatus]:
-    """The facts of those that answer."""
+async def _poll_status(data_dir: Path, names: Iterable[str]) -> dict[str, ProcessStatus]:
+    """Return the status of each process that responds, by name."""
     poller = StatusPoller(run_dir(data_dir), names)
     await poller.poll_once()
     return {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
 
 
-def _ports(told: Mapping[str, ProcessConfig]) -> set[int]:
-    ports = {address.tcp_port for config in told.values() for address in config.sequencers.values()}
-    for config in told.values():
+def _ports(current: Mapping[str, ProcessConfig]) -> set[int]:
+    ports = {address.tcp_port for config in current.values() for address in config.sequencers.values()}
+    for config in current.values():
         if config.gateway is not None:
             ports |= {config.gateway.port, config.gateway.drop_copy_port}
         if config.monitor is not None:
@@ -84,30 +86,30 @@ def _ports(told: Mapping[str, ProcessConfig]) -> set[int]:
     return {port for port in ports if port is not None}
 
 
-# --- what a running venue cannot change
+# --- settings that a reload cannot change
 
 
-def _reject_changes(venue: Venue, told: Mapping[str, ProcessConfig], plan: Mapping[str, ProcessConfig]) -> None:
-    faults = ConfigFaults(venue.file)
+def _reject_changes(venue: Venue, current: Mapping[str, ProcessConfig], plan: Mapping[str, ProcessConfig]) -> None:
+    errors = ConfigErrors(venue.file)
     for name, config in plan.items():
-        if name not in told and process_of(config).family in _ONLY_AT_A_START:
-            faults.add(f"process.{name}", "new; allowed: once the venue is stopped, for it joins at a start")
-    wanted = _fixed(plan)
-    for table, keys in _fixed(told).items():
+        if name not in current and process_from_config(config).family in _STARTUP_ONLY_FAMILIES:
+            errors.add(f"process.{name}", "cannot be added by a reload; restart the venue to add it")
+    wanted = _fixed_settings(plan)
+    for table, keys in _fixed_settings(current).items():
         if table not in wanted:
-            faults.add(table, "missing; allowed: to keep it for as long as the venue runs")
+            errors.add(table, "missing; it cannot be removed while the venue is running")
             continue
         for key, value in keys.items():
             now: Any = wanted[table].get(key)  # a process of another family has other keys
             if now != value and not (key == "runs" and set(value) <= set(now)):
-                text = f"changed to {json.dumps(now)}; allowed until the venue is stopped: {json.dumps(value)}"
-                faults.add(f"{table}.{key}", text)
-    faults.raise_if_any()
+                text = f"changed to {json.dumps(now)}; while the venue is running it must stay {json.dumps(value)}"
+                errors.add(f"{table}.{key}", text)
+    errors.raise_if_any()
 
 
-def _fixed(plan: Mapping[str, ProcessConfig]) -> Fixed:
-    """What holds for as long as a venue runs, in the config's own words. Reference data is compared with records."""
-    fixed: Fixed = {}
+def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
+    """Return the settings that a reload cannot change, by config key. Reference data is checked against the log."""
+    fixed: FixedSettings = {}
     for name, config in plan.items():
         fixed["limits"] = dict(config.limits)
         fixed["durability"] = {"settle_level": config.settle_level, "history": config.history}
@@ -117,8 +119,8 @@ def _fixed(plan: Mapping[str, ProcessConfig]) -> Fixed:
         if name in config.sequencers:
             process["streams_port"] = config.sequencers[name].tcp_port
         else:
-            overseas = any(address.unix_path is None for address in config.sequencers.values())
-            process["reach_sequencer"] = "tcp" if overseas else "unix"
+            uses_tcp = any(address.unix_path is None for address in config.sequencers.values())
+            process["reach_sequencer"] = "tcp" if uses_tcp else "unix"
         if name in config.committers:
             process["directory"] = config.committers[name].directory
         if config.monitor is not None:
@@ -127,136 +129,150 @@ def _fixed(plan: Mapping[str, ProcessConfig]) -> Fixed:
             fixed["tls"] = {key.name: getattr(config.gateway.tls, key.name, None) for key in fields(TlsEntry)}
             fixed["venue"] = {"comp_id": config.gateway.comp_id, "name": config.venue}
             process |= {"order_entry_port": config.gateway.port, "drop_copy_port": config.gateway.drop_copy_port}
-            fixed |= {f"session[{session.comp_id}]": _fixed_of_session(session) for session in config.gateway.sessions}
+            fixed |= {
+                f"session[{session.comp_id}]": _fixed_session_settings(session) for session in config.gateway.sessions
+            }
     return fixed
 
 
-def _fixed_of_session(session: SessionEntry) -> dict[str, Any]:
-    """All but its password."""
+def _fixed_session_settings(session: SessionEntry) -> dict[str, Any]:
+    """Return all of a session's settings except its password."""
     named = {key: getattr(session, key) for key in ("participant", "purpose", "home_partition")}
     return named | session.options._asdict()
 
 
-def _signed(entry: News, why: str) -> News:
-    """What a command added elsewhere stays as it is."""
+def _with_reason(entry: RefdataRecord, why: str) -> RefdataRecord:
+    """Set `why` on a config entry. An entry that a command added to another partition keeps its original reason."""
     return entry._replace(why=why) if entry.who == CONFIG else entry
 
 
-def _is_added(entry: News) -> bool:
+def _is_added(entry: RefdataRecord) -> bool:
     return not isinstance(entry, SessionRemoved)
 
 
-class _Growth:
-    """One reload, of a venue that can have it."""
+class _Reloader:
+    """Applies one validated reload."""
 
     def __init__(
         self,
         venue: Venue,
         data_dir: Path,
         peer: OperatorPeer,
-        told: Mapping[str, ProcessConfig],
+        current: Mapping[str, ProcessConfig],
         plan: Mapping[str, ProcessConfig],
     ) -> None:
         self._venue = venue
         self._data_dir = data_dir
         self._peer = peer
-        self._told = told
+        self._current = current
         self._plan = plan
-        before, now = _fixed(told), _fixed(plan)
-        self._gained = [table for table in now if table not in before]
-        self._gained += [
+        before, now = _fixed_settings(current), _fixed_settings(plan)
+        self._added = [table for table in now if table not in before]
+        self._added += [
             f"{table}.runs" for table in before if "runs" in now[table] and now[table]["runs"] != before[table]["runs"]
         ]
-        self._processes = [name for name in plan if name not in told]
+        self._processes = [name for name in plan if name not in current]
 
     async def run(self, why: str) -> str:
-        missing = await self._missing(why)
-        await self._tell("sequencer")
+        missing = await self._find_missing(why)
+        await self._update_configs("sequencer")
         await activate_installed(self._venue, self._data_dir, only_new=True)
-        await self._tell("committer", "decoders", "monitor", "auditor")
-        names = dict.fromkeys(key_of(entry) for entries in missing.values() for entry in entries if _is_added(entry))
-        places = await self._publish(missing, _is_added)
-        await self._tell("gateway")
+        await self._update_configs("committer", "decoders", "monitor", "auditor")
+        names = dict.fromkeys(
+            config_key(entry) for entries in missing.values() for entry in entries if _is_added(entry)
+        )
+        locations = await self._publish(missing, _is_added)
+        await self._update_configs("gateway")
         supervised = await self._start_processes()
-        # What a command added and the config has by now is the config's; gateways go by that already.
+        # Gateways now use the config's version of any session first added by command, so remove the old record.
         await self._publish(missing, lambda entry: not _is_added(entry))
-        await self._until_gateways_follow(missing)
+        await self._wait_for_gateways(missing)
         lines = []
-        if self._gained:
-            lines.append(f"{', '.join(self._gained)} added")
+        if self._added:
+            lines.append(f"{', '.join(self._added)} added")
         if names:
-            lines.append(f"{', '.join(names)} added: {', '.join(places)}")
+            lines.append(f"{', '.join(names)} added: {', '.join(locations)}")
         if self._processes and not supervised:
             lines.append(f"to be started: {', '.join(self._processes)}")
-        return "\n".join(lines) or "nothing to add: the venue has all that the config has"
+        return "\n".join(lines) or "nothing to add: the venue already matches the config"
 
-    async def _missing(self, why: str) -> dict[str, list[News]]:
-        """What each symbol partition lacks. Nobody else can add to those that have begun until this has ended."""
-        sequencers = await _status(self._data_dir, (process.name for process in self._venue.of_family("sequencer")))
-        begun = symbol_partitions_of(entry["name"] for status in sequencers.values() for entry in status["partitions"])
-        for partition in begun:
+    async def _find_missing(self, why: str) -> dict[str, list[RefdataRecord]]:
+        """Return each symbol partition's missing records. Existing streams stay locked until the reload ends."""
+        sequencers = await _poll_status(
+            self._data_dir, (process.name for process in self._venue.processes_in_family("sequencer"))
+        )
+        existing = symbol_partitions_of(
+            entry["name"] for status in sequencers.values() for entry in status["partitions"]
+        )
+        for partition in existing:
             await self._peer.open(partition, _REFDATA)
-        told: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
-        for partition in begun:
-            told[partition] = await self._peer.read(partition, _REFDATA)
-        lacking = missing_records(self._venue, told)
-        return {name: [_signed(entry, why) for entry in entries] for name, entries in lacking.items()}
+        published: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
+        for partition in existing:
+            published[partition] = await self._peer.read(partition, _REFDATA)
+        unpublished = missing_records(self._venue, published)
+        return {name: [_with_reason(entry, why) for entry in entries] for name, entries in unpublished.items()}
 
-    async def _publish(self, missing: Mapping[str, list[News]], is_turn: Callable[[News], bool]) -> list[str]:
-        """Publish those whose turn it is, and wait until they are settled; where they stand."""
-        places = []
+    async def _publish(
+        self, missing: Mapping[str, list[RefdataRecord]], select: Callable[[RefdataRecord], bool]
+    ) -> list[str]:
+        """Publish the selected records, wait until they are settled, and return their positions as text."""
+        locations = []
         for partition, entries in missing.items():
-            payloads = [encode(entry) for entry in entries if is_turn(entry)]
+            payloads = [encode(entry) for entry in entries if select(entry)]
             if payloads:
                 await self._peer.open(partition, _REFDATA)
                 publication = await self._peer.publish(partition, _REFDATA, payloads)
-                places += [f"{partition} position {position}" for position in publication.positions]
-        return places
+                locations += [f"{partition} position {position}" for position in publication.positions]
+        return locations
 
-    async def _tell(self, *families: str) -> None:
-        """Tell the processes of these families, and wait until those that run go by it."""
-        configs = [self._plan[name] for name in self._told if process_of(self._plan[name]).family in families]
+    async def _update_configs(self, *families: str) -> None:
+        """Write the config files for these process families, and wait until the running processes have applied them."""
+        configs = [
+            self._plan[name] for name in self._current if process_from_config(self._plan[name]).family in families
+        ]
         for config in configs:
             write_process_config(config)
         wanted = {config.name: config.digest for config in configs}
 
-        def late(answers: Mapping[str, ProcessStatus]) -> list[str]:
-            return [name for name, status in answers.items() if status["config"] != wanted[name]]
+        def lagging(statuses: Mapping[str, ProcessStatus]) -> list[str]:
+            return [name for name, status in statuses.items() if status["config"] != wanted[name]]
 
-        await self._until(wanted, late)
+        await self._wait_for(wanted, lagging)
 
     async def _start_processes(self) -> bool:
-        """Start what the venue has gained, and wait until it is ready; False where nobody supervises processes."""
+        """Start the added processes and wait until they are ready. Return False if there are none, or no supervisor."""
         for name in self._processes:
             write_process_config(self._plan[name])
-        if not self._processes or NODE not in await _status(self._data_dir, (NODE,)):
+        if not self._processes or NODE not in await _poll_status(self._data_dir, (NODE,)):
             return False
         start_processes(self._data_dir, self._processes)
 
-        def late(answers: Mapping[str, ProcessStatus]) -> list[str]:
-            states = {entry["name"]: entry["state"] for status in answers.values() for entry in status["processes"]}
+        def lagging(statuses: Mapping[str, ProcessStatus]) -> list[str]:
+            states = {entry["name"]: entry["state"] for status in statuses.values() for entry in status["processes"]}
             return [name for name in self._processes if states.get(name) != "running"]
 
-        await self._until((NODE,), late)
+        await self._wait_for((NODE,), lagging)
         return True
 
-    async def _until_gateways_follow(self, missing: Mapping[str, list[News]]) -> None:
+    async def _wait_for_gateways(self, missing: Mapping[str, list[RefdataRecord]]) -> None:
         ends = {partition: self._peer.end(partition, _REFDATA) for partition, entries in missing.items() if entries}
 
-        def late(answers: Mapping[str, ProcessStatus]) -> list[str]:
+        def lagging(statuses: Mapping[str, ProcessStatus]) -> list[str]:
             return [
                 name
-                for name, status in answers.items()
+                for name, status in statuses.items()
                 if any(status["refdata"].get(partition, 0) < end for partition, end in ends.items())
             ]
 
-        await self._until([gateway.name for gateway in self._venue.of_family("gateway")], late)
+        await self._wait_for([gateway.name for gateway in self._venue.processes_in_family("gateway")], lagging)
 
-    async def _until(self, names: Iterable[str], late: Callable[[Mapping[str, ProcessStatus]], list[str]]) -> None:
-        """Wait for those that answer. Whoever starts later learns it then."""
-        deadline = time.monotonic() + PATIENCE_S
-        while behind := late(await _status(self._data_dir, names)):
+    async def _wait_for(
+        self, names: Iterable[str], lagging: Callable[[Mapping[str, ProcessStatus]], list[str]]
+    ) -> None:
+        """Wait until no responding process is lagging. A process that starts later reads the changes at start-up."""
+        deadline = time.monotonic() + TIMEOUT_S
+        while pending := lagging(await _poll_status(self._data_dir, names)):
             if time.monotonic() > deadline:
-                what = f"{', '.join(behind)} did not follow in {PATIENCE_S:g} s"
-                raise CheckFailedError(f"{what}: see its log, and repeat the reload, which adds what is missing")
+                message = f"{', '.join(pending)} did not apply the reload within {TIMEOUT_S:g} s"
+                raise CheckFailedError(f"{message}: check its log, then repeat the reload to complete it")
             await asyncio.sleep(_POLL_S)

@@ -1,4 +1,4 @@
-"""One supervised process of the venue: started, watched, started again when it dies, stopped when told."""
+"""Supervises one process: starts it, watches it, restarts it after a crash and stops it on request."""
 
 import asyncio
 import time
@@ -6,7 +6,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
-from exchange.hosting.process import STARTS_AGAIN, STAYS_DOWN
+from exchange.hosting.process import EXIT_NO_RESTART, EXIT_RESTART
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import fetch_status
@@ -18,26 +18,26 @@ _READY_POLL_S = 0.02
 
 
 class State(StrEnum):
-    """What `status` and the monitor tell of a process."""
+    """The process state reported by `ordinal status` and the monitor."""
 
     WAITING = "waiting"
-    """Its turn to start has not come."""
+    """Not started yet."""
     STARTING = "starting"
-    """It runs and has not yet said that it is ready."""
+    """Started, but not ready yet."""
     RUNNING = "running"
     RESTARTING = "restarting"
-    """It died and will be started again."""
+    """Crashed, and waiting to be restarted."""
     FAILED = "failed"
-    """It died too often, or of what a fresh start would meet again, and is left alone."""
+    """Crashed too often or with a permanent error, and will not be restarted."""
     STOPPING = "stopping"
     STOPPED = "stopped"
 
 
 class SupervisedProcess:
-    """Keeps one process running. `became_ready` is set at its first readiness, `gave_up` when it has failed.
+    """Keeps one process running. `became_ready` is set when it is first ready, and `gave_up` when it has failed.
 
-    A process that is hung for `hang_timeout_s` seconds is killed and restarted.
-    `reason` is the last error that it logged before it last died; "" when it had no time to.
+    A process that is hung for `hang_timeout_s` seconds is killed and restarted. `reason` is the last error logged
+    before the most recent crash, or "" if there was none.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class SupervisedProcess:
 
     @property
     def status(self) -> dict[str, Any]:
-        """Name, pid (None while none runs), state, deaths so far and how it last died."""
+        """The name, pid (None while not running), state, crash count and last exit status."""
         pid = self._child.pid if self._child is not None else None
         return {
             "name": self.name,
@@ -78,42 +78,42 @@ class SupervisedProcess:
         }
 
     async def keep_running(self) -> None:
-        """Start it, and start it again whenever it dies, until it is stopped or has failed."""
+        """Start the process and restart it whenever it exits, until it is stopped or has failed."""
         while not self._stop.is_set():
             started = time.monotonic()
-            code = await self._live_once()
+            code = await self._run_once()
             if self._stop.is_set():
                 break
-            if code == STARTS_AGAIN:
+            if code == EXIT_RESTART:
                 continue
             self.deaths += 1
             self.last_death = describe_exit(code)
             self.reason = self._reason_path.read_text() if self._reason_path.exists() else ""
-            delay = self._policy.delay_after_death(started, time.monotonic())
-            if delay is None or code == STAYS_DOWN:
+            delay = self._policy.delay_after_crash(started, time.monotonic())
+            if delay is None or code == EXIT_NO_RESTART:
                 self._fail()
                 return
             self.state = State.RESTARTING
             self._log.warning("process died", how=self.last_death, restart_in_s=delay)
-            await _first_of(self._stop.wait(), asyncio.sleep(delay))
+            await _wait_for_first(self._stop.wait(), asyncio.sleep(delay))
         self.state = State.STOPPED
 
-    async def stop(self, grace_s: float, hurry: asyncio.Event) -> None:
-        """Ask it to stop; end it after `grace_s`, or as soon as `hurry` is set. Returns when it has ended."""
+    async def stop(self, grace_s: float, force: asyncio.Event) -> None:
+        """Send SIGTERM and wait for the exit. Kill the process after `grace_s`, or as soon as `force` is set."""
         self._stop.set()
         child = self._child
         if child is None:
             return
         self.state = State.STOPPING
         child.terminate()
-        gone = asyncio.ensure_future(child.exited())
-        await _first_of(asyncio.shield(gone), hurry.wait(), asyncio.sleep(grace_s))
-        if not gone.done():
+        exiting = asyncio.ensure_future(child.exited())
+        await _wait_for_first(asyncio.shield(exiting), force.wait(), asyncio.sleep(grace_s))
+        if not exiting.done():
             self._log.warning("process killed", reason="it did not stop in time")
             child.kill()
-        self._log.info("process stopped", how=describe_exit(await gone))
+        self._log.info("process stopped", how=describe_exit(await exiting))
 
-    async def _live_once(self) -> int:
+    async def _run_once(self) -> int:
         self.state = State.STARTING
         self._reason_path.unlink(missing_ok=True)
         try:
@@ -154,7 +154,7 @@ class SupervisedProcess:
 
 
 async def is_ready(status_path: Path, pid: int) -> bool:
-    """Whether the process with that pid answers its facts and says that it is ready."""
+    """Return whether the process with this pid reports that it is ready."""
     try:
         status = await fetch_status(status_path)
     except (OSError, ValueError):
@@ -163,14 +163,14 @@ async def is_ready(status_path: Path, pid: int) -> bool:
 
 
 async def pid_of(status_path: Path) -> int | None:
-    """The pid of the process that answers on a facts socket; None when none does."""
+    """Return the pid of the process that serves a status socket, or None if there is no response."""
     try:
         return int((await fetch_status(status_path))["pid"])
     except (OSError, ValueError):
         return None
 
 
-async def _first_of(*awaitables: Any) -> None:
+async def _wait_for_first(*awaitables: Any) -> None:
     """Wait until one is done and cancel the others."""
     tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:

@@ -1,4 +1,4 @@
-"""Frames of a member that keeps to no rule: sound messages, many of them spoilt in their fields or their bytes."""
+"""Fuzzed FIX frames: well-formed messages, many of them then corrupted at field or byte level."""
 
 from random import Random
 from typing import Final
@@ -6,7 +6,7 @@ from typing import Final
 from gateway.fix.dictionary.version import Version
 
 _ORDER: Final = "11={id}|55={symbol}|54=1|60={time}|38=10|40=2|44=9.90|"
-_SOUND: Final = (
+_TEMPLATES: Final = (
     *(("D", _ORDER), ("D", _ORDER + "59=1|1=acc|")) * 8,
     *(("F", "41=1|11={id}|55={symbol}|54=1|60={time}|"), ("G", "41=1|" + _ORDER), ("H", "11=1|55={symbol}|54=1|")) * 3,
     ("F", "37=sym-1-{id}|11={id}|55={symbol}|54=2|60={time}|"),
@@ -35,7 +35,7 @@ _SOUND: Final = (
     ("j", "45=1|372=8|380=0|"),
     ("?", "58=what|"),
 )
-"""MsgType and what stands behind the header. Orders are many, as an engine sends them: their layouts are learned."""
+"""(MsgType, body) templates. Orders dominate, as in real traffic, so that the parser learns their layouts."""
 
 _TAGS: Final = (
     *b"7 16 34 35 36 43 49 52 56 95 96 97 108 112 122 123 141 369 453 580 627 789 1128 1137 1351".split(),
@@ -46,51 +46,51 @@ _VALUES: Final = (
     *b"20260105-09:00:00 20260105-08:59:60.123 20260105-25:00:00 20270105-09:00:00.000000 00000230-00:00:00".split(),
     b"", b" ", b"a b", b"\x00", b"999999999999999999", b"1000000000000000000", b"9" * 5_000, b"1" * 60_000 + b"x",
 )  # fmt: skip
-_PIECES: Final = (b"", b"\x01", b"=", b"9", b"1=", b"1=1\x01", b"453=1\x01", b"448=X\x01", b"8=FIX", b"\x0110=")
+_TOKENS: Final = (b"", b"\x01", b"=", b"9", b"1=", b"1=1\x01", b"453=1\x01", b"448=X\x01", b"8=FIX", b"\x0110=")
 _BEGIN_STRINGS: Final = (b"FIX.4.1", *(version.begin_string.encode() for version in Version))
-_JUMPS: Final = (*(0,) * 50, 1, 5, -1)
-"""By so much a number is wrong."""
+_SEQ_NUM_OFFSETS: Final = (*(0,) * 50, 1, 5, -1)
+"""Offsets from the correct MsgSeqNum."""
 
 
 class Member:
-    """Speaks a version, under one name to another, of one instrument. All that a wordy one says is long."""
+    """Generates frames for one FIX version, CompID pair and symbol. `long_text` adds a 30 kB Text(58) field."""
 
-    def __init__(self, version: Version, name: str, venue: str, symbol: str, wordy: bool = False) -> None:
+    def __init__(self, version: Version, name: str, venue: str, symbol: str, long_text: bool = False) -> None:
         self.begin_string = version.begin_string.encode()
         self._names = f"49={name}|56={venue}|"
         self._symbol = symbol
-        self._words = f"58={'x' * 30_000}|" if wordy else ""
+        self._padding = f"58={'x' * 30_000}|" if long_text else ""
 
     def body(self, msg_type: str, text: str, number: int, time: str) -> bytes:
-        """Everything between BodyLength and CheckSum; `text` is what stands behind the header, `time` now as FIX."""
+        """Build the bytes between BodyLength and CheckSum. `text` follows the header; `time` is a FIX timestamp."""
         return f"35={msg_type}|{self._names}34={number}|52={time}|{text}".replace("|", "\x01").encode("latin-1")
 
     def framed(self, body: bytes, begin_string: bytes) -> bytes:
-        """By the plain rule, not by our code."""
+        """Add BeginString, BodyLength and CheckSum without using the product's encoder."""
         begin = b"8=%b\x019=%d\x01%b" % (begin_string, len(body), body)
         return b"%b10=%03d\x01" % (begin, sum(begin) % 256)
 
-    def anything(self, random: Random, number: int, time: str) -> bytes:
-        """A frame that is a little more often than not as it should be."""
-        msg_type, text = random.choice(_SOUND)
+    def random_frame(self, random: Random, number: int, time: str) -> bytes:
+        """Build a random frame. Slightly more than half are intact."""
+        msg_type, text = random.choice(_TEMPLATES)
         following = number + random.randrange(1, 5)
         text = text.format(id=random.randrange(1, 50), symbol=self._symbol, time=time, next=following)
-        number = 1 if "141=Y" in text else number + random.choice(_JUMPS)
-        return self.spoilt(random, self.body(msg_type, text + self._words, number, time))
+        number = 1 if "141=Y" in text else number + random.choice(_SEQ_NUM_OFFSETS)
+        return self.corrupt(random, self.body(msg_type, text + self._padding, number, time))
 
-    def spoilt(self, random: Random, body: bytes) -> bytes:
-        """A frame after what has gone wrong with it: nothing, its fields, its bytes, or the frame itself."""
-        wrong = random.random()
-        if wrong < 0.3:
+    def corrupt(self, random: Random, body: bytes) -> bytes:
+        """Frame `body`, possibly corrupting its fields, its bytes or the framing."""
+        draw = random.random()
+        if draw < 0.3:
             for _ in range(random.choice((1, 1, 1, 3))):
-                body = _spoilt_fields(random, body)
-        elif wrong < 0.4:
-            body = _spoilt_bytes(random, body)
-        frame = self.framed(body, random.choice(_BEGIN_STRINGS) if wrong > 0.99 else self.begin_string)
-        return _spoilt_bytes(random, frame) if 0.94 < wrong < 0.99 else frame
+                body = _corrupt_fields(random, body)
+        elif draw < 0.4:
+            body = _corrupt_bytes(random, body)
+        frame = self.framed(body, random.choice(_BEGIN_STRINGS) if draw > 0.99 else self.begin_string)
+        return _corrupt_bytes(random, frame) if 0.94 < draw < 0.99 else frame
 
 
-def _spoilt_fields(random: Random, body: bytes) -> bytes:
+def _corrupt_fields(random: Random, body: bytes) -> bytes:
     fields = body.split(b"\x01")[:-1] or [b""]
     at = random.randrange(len(fields))
     tag, _, value = fields[at].partition(b"=")
@@ -103,10 +103,10 @@ def _spoilt_fields(random: Random, body: bytes) -> bytes:
     return b"".join([field + b"\x01" for field in fields])
 
 
-def _spoilt_bytes(random: Random, data: bytes) -> bytes:
-    """With a piece of it, or one that matters to a parser, there not at all, or once, or seldom thousands of times."""
+def _corrupt_bytes(random: Random, data: bytes) -> bytes:
+    """Replace a slice with itself, a FIX token or random bytes, repeated from zero to (rarely) thousands of times."""
     at = random.randrange(len(data) + 1)
     end = at + random.choice((0, 1, 1, 2, 9, 60))
-    piece = random.choice((data[at:end], random.choice(_PIECES), random.randbytes(end - at)))
+    piece = random.choice((data[at:end], random.choice(_TOKENS), random.randbytes(end - at)))
     times = min(random.paretovariate(0.6), 60_000 // (len(piece) + 1)) - random.randrange(2)
     return data[:at] + piece * int(times) + data[end:]

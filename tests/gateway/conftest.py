@@ -1,4 +1,4 @@
-"""Data dictionaries of QuickFIX: the stock ones, as another package installs them, and our own."""
+"""QuickFIX data dictionaries: the stock ones, installed by another package, and the venue's own."""
 
 from collections.abc import Callable
 from functools import cache
@@ -14,13 +14,13 @@ from gateway.fix.dictionary.version import Version
 from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
 
 Dictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary]
-"""For the session and for the application, which are one before FIX 5.0."""
+"""(transport, application). They are the same dictionary before FIX 5.0."""
 FILES = {Version.FIX_4_2: ("FIX42",), Version.FIX_4_4: ("FIX44",), Version.FIX_5_0_SP2: ("FIXT11", "FIX50SP2")}
 
 
 @pytest.fixture(scope="session", params=["stock", "own"])
 def dictionary(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> quickfix.DataDictionary:
-    """What a stock client validates with, and what `ordinal dictionary` prints."""
+    """Provide the stock FIX 4.4 dictionary, then the one from `ordinal dictionary`."""
     if request.param == "own":
         return own_dictionaries(Version.FIX_4_4, Dialect.STRICT, tmp_path_factory.mktemp("own"))[0]
     return stock_dictionaries(Version.FIX_4_4)[0]
@@ -28,12 +28,12 @@ def dictionary(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 
 @cache
 def stock_dictionaries(version: Version) -> Dictionaries:
-    """What an engine validates with that was told nothing else."""
+    """Return the dictionaries that an engine uses by default."""
     return _read(lambda name: files("fixcore") / "specs" / f"{name}.xml", version)
 
 
 def own_dictionaries(version: Version, dialect: Dialect, directory: Path) -> Dictionaries:
-    """What `ordinal dictionary` says of both ports together, which tests need not tell apart."""
+    """Write the `ordinal dictionary` files of both ports, and load those of the drop copy port."""
     for port in Port:
         for name, text in quickfix_dictionaries(version, dialect, port).items():
             (directory / port).mkdir(exist_ok=True)
@@ -53,6 +53,6 @@ def _read(path_of: Callable[[str], object], version: Version) -> Dictionaries:
 def later_dictionaries(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> tuple[quickfix.DataDictionary, quickfix.DataDictionary, quickfix.DataDictionary]:
-    """The stock ones of FIX 5.0 SP2, for the session and for the application, and ours of the extended dialect."""
+    """Provide the stock FIXT 1.1 and FIX 5.0 SP2 dictionaries, and the venue's for the extended dialect."""
     own, _ = own_dictionaries(Version.FIX_4_4, Dialect.EXTENDED, tmp_path_factory.mktemp("extended"))
     return *stock_dictionaries(Version.FIX_5_0_SP2), own

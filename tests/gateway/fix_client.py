@@ -1,4 +1,4 @@
-"""A FIX client of literal bytes on a real socket: it reads only when told to, and numbers as it is told."""
+"""A raw FIX client on a real socket. The test controls its reads and sequence numbers."""
 
 import asyncio
 import contextlib
@@ -17,18 +17,18 @@ _opened: list[socket.socket] = []
 
 
 def close_all() -> None:
-    """Close what a test has left open because it failed: the next one would fail of it, too."""
+    """Close sockets left open by a failed test, so that they do not fail the next one."""
     while _opened:
         _opened.pop().close()
 
 
 def utc_now() -> str:
-    """Now as a UTCTimestamp."""
+    """Return the current time as a UTCTimestamp."""
     return time.strftime("%Y%m%d-%H:%M:%S", time.gmtime())
 
 
 def framed(body: str, begin_string: str = "FIX.4.4") -> bytes:
-    """A frame around a body that starts at 35=, with `|` for SOH."""
+    """Frame a body that starts at 35= and uses `|` for SOH."""
     data = body.replace("|", "\x01").encode()
     data = b"8=%b\x019=%d\x01%b" % (begin_string.encode(), len(data), data)
     return data + b"10=%03d\x01" % (sum(data) % 256)
@@ -43,7 +43,7 @@ class FixClient:
         self.number = number
         self.begin_string = "FIX.4.4"
         self.received = b""
-        """Every byte that came, whole frames of it in `frames`."""
+        """All bytes received. `frames` returns the complete messages."""
         self._looked_at = 0
         self._found: list[str] = []
 
@@ -71,7 +71,7 @@ class FixClient:
         return cls(own, comp_id, number)
 
     def frame(self, msg_type: str, body: str = "") -> bytes:
-        """The next frame of this client."""
+        """Build a frame with the next MsgSeqNum."""
         data = framed(
             f"35={msg_type}|49={self.comp_id}|56=ORDINAL|34={self.number}|52={utc_now()}|{body}", self.begin_string
         )
@@ -86,7 +86,7 @@ class FixClient:
         await self.send(self.frame("A", body))
 
     async def order(self, cl_ord_id: str, terms: str) -> None:
-        """A limit order: `terms` are side, quantity, symbol and price, as in `buy 10 ALFA 9.90`."""
+        """Send a limit order. `terms` is side, quantity, symbol and price, as in `buy 10 ALFA 9.90`."""
         await self.send(self.order_frame(cl_ord_id, terms))
 
     def order_frame(self, cl_ord_id: str, terms: str, header: str = "") -> bytes:
@@ -117,16 +117,16 @@ class FixClient:
             assert int(match[1]) == len(match[2])
             assert int(match[3]) == sum(data[: -len(b"10=000|")]) % 256
             text = match[2].decode("latin-1").replace("\x01", "|")
-            assert f"|49=ORDINAL|56={self.comp_id}|" in text, "somebody else's frame"
+            assert f"|49=ORDINAL|56={self.comp_id}|" in text, "frame for another session"
             found.append(_VARYING.sub(r"|\1=T", text))
         return found
 
     def last_received(self) -> int:
-        """MsgSeqNum(34) of the last whole frame."""
+        """Return MsgSeqNum(34) of the last complete frame."""
         return int(re.findall(rb"\x0134=(\d+)\x01", self.received[: self._looked_at])[-1])
 
     async def frames(self, count: int) -> list[str]:
-        """The next `count` frames without 8, 9 and 10, times as T."""
+        """Read `count` frames. Tags 8, 9 and 10 are removed, and timestamps are replaced by T."""
         async with asyncio.timeout(DEADLINE_S):
             while len(self._found) < count:
                 assert await self._more(), self._found[-3:]
@@ -134,14 +134,14 @@ class FixClient:
         return found
 
     async def first_frame(self) -> str:
-        """The next frame, which stays the next; empty when the connection ends instead."""
+        """Peek at the next frame. Return an empty string if the connection closes first."""
         async with asyncio.timeout(DEADLINE_S):
             while not self._found and await self._more():
                 pass
         return self._found[0] if self._found else ""
 
     async def until(self, last: str) -> list[str]:
-        """Every frame up to the first that contains `last`."""
+        """Read frames up to and including the first that contains `last`."""
         looked_at = 0
         async with asyncio.timeout(DEADLINE_S):
             while True:
@@ -152,7 +152,7 @@ class FixClient:
                 assert await self._more(), (last, self._found[-3:])
 
     async def until_closed(self) -> list[str]:
-        """Every frame up to the end of the connection."""
+        """Read frames until the connection closes."""
         async with asyncio.timeout(DEADLINE_S):
             with contextlib.suppress(ConnectionResetError):
                 while await self._more():
@@ -161,12 +161,12 @@ class FixClient:
         return self._found
 
     async def heartbeat(self, reference: str) -> list[str]:
-        """Every frame up to the answer to a TestRequest: what came before has been dealt with."""
+        """Send a TestRequest and read up to its Heartbeat, which shows that earlier input was processed."""
         await self.send(self.frame("1", f"112={reference}|"))
         return await self.until(f"|112={reference}|")
 
     async def log_off(self) -> list[str]:
-        """Logout, its answer, close; what else came is returned."""
+        """Log out and close. Return the frames received before the Logout reply."""
         await self.send(self.frame("5"))
         found = await self.until("35=5|")
         self.close()
@@ -176,13 +176,13 @@ class FixClient:
         self.socket.close()
 
     def vanish(self) -> None:
-        """RST."""
+        """Close the connection with a TCP RST."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.socket.close()
 
 
 def numbers(frames: list[str]) -> list[int]:
-    """MsgSeqNum(34) of each frame."""
+    """Return MsgSeqNum(34) of each frame."""
     found = []
     for text in frames:
         match = _NUMBER.search(text)
@@ -192,5 +192,5 @@ def numbers(frames: list[str]) -> list[int]:
 
 
 def values(frames: list[str], tag: int) -> list[str]:
-    """The values of a tag, in the frames that have it."""
+    """Return the values of a tag in the frames that have it."""
     return [match for text in frames for match in re.findall(rf"\|{tag}=([^|]*)\|", text)]

@@ -1,7 +1,7 @@
-"""A venue in this process: sequencer, matcher, partitioner and gateway, each on real sockets, in one loop.
+"""An in-process venue: sequencer, matcher, partitioner and gateway on real sockets, in one event loop.
 
-One matcher and one partitioner per symbol partition; no clock, so that positions are what the test makes them. The
-parts can be stopped and started one by one, and the disk can be held.
+Each symbol partition has one matcher and one partitioner. There are no clock ticks, so positions are deterministic.
+Components can be stopped and started individually, and disk syncs can be blocked.
 """
 
 import asyncio
@@ -58,17 +58,17 @@ from tests.gateway.fix_client import FixClient
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
 PARTITIONS = (*SYMBOL_PARTITIONS, "user-1", "user-2", "user-3", *VENUE_PARTITIONS)
-"""Of user-3 no participant is known to the gateway when it begins."""
+"""user-3 has no participants when the gateway starts."""
 SYMBOLS = {"sym-1": "ALFA", "sym-2": "GAMA"}
 USER_PARTITIONS = {"ACME": "user-1", "BOLT": "user-2", "CRUX": "user-1"}
 COPIES = {"ACME-DC": ("ACME",), "ALL-DC": ("ACME", "BOLT")}
-"""Drop copies, all of ACME's, and the participants whose events they get."""
+"""The drop copy sessions, all owned by ACME, and the participants in their scopes."""
 CENTS = (1, 2, 1, 0)
 PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
 
 
 def access() -> list[Access]:
-    """Who may do what; the gateway's part is that of the demo venue's."""
+    """Return the access table. The gateway's entries match those of the demo venue."""
     rows = []
     for name in SYMBOL_PARTITIONS:
         rows += [
@@ -87,7 +87,7 @@ def access() -> list[Access]:
 
 
 class RecordedAccess(AccessTable):
-    """The access table, with a memory of what was asked."""
+    """An access table that records every check."""
 
     def __init__(self, entries: Iterable[Access]) -> None:
         super().__init__(entries)
@@ -103,7 +103,7 @@ class RecordedAccess(AccessTable):
 
 
 class HeldDisk(Disk):
-    """Syncs wait while `held` says so; nothing is lost by it until the machine crashes."""
+    """A disk whose syncs block while `held()` is true. Data is lost only if the test then simulates a crash."""
 
     def __init__(self) -> None:
         self.held: Callable[[], bool] = lambda: False
@@ -116,7 +116,7 @@ class HeldDisk(Disk):
 
 
 class Venue:
-    """What runs, by name; `port` is the gateway's."""
+    """The running components. `port` is the order entry port."""
 
     def __init__(self, directory: Path, limits: dict[str, int]) -> None:
         self.directory = directory
@@ -125,11 +125,11 @@ class Venue:
         self.disk = HeldDisk()
         self.port = 0
         self.tls: TlsEntry | None = None
-        """Of the FIX ports, from the next start of the gateway on."""
+        """TLS settings of the FIX ports, applied at the next gateway start."""
         self.copy_options = SessionOptions()
-        """Of the drop copies, from the next start of the gateway on."""
+        """Options of the drop copy sessions, applied at the next gateway start."""
         self.passed_ns = 0
-        """By how much the sequencer's clock is ahead, so that days end."""
+        """The offset of the sequencer's clock, used to reach the end of a day."""
         self._address = SequencerAddress(unix_path=str(directory / "s.sock"))
         self._clients: dict[str, StreamClient] = {}
         self._members: list[FixClient] = []
@@ -142,9 +142,9 @@ class Venue:
         assert path is not None
         Path(path).unlink(missing_ok=True)
         named = StreamLimits.__dataclass_fields__
-        held_apart = {"prompt_sync_bytes": 0}  # a disk that is held must hold a thread, not the loop of the test
+        threaded_sync = {"prompt_sync_bytes": 0}  # a blocked sync must block a thread, not the test's event loop
         given = {name: value for name, value in self.limits.items() if name in named}
-        stream_limits = StreamLimits(**(held_apart | given))
+        stream_limits = StreamLimits(**(threaded_sync | given))
         log = open_own_log(self.directory, stream_limits, self.disk)
         self.sequencer = Sequencer(
             log, PARTITIONS, self.access, stream_limits, None, lambda: time.time_ns() + self.passed_ns
@@ -161,18 +161,18 @@ class Venue:
             await until(lambda client=client: not client.connected)
 
     def settled(self, partition: str) -> list[Record]:
-        """The records of a partition that are on disk."""
+        """Return the records of a partition that are on disk."""
         return list(self.sequencer.log.reader.records(partition))
 
     def hold_disk(self, partition: str) -> None:
-        """From the next record of the partition on, nothing is settled."""
+        """Block disk syncs from the partition's next record on, so that nothing settles."""
         appender = self.sequencer.appenders[partition]
         end = appender.end
         self.disk.released.clear()
         self.disk.held = lambda: appender.end > end
 
     async def crash(self) -> None:
-        """The machine of the sequencer goes down: what was not settled is lost, but for some bytes of a torn block."""
+        """Simulate a crash of the sequencer's machine. Unsettled data is lost, except for part of a torn block."""
         self._server.close()
         synced = self.sequencer.log.synced
         for peer in list(self.sequencer.peers):
@@ -207,7 +207,7 @@ class Venue:
             self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
 
     def start_projections(self, *entries: ProjectionEntry) -> None:
-        """One copy of each, `desk-1` on user-1 and so on."""
+        """Start one replica of each projection: `desk-1` on user-1, and so on."""
         clients = dict.fromkeys(PARTITIONS, self._client("projector"))
         for entry in entries:
             make = lambda entry=entry: make_projection(entry.partition.replace("user", "desk"), entry)  # noqa: E731
@@ -230,12 +230,12 @@ class Venue:
             await self.command(name, reference_data.STREAM, records)
 
     async def set_scopes(self, copies: Mapping[str, tuple[str, ...]] = COPIES) -> None:
-        """From here on the drop copies get what happens to these participants."""
+        """Set the participants that each drop copy session covers."""
         scopes = [encode(drop_copy_scope_set(*entry, (), (), CONFIG, "")) for entry in copies.items()]
         await self.command("sym-1", reference_data.STREAM, scopes)
 
     async def command(self, partition: str, stream: str, records: list[bytes]) -> int:
-        """Publish as the operator and wait until it is settled; the stream's end."""
+        """Publish records as the operator, wait for them to settle, and return the stream's end."""
         operator = self._clients["operator"]
         writer = operator.writer(partition, stream, None, from_end=True)
         await operator.opened(writer)
@@ -278,8 +278,8 @@ class Venue:
             self.port = await self.gateway.open()
 
     async def connect(self, comp_id: str = "ACME-1", number: int = 1, receive_buffer: int | None = None) -> FixClient:
-        """A member's connection that has said nothing; `number` is what it will say first."""
-        port = self.gateway.copies.port if comp_id in COPIES else self.port
+        """Connect a client without logging on. `number` is its first MsgSeqNum."""
+        port = self.gateway.drop_copy_acceptor.port if comp_id in COPIES else self.port
         member = await FixClient.connect(port, comp_id, number, receive_buffer)
         self._members.append(member)
         return member
@@ -287,7 +287,7 @@ class Venue:
     async def logged_on(
         self, comp_id: str = "ACME-1", heart_bt_int: int = 30, receive_buffer: int | None = None
     ) -> FixClient:
-        """A member logged on with 141=Y, the answer taken. With `receive_buffer` the kernel takes in little for it."""
+        """Log on with 141=Y and consume the reply. `receive_buffer` limits the socket buffers at both ends."""
         member = await self.connect(comp_id, receive_buffer=receive_buffer)
         await member.log_on(f"98=0|108={heart_bt_int}|141=Y|554=demo|")
         answer = f"35=A|49=ORDINAL|56={comp_id}|34=1|52=T|98=0|108={heart_bt_int}|141=Y|"
@@ -297,8 +297,8 @@ class Venue:
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, receive_buffer)
         return member
 
-    async def again(self, before: FixClient, expected: int) -> FixClient:
-        """A member logged on again without a reset, once its last connection is gone; `expected` is our Logon's 34."""
+    async def reconnect(self, before: FixClient, expected: int) -> FixClient:
+        """Log on without a reset, once the previous connection is gone. `expected` is the reply's MsgSeqNum."""
         await self.released(before.comp_id)
         member = await self.connect(before.comp_id, before.number)
         await member.log_on()
@@ -311,27 +311,27 @@ class Venue:
         return list(self.gateway._distinct)
 
     def session(self, name: str = "ACME-1") -> SessionContext:
-        """The gateway's side of a session."""
-        return (self.gateway.copies.sessions if name in COPIES else self.gateway.sessions)[name]
+        """Return the gateway's context for a session."""
+        return (self.gateway.drop_copy_acceptor.sessions if name in COPIES else self.gateway.sessions)[name]
 
     def fix(self, name: str = "ACME-1") -> Session:
-        """The FIX end of a session that is connected."""
+        """Return the gateway's FIX session for a connected client."""
         owned = self.session(name).owned
         assert owned is not None
         return owned.fix
 
     def next_out(self, name: str = "ACME-1") -> int:
-        """The outbound number that comes next, as the gateway last knew it."""
+        """Return the next outbound MsgSeqNum, as the gateway last knew it."""
         return self.session(name).numbers[1] or 0
 
     def connection(self, name: str = "ACME-1") -> FixConnection:
-        """The gateway's end of the connection that has a session."""
+        """Return the gateway's end of a session's connection."""
         found = self.session(name).connection
         assert isinstance(found, FixConnection)
         return found
 
     async def released(self, name: str = "ACME-1") -> None:
-        """Until no connection has the session."""
+        """Wait until the session has no connection."""
         await until(lambda: self.session(name).connection is None)
 
     async def stop_gateway(self) -> None:
@@ -341,7 +341,7 @@ class Venue:
                 failure.exception()
 
     async def kill_gateway(self) -> None:
-        """It says nothing to the sequencer any more, not even that it lets its sessions go."""
+        """Stop the gateway without letting it release its sessions."""
         for client in self.gateway_clients:
             await client.close()
         await self.stop_gateway()
@@ -360,7 +360,7 @@ class Venue:
 
 @asynccontextmanager
 async def venue(**limits: int) -> AsyncIterator[Venue]:
-    """A running venue with these `[limits]`."""
+    """Run a venue with the given `[limits]`."""
     directory = Path(tempfile.mkdtemp(prefix="ordinal-"))
     running = Venue(directory, limits)
     try:
@@ -378,14 +378,14 @@ async def venue(**limits: int) -> AsyncIterator[Venue]:
 
 
 async def until(condition: Callable[[], object]) -> None:
-    """Let the loop turn until the condition holds; a minute at most."""
+    """Poll until the condition is true, for at most a minute."""
     async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - what is waited for are plain attributes of the product's objects
+        while not condition():  # noqa: ASYNC110 - conditions are plain attributes, with no event to wait on
             await asyncio.sleep(0.001)
 
 
 def on_uvloop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Run a test on the loop that the processes run on."""
+    """Run a test on uvloop, the event loop used in production."""
 
     @wraps(test)
     def run(*arguments: Any, **named: Any) -> None:

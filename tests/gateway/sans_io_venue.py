@@ -1,7 +1,7 @@
-"""A venue without I/O: FIX text in, FIX text out. All between is the product's, but for who reads what when.
+"""A sans-I/O venue: FIX text in, FIX text out. Only the scheduling differs from production code.
 
-Members are CL1 and CL2 of ACME and CL3 of BOLT, all logged on. Partition `sym-1` trades ABC (tick 0.01, lot 1, largest
-order 1,000, band 10 %) and OLD, which is halted; `sym-2` trades XYZ, and `sym-1` is everybody's home.
+Sessions CL1 and CL2 of ACME and CL3 of BOLT are logged on, with home partition `sym-1`. It trades ABC (tick 0.01, lot
+1, maximum order 1,000, band 10 %) and OLD, which is halted. `sym-2` trades XYZ.
 """
 
 import re
@@ -22,7 +22,7 @@ from gateway.fix.session.memory_session import MemorySession
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.messages.execution_report import render
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.reports.recipients import CONTROL_KINDS, recipients
 from gateway.sessions.mass_requests import MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
 
@@ -33,17 +33,17 @@ _HEADER = re.compile(r"^8=FIXT?\.\d\.\d\|9=\d+\|(35=[^|]*\|)49=XCHG\|56=CL\d\|34
 
 
 class Instruments(NamedTuple):
-    """What a gateway knows of a symbol partition."""
+    """The gateway's reference data for a symbol partition."""
 
     instruments: dict[str, Units]
 
 
-class VenueOfCores:
-    """`send` gives what the member is told; `told` what others were told meanwhile. Headers are cut off.
+class SansIoVenue:
+    """Connects the sans-I/O components. `send` and `receive` return messages without their headers.
 
-    `unanswered` counts the requests of each session that have no answer yet, once for each partition asked. Matchers
-    pass over the positions that are `quarantined`. With `at_the_gate` nothing is let through. `entitled` sessions speak
-    for all of their participant's in mass requests. The partition `is_down` answers nothing until `bring_up`.
+    `unanswered` counts each session's open requests, once per target partition. Matchers skip the `quarantined`
+    positions. `admission_reject` makes admission fail with that reason. Mass requests of `entitled` sessions cover
+    their whole participant. The partition named by `is_down` processes nothing until `bring_up`.
     """
 
     def __init__(self, quarantined: Collection[int] = (), begin_string: str = "FIX.4.4") -> None:
@@ -51,7 +51,7 @@ class VenueOfCores:
         self._begin_string = begin_string
         self.now = NINE_O_CLOCK
         self.unanswered = dict.fromkeys(PARTICIPANTS, 0)
-        self.at_the_gate: RejectReason | None = None
+        self.admission_reject: RejectReason | None = None
         self.entitled: Collection[str] = ()
         self.is_down = ""
         self.mass_requests = {name: MassRequests(name) for name in PARTICIPANTS}
@@ -71,7 +71,7 @@ class VenueOfCores:
         self.sequence("sym-1", operator_commands.STREAM, encode(instrument_halted("OLD", "ops", "test")))
 
     def sequence(self, partition: str, stream: str, payload: bytes) -> None:
-        """Give a record its position, and follow all that it causes."""
+        """Sequence a record and process all records that it causes."""
         if partition == self.is_down:
             self._waiting.append((partition, stream, payload))
             return
@@ -79,35 +79,35 @@ class VenueOfCores:
         self._ends[partition] += 1
         for (_, to_stream), caused in self._matchers[partition].outputs(*record):
             self.sequence(partition, to_stream, caused)
-        for _, told in self._partitioners[partition].outputs(*record):
-            self._report(partition, told)
+        for _, user_record in self._partitioners[partition].outputs(*record):
+            self._report(partition, user_record)
 
     def _report(self, partition: str, payload: bytes) -> None:
         fields = decode(payload)
-        for name, answered_epoch in recipients(fields):
-            self.unanswered[name] -= answered_epoch is not None
-            if fields[0] in TAKEN_IN:
-                message = self.mass_requests[name].take(partition, fields, self.now)
+        for name, request_sequence_index in recipients(fields):
+            self.unanswered[name] -= request_sequence_index is not None
+            if fields[0] in CONTROL_KINDS:
+                message = self.mass_requests[name].on_record(partition, fields, self.now)
             else:
                 message = render(fields, partition.encode(), name)
             if message is not None:
                 self._sessions[name].send_application(*message, 0, 0, at(0))
 
     def bring_up(self) -> None:
-        """The partition that is down comes back, and reads what has come meanwhile."""
+        """Restart the partition that is down, and process its queued records."""
         self.is_down, waiting, self._waiting = "", self._waiting, []
         for record in waiting:
             self.sequence(*record)
 
     def wait(self, seconds: int) -> None:
-        """Time passes for gateways."""
+        """Advance the time and send the partial responses that are due."""
         self.now += seconds * 1_000_000_000
         for name, requests in self.mass_requests.items():
             for message in requests.overdue(self.now):
                 self._sessions[name].send_application(*message, 0, 0, at(0))
 
     def send(self, name: str, msg_type: str, body: str) -> list[str]:
-        """A message of a member, and everything it is told then."""
+        """Send a message from a member, and return the messages that it has received."""
         session = self._sessions[name]
         header = f"35={msg_type}|49={name}|56=XCHG|34={session.next_in}|52={stamp(0)}|"
         for event in session.receive(framed(header + body, self._begin_string), at(0)):
@@ -118,33 +118,33 @@ class VenueOfCores:
                     continue
                 partitions, payload = outcome
                 if event.msg_type in MASS_REQUEST_TYPES:
-                    self.mass_requests[name].ask(payload, self.now)
+                    self.mass_requests[name].track(payload, self.now)
                 self.unanswered[name] += len(partitions)
                 for partition in partitions:
                     self.sequence(partition, f"orders/{PARTICIPANTS[name]}/{name}", payload)
-        return self.told(name)
+        return self.receive(name)
 
     def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], bytes] | SessionReject:
         if message.msg_type in MASS_REQUEST_TYPES:
-            return self._entry.convert_mass_request("sym-1", message, name in self.entitled, self.at_the_gate)
+            return self._entry.convert_mass_request("sym-1", message, name in self.entitled, self.admission_reject)
         if isinstance(message, SlowPathRequest):
-            outcome = self._entry.convert_unusual("sym-1", message, 30, self.at_the_gate)
-        elif self.at_the_gate is not None and message.msg_type in (b"D", b"G"):
-            outcome = self._entry.reject("sym-1", message, self.at_the_gate)
+            outcome = self._entry.convert_slow_path("sym-1", message, 30, self.admission_reject)
+        elif self.admission_reject is not None and message.msg_type in (b"D", b"G"):
+            outcome = self._entry.reject("sym-1", message, self.admission_reject)
         else:
             outcome = self._entry.convert("sym-1", message)
         return outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
 
-    def told(self, name: str) -> list[str]:
-        """What a member was told since it was last asked."""
+    def receive(self, name: str) -> list[str]:
+        """Return the messages sent to a member since the last call."""
         return [_HEADER.sub(r"\1\2", frame) for frame in frames(self._sessions[name].data_to_send())]
 
     def cancel_on_behalf(self, order_position: int) -> None:
-        """The operator cancels an order of `sym-1`."""
+        """Cancel an order in `sym-1` as the operator."""
         self.sequence("sym-1", operator_commands.STREAM, encode(cancel_on_behalf(order_position, "ops", "test")))
 
     def end_day(self) -> None:
-        """The first tick of the next day."""
+        """Sequence the first clock tick of the next day."""
         self.now += DAY_NS
         self.sequence("sym-1", clock.STREAM, clock.TICK_PAYLOAD)
 

@@ -1,4 +1,4 @@
-"""What the operator adds and resets at run time reaches the gateway as records, without a restart."""
+"""The gateway applies reference data changes and reset commands without a restart."""
 
 from typing import Any
 
@@ -10,21 +10,19 @@ from exchange.records.trading.reference_data import instrument_added, participan
 from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
 RESET = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
-REMOVED = (
-    "35=5|49=ORDINAL|56=DUNE-1|34={}|52=T|58=SESSION_REMOVED: the operator has withdrawn the session, or its password|"
-)
-TOLD = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
-ANSWER = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"
+REMOVED = "35=5|49=ORDINAL|56=DUNE-1|34={}|52=T|58=SESSION_REMOVED: the operator revoked the session or its password|"
+RESET_REPLY = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
+LOGON_REPLY = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"
 
 
 async def reset(running: Venue, session: str = "ACME-1") -> None:
-    """The operator's command, given and read by the gateway."""
+    """Publish a reset command and wait until the gateway has read it."""
     end = await running.command("sym-1", "operator", [encode(session_reset(session, "ana", "store lost"))])
     await until(lambda: running.gateway.status()["operator"]["sym-1"] == end)
 
 
 async def add_dune(running: Venue) -> None:
-    """A participant in both partitions, an instrument, and a session, as `ordinal admin` adds them."""
+    """Add a participant, an instrument and two sessions, as `ordinal admin` does."""
     for partition in SYMBOL_PARTITIONS:
         await running.command(partition, "refdata", [encode(participant_added("DUNE", "user-2", "ana"))])
     added = [
@@ -37,7 +35,7 @@ async def add_dune(running: Venue) -> None:
 
 
 @on_uvloop
-async def test_reference_data_that_matchers_pass_over_changes_nothing_for_the_gateway_either() -> None:
+async def test_invalid_reference_data_is_ignored() -> None:
     async with venue() as running:
         await running.command("sym-1", "refdata", [encode(instrument_added("", CENTS, 1000)), encode((99,)), b"\xc1"])
         await add_dune(running)
@@ -59,7 +57,7 @@ async def test_a_session_added_at_run_time_trades_an_instrument_added_at_run_tim
 
 
 @on_uvloop
-async def test_a_gateway_that_starts_again_knows_the_sessions_that_were_added_before_its_port_opens() -> None:
+async def test_restarted_gateway_loads_added_sessions_before_listening() -> None:
     async with venue() as running:
         await add_dune(running)
         await running.stop_gateway()
@@ -69,7 +67,7 @@ async def test_a_gateway_that_starts_again_knows_the_sessions_that_were_added_be
 
 
 def dune_1(password: str) -> bytes:
-    """DUNE-1 with another password than that of `add_dune`."""
+    """Return a record that adds DUNE-1 with the given password."""
     password_hash = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(password)
     return encode(session_added("DUNE-1", "DUNE", "order_entry", password_hash, "ana", ""))
 
@@ -78,7 +76,7 @@ REMOVAL = encode(session_removed("DUNE-1", "ana", "password lost"))
 
 
 @on_uvloop
-async def test_a_removed_session_is_logged_out_and_unknown_until_it_is_added_again_with_its_numbers() -> None:
+async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_again() -> None:
     async with venue() as running:
         await add_dune(running)
         dune = await running.logged_on("DUNE-1")
@@ -92,7 +90,7 @@ async def test_a_removed_session_is_logged_out_and_unknown_until_it_is_added_aga
         await stranger.log_on()
         assert await stranger.until_closed() == []
         assert [rejected["reason"] for rejected in running.gateway.status()["rejected_logons"]] == [
-            "UNKNOWN_SENDER_COMP_ID: SenderCompID(49) is no session here (DUNE-1)"
+            "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (DUNE-1)"
         ]
         await running.command("sym-1", "refdata", [dune_1("new")])
         await until(lambda: "DUNE-1" in running.gateway.sessions)
@@ -105,7 +103,7 @@ async def test_a_removed_session_is_logged_out_and_unknown_until_it_is_added_aga
 
 
 @on_uvloop
-async def test_a_gateway_that_starts_again_knows_no_session_that_was_removed_and_the_last_password_of_others() -> None:
+async def test_restarted_gateway_applies_removals_and_the_latest_password() -> None:
     async with venue() as running:
         await add_dune(running)
         await running.command("sym-1", "refdata", [REMOVAL])
@@ -113,7 +111,7 @@ async def test_a_gateway_that_starts_again_knows_no_session_that_was_removed_and
         await running.stop_gateway()
         await running.start_gateway()
         assert "DUNE-1" not in running.gateway.sessions
-        # Its new home is another partition, which the gateway may read before the one that it has left, or after.
+        # The session moves to another home partition. The gateway may read the two partitions in either order.
         await running.command("sym-2", "refdata", [dune_1("new"), REMOVAL, dune_1("newer")])
         await running.stop_gateway()
         await running.start_gateway()
@@ -123,26 +121,26 @@ async def test_a_gateway_that_starts_again_knows_no_session_that_was_removed_and
 
 
 @on_uvloop
-async def test_a_session_that_is_removed_while_its_password_is_checked_is_not_logged_on() -> None:
+async def test_logon_fails_if_the_session_is_removed_during_authentication() -> None:
     async with venue() as running:
         await add_dune(running)
-        checked = running.gateway.acceptor.credentials
-        held = checked.find_fault
+        authenticator = running.gateway.acceptor.credentials
+        original = authenticator.verify
 
-        async def hold_and_remove(*logon: Any) -> str:
-            fault = await held(*logon)
+        async def verify_and_remove(*logon: Any) -> str:
+            fault = await original(*logon)
             await running.command("sym-1", "refdata", [REMOVAL])
             await until(lambda: "DUNE-1" not in running.gateway.sessions)
             return fault
 
-        checked.find_fault = hold_and_remove  # type: ignore[method-assign]
+        authenticator.verify = verify_and_remove  # type: ignore[method-assign]
         dune = await running.connect("DUNE-1")
         await dune.log_on("98=0|108=30|141=Y|554=demo|")
         assert await dune.until_closed() == []
 
 
 @on_uvloop
-async def test_what_is_removed_is_never_a_session_that_the_gateway_has_from_the_config() -> None:
+async def test_configured_session_cannot_be_removed_by_reference_data() -> None:
     async with venue() as running:
         client = await running.logged_on()
         end = await running.command("sym-1", "refdata", [encode(session_removed("ACME-1", "config", ""))])
@@ -152,14 +150,14 @@ async def test_what_is_removed_is_never_a_session_that_the_gateway_has_from_the_
 
 
 @on_uvloop
-async def test_a_connected_client_is_logged_out_and_both_sides_begin_again_at_1() -> None:
+async def test_reset_logs_out_the_client_and_restarts_both_seq_nums() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.order("A1", "buy 10 ALFA 9.90")
         await client.frames(1)
         await reset(running)
         assert await client.frames(1) == [RESET.format(3)]
-        # What the client sent until it answers is taken, and its report owed.
+        # An order sent before the Logout reply is processed, and its report joins the backlog.
         await client.order("A2", "buy 10 ALFA 9.91")
         await client.send(client.frame("5"))
         assert await client.until_closed() == []
@@ -167,32 +165,32 @@ async def test_a_connected_client_is_logged_out_and_both_sides_begin_again_at_1(
         client = await running.connect(number=1)
         await client.log_on()
         answer, again, report = await client.frames(3)
-        assert answer == ANSWER
+        assert answer == LOGON_REPLY
         assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
         assert "|34=3|52=T|37=" in report and "|150=0|39=0|11=A2|" in report
 
 
 @on_uvloop
-async def test_a_reset_that_comes_while_a_client_logs_on_is_not_put_off_until_it_has_left() -> None:
+async def test_reset_during_a_logon_applies_immediately() -> None:
     async with venue() as running:
         client = await running.logged_on()
         assert await client.log_off() == []
         await running.released()
-        held = running.gateway.acceptor.taker.take
+        original = running.gateway.acceptor.acquirer.acquire
 
-        async def take_and_reset(*session: Any) -> Any:
-            running.gateway.acceptor.taker.take = held  # type: ignore[method-assign]
+        async def reset_and_acquire(*session: Any) -> Any:
+            running.gateway.acceptor.acquirer.acquire = original  # type: ignore[method-assign]
             await reset(running)
-            return await held(*session)
+            return await original(*session)
 
-        running.gateway.acceptor.taker.take = take_and_reset  # type: ignore[method-assign]
+        running.gateway.acceptor.acquirer.acquire = reset_and_acquire  # type: ignore[method-assign]
         client = await running.connect(number=client.number)
         await client.log_on()
-        assert await client.frames(1) == [TOLD]
+        assert await client.frames(1) == [RESET_REPLY]
 
 
 @on_uvloop
-async def test_a_client_that_goes_on_with_old_numbers_after_a_reset_is_told_and_owed_what_it_was_owed() -> None:
+async def test_logon_with_old_seq_nums_gets_the_reset_flag_and_the_backlog() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.order("A1", "buy 10 ALFA 9.90")
@@ -203,13 +201,13 @@ async def test_a_client_that_goes_on_with_old_numbers_after_a_reset_is_told_and_
         stranger = await running.connect(number=client.number)
         await stranger.log_on("98=0|108=30|554=wrong|")
         assert await stranger.until_closed() == []  # credentials come first
-        for _ in range(2):  # the first time it is gone before it has heard the answer
+        for _ in range(2):  # the first time, the client disconnects without confirming the reset
             client.close()
             await running.released()
             client = await running.connect(number=client.number)
             await client.log_on()
             answer, again = await client.frames(2)
-            assert answer == TOLD
+            assert answer == RESET_REPLY
             assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
         client.number = 1
         await client.log_on("98=0|108=30|141=Y|")
@@ -219,11 +217,11 @@ async def test_a_client_that_goes_on_with_old_numbers_after_a_reset_is_told_and_
         assert await client.log_off() == []
         await running.stop_gateway()
         await running.start_gateway()
-        await running.again(client, expected=5)
+        await running.reconnect(client, expected=5)
 
 
 @on_uvloop
-async def test_a_client_that_has_begun_again_is_not_told_to_by_the_next_gateway() -> None:
+async def test_confirmed_reset_is_not_announced_again_after_failover() -> None:
     async with venue() as running:
         client = await running.logged_on()
         assert await client.log_off() == []
@@ -231,23 +229,28 @@ async def test_a_client_that_has_begun_again_is_not_told_to_by_the_next_gateway(
         await reset(running)
         client = await running.connect(number=client.number)
         await client.log_on()
-        assert await client.frames(1) == [TOLD]
+        assert await client.frames(1) == [RESET_REPLY]
         client.number = 1
         await client.log_on("98=0|108=30|141=Y|")
         owned = running.session().owned
         assert owned is not None
-        await until(lambda: owned.journal.standing.mark == 1 and owned.journal_writer.settled == owned.journal.place)
+        await until(
+            lambda: (
+                owned.journal.state.settled_inbound_seq_num == 1
+                and owned.journal_writer.settled == owned.journal.position
+            )
+        )
         await running.kill_gateway()
         await running.start_gateway()
-        client = await running.connect(number=3)  # 2 was lost on the way
+        client = await running.connect(number=3)  # message 2 was lost
         await client.log_on()
         assert await client.frames(2) == [
-            ANSWER.replace("|34=1|", "|34=2|"), "35=2|49=ORDINAL|56=ACME-1|34=3|52=T|7=2|16=0|",
+            LOGON_REPLY.replace("|34=1|", "|34=2|"), "35=2|49=ORDINAL|56=ACME-1|34=3|52=T|7=2|16=0|",
         ]  # fmt: skip
 
 
 @on_uvloop
-async def test_reports_that_wait_for_a_client_that_is_away_outlive_a_reset() -> None:
+async def test_backlog_survives_an_operator_reset() -> None:
     async with venue() as running:
         acme = await running.logged_on()
         await acme.order("A1", "buy 10 ALFA 9.90")
@@ -261,13 +264,13 @@ async def test_reports_that_wait_for_a_client_that_is_away_outlive_a_reset() -> 
         acme = await running.connect(number=1)
         await acme.log_on()
         answer, again, report = await acme.frames(3)
-        assert answer == ANSWER
+        assert answer == LOGON_REPLY
         assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
         assert "|34=3|52=T|37=" in report and "|150=F|39=1|11=A1|" in report
 
 
 @on_uvloop
-async def test_a_reset_is_obeyed_once_whatever_gateway_reads_it() -> None:
+async def test_reset_is_applied_once_across_gateways() -> None:
     async with venue() as running:
         client = await running.logged_on()
         assert await client.log_off() == []
@@ -275,15 +278,15 @@ async def test_a_reset_is_obeyed_once_whatever_gateway_reads_it() -> None:
         await reset(running)
         client = await running.connect(number=1)
         await client.log_on()
-        assert await client.frames(1) == [ANSWER]
+        assert await client.frames(1) == [LOGON_REPLY]
         assert await client.log_off() == []
         await running.stop_gateway()
         await running.start_gateway()
-        await running.again(client, expected=3)
+        await running.reconnect(client, expected=3)
 
 
 @on_uvloop
-async def test_whoever_has_the_new_password_takes_the_session_from_a_client_that_does_not_answer_its_logout() -> None:
+async def test_logon_with_the_new_password_evicts_a_client_that_ignores_its_logout() -> None:
     async with venue() as running:
         await add_dune(running)
         old = await running.logged_on("DUNE-1")
@@ -301,7 +304,7 @@ async def test_whoever_has_the_new_password_takes_the_session_from_a_client_that
 
 
 @on_uvloop
-async def test_a_reset_that_no_gateway_lived_to_carry_out_counts_at_the_next_logon_and_once() -> None:
+async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon() -> None:
     async with venue() as running:
         await (await running.logged_on()).heartbeat("A")
         await running.stop_gateway()
@@ -310,5 +313,5 @@ async def test_a_reset_that_no_gateway_lived_to_carry_out_counts_at_the_next_log
             await running.start_gateway()
             client = await running.connect("ACME-1", number)
             await client.log_on()
-            assert await client.frames(1) == [ANSWER.replace("|34=1|", f"|34={number}|")]
+            assert await client.frames(1) == [LOGON_REPLY.replace("|34=1|", f"|34={number}|")]
             await running.stop_gateway()

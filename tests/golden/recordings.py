@@ -73,7 +73,7 @@ def _run(decoder: Decoder, records: Sequence[Record]) -> Iterator[tuple[Any, ...
             yield from (("output", record.position, *output) for output in decoder.outputs(*record))
         if record.position % SNAPSHOT_INTERVAL == 0 or record is records[-1]:
             for part in decoder.snapshot():
-                yield "snapshot", record.position, (part.name, part.lasting), part.encode()
+                yield "snapshot", record.position, (part.name, part.immutable), part.encode()
 
 
 def find_unversioned_change(recorded: Mapping[str, Any], replayed: Mapping[str, Any]) -> str | None:

@@ -1,4 +1,4 @@
-"""Input partitions for the laws of decoders: sequences that bring each decoder into every kind of state."""
+"""Generates input partitions for the decoder laws, covering every kind of decoder state."""
 
 import random
 from collections import Counter
@@ -28,8 +28,8 @@ from exchange.records.trading.order_entry import (
     mass_cancel,
     mass_status_request,
     new_order,
+    poss_dup_request,
     replace_order,
-    sent_again,
     status_request,
 )
 from exchange.records.trading.reference_data import (
@@ -50,7 +50,7 @@ from exchange.symbol_partition.user_partitioner import UserPartitioner
 
 
 class Case(NamedTuple):
-    """One decoder under the laws, and what it reads: a seeded input partition of about so many records."""
+    """A decoder under test, and a generator of its input partition from a seed and an approximate length."""
 
     name: str
     make: Callable[[], Decoder]
@@ -66,28 +66,28 @@ STREAMS = (
 
 
 FIVE_MINUTES = 300_000_000_000
-"""What passes from record to record, so that days end."""
+"""The interval between records, long enough for trading days to end within a program."""
 
 
 @contextmanager
 def small_pages() -> Iterator[None]:
-    """Ended orders fill pages within a short program."""
+    """Shrink ClOrdID pages so that a short program completes some."""
     with patch.object(cl_ord_ids, "PAGE", 2):
         yield
 
 
 class SequencedPartition:
-    """A symbol partition that grows: what a matcher emits is sequenced behind its cause, as its runner does."""
+    """An in-memory symbol partition. Like a runner, it appends the matcher's output after each input."""
 
     def __init__(self) -> None:
         self.records: list[Record] = []
         self.accepted: list[OrderAccepted] = []
-        """Orders that requests may name."""
+        """Orders that later requests can refer to."""
         self._stream_ends: dict[str, int] = {}
         self._matcher = Matcher("sym-1")
 
     def put(self, stream: str, payload: bytes) -> None:
-        """Sequence one payload and all that it causes."""
+        """Sequence one payload and its outputs."""
         record = self._append(stream, payload)
         if self._matcher.reads(stream):
             for draft in self._matcher.apply(record):
@@ -107,7 +107,7 @@ class SequencedPartition:
 
 
 def program(seed: int, length: int) -> list[Record]:
-    """A seeded input partition: late reference data, requests, rejections, commands, days that end and damaged bytes."""
+    """Generate a seeded partition with late reference data, requests, rejects, commands, expiry and corrupt bytes."""
     choice = random.Random(seed)
     sequence = SequencedPartition()
     sequence.put("refdata", encode(instrument_added("ALFA", (1, 2, 1, 0), 50, 500)))
@@ -132,7 +132,7 @@ def program(seed: int, length: int) -> list[Record]:
         elif number % 40 == 30:
             sequence.put("operator", encode(cancel_on_behalf(choice.randrange(len(sequence.records)), "jane", "")))
         elif number % 40 == 34:
-            sequence.put(*_sign_of_life(choice))
+            sequence.put(*_epoch_or_heartbeat(choice))
         else:
             session = choice.choice(SESSIONS)
             position = len(sequence.records)
@@ -141,32 +141,32 @@ def program(seed: int, length: int) -> list[Record]:
             if own and choice.random() < 0.45:
                 payload = encode(_request_on(choice, position, cl_ord_id, choice.choice(own)))
             elif choice.random() < 0.2:
-                payload = encode(_about_the_session(choice, position, cl_ord_id))
+                payload = encode(_connection_or_mass_request(choice, position, cl_ord_id))
             else:
                 payload = encode(_order(choice, position, cl_ord_id))
             if choice.random() < 0.2:
                 payload = with_route(payload, b"57=DESK-%d\x01" % choice.randrange(3))
             if choice.random() < 0.04:
-                payload = damaged(choice, payload)
+                payload = corrupt(choice, payload)
             sequence.put(f"orders/{session.split('-')[0]}/{session}", payload)
     return sequence.records
 
 
 def user_program(seed: int, length: int, partition: str = "sym-1") -> list[Record]:
-    """What members are told of such a program, as one user partition has it."""
+    """Return the user streams derived from `program`, as a single user partition."""
     partitioner = UserPartitioner(partition)
-    told: list[Record] = []
+    user_records: list[Record] = []
     ends: Counter[str] = Counter()
     for record in program(seed, length):
         for (_, stream), payload in partitioner.outputs(*record) if partitioner.reads(record.stream) else ():
-            place = Position(len(told)), stream, StreamPosition(ends[stream])
-            told.append(Record(*place, record.event_time, record.sequencing_time, payload))
+            location = Position(len(user_records)), stream, StreamPosition(ends[stream])
+            user_records.append(Record(*location, record.event_time, record.sequencing_time, payload))
             ends[stream] += 1
-    return told
+    return user_records
 
 
-def damaged(choice: random.Random, payload: bytes) -> bytes:
-    """The payload with one byte changed, or cut short."""
+def corrupt(choice: random.Random, payload: bytes) -> bytes:
+    """Return the payload with one byte changed or removed."""
     at = choice.randrange(len(payload))
     return payload[:at] + bytes([choice.randrange(256)]) * choice.randrange(2) + payload[at + 1 :]
 
@@ -176,8 +176,8 @@ def _order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any
     if choice.random() < 0.9:
         return order
     now = 1_750_000_000_000_000_000 + position * FIVE_MINUTES
-    first_sent = choice.choice((None, now, now - 3 * FIVE_MINUTES, now - 9 * FIVE_MINUTES))
-    return sent_again(None, "ALFA", first_sent, now, 5 * FIVE_MINUTES, choice.random() < 0.5, tuple(order))
+    orig_sending_time = choice.choice((None, now, now - 3 * FIVE_MINUTES, now - 9 * FIVE_MINUTES))
+    return poss_dup_request(None, "ALFA", orig_sending_time, now, 5 * FIVE_MINUTES, choice.random() < 0.5, tuple(order))
 
 
 def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
@@ -196,14 +196,14 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence
     return invalid_order(1, position, cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
 
 
-def _sign_of_life(choice: random.Random) -> tuple[str, bytes]:
+def _epoch_or_heartbeat(choice: random.Random) -> tuple[str, bytes]:
     if choice.random() < 0.3:
         return "epochs", encode(epoch_began("sym-1", 2, 0, ()))
     return "gateways/gateway-1", encode(gateway_alive(choice.randrange(1, 4)))
 
 
-def _about_the_session(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
-    """Its presence, or many of its orders at once."""
+def _connection_or_mass_request(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
+    """Generate a connection record or a mass request."""
     draw = choice.random()
     if draw < 0.5:
         scope = choice.choice(((7, None, None), (1, "ALFA", None), (1, "ALFA", 1), (1, "NONE", None)))
@@ -218,13 +218,13 @@ def _about_the_session(choice: random.Random, position: int, cl_ord_id: str) -> 
 
 def _request_on(choice: random.Random, position: int, cl_ord_id: str, order: OrderAccepted) -> Sequence[Any]:
     by_position = choice.choice((None, order.order_position))
-    which = (cl_ord_id, order.cl_ord_id, by_position)
+    ids = (cl_ord_id, order.cl_ord_id, by_position)
     draw = choice.random()
     if draw < 0.3:
-        return cancel_order(1, position, *which, order.symbol, order.side)
+        return cancel_order(1, position, *ids, order.symbol, order.side)
     if draw < 0.7:
         return replace_order(
-            1, position, *which, order.account, order.symbol, order.side, 2, choice.choice((None, 0, 1)),
+            1, position, *ids, order.account, order.symbol, order.side, 2, choice.choice((None, 0, 1)),
             choice.choice((None, choice.randrange(1, 55))),
             choice.choice((None, order.price, choice.randrange(95, 106))),
         )  # fmt: skip
@@ -232,12 +232,12 @@ def _request_on(choice: random.Random, position: int, cl_ord_id: str, order: Ord
         request_id = choice.choice((None, "Q"))
         return status_request(1, position, request_id, order.cl_ord_id, by_position, order.symbol, order.side)
     if draw < 0.95:
-        return invalid_cancel(1, position, *which, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
-    return invalid_replace(1, position, *which, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
+        return invalid_cancel(1, position, *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
+    return invalid_replace(1, position, *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
 
 
 def apply_all(decoder: Decoder, records: Sequence[Record]) -> list[list[Draft]]:
-    """What each record that the decoder reads causes."""
+    """Return the outputs of each record that the decoder reads."""
     return [list(decoder.apply(record)) for record in records if decoder.reads(record.stream)]
 
 
@@ -254,4 +254,4 @@ CASES = (
     ),
     Case("projection.desk", lambda: ScopeProjection("desk", DESK), user_program),
 )
-"""Every decoder of the venue belongs here."""
+"""Every decoder must be listed here."""

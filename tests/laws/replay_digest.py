@@ -1,8 +1,8 @@
-"""Run in a process of its own by the laws: digests of all that each decoder emits and of its last state."""
+"""Prints digests of each decoder's output and final state. The decoder law tests run it as a subprocess."""
 
 from hashlib import sha256
 
-from exchange.decoding.snapshot import whole
+from exchange.decoding.snapshot import encode_snapshot
 from tests.laws.programs import CASES, apply_all, small_pages
 
 
@@ -15,7 +15,7 @@ def main() -> None:
             for drafts in apply_all(decoder, case.inputs(seed, 600)):
                 for draft in drafts:
                     digest.update(repr(draft).encode())
-            digest.update(whole(decoder.snapshot()))
+            digest.update(encode_snapshot(decoder.snapshot()))
             print(case.name, seed, digest.hexdigest())
 
 

@@ -1,4 +1,4 @@
-"""The laws that every decoder obeys (architecture, decoders), each tested once for all of them."""
+"""The laws that every decoder must satisfy (architecture, decoders), each tested against all decoders."""
 
 import os
 import subprocess
@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from exchange.decoding.snapshot import parts_of, whole
+from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
@@ -20,7 +20,7 @@ from exchange.records.record import Record
 from exchange.records.trading.order_entry import new_order
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.reports.recipients import CONTROL_KINDS, recipients
 from gateway.sessions.mass_requests import MassRequests
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
@@ -29,13 +29,13 @@ each_decoder = pytest.mark.parametrize("case", CASES, ids=[case.name for case in
 
 
 @pytest.fixture(autouse=True, scope="module")
-def pages_fill() -> Iterator[None]:
+def use_small_pages() -> Iterator[None]:
     with small_pages():
         yield
 
 
-def test_the_program_brings_every_kind_of_record_about() -> None:
-    """A law proved on inputs where nothing happens would be empty."""
+def test_programs_cover_every_tape_record_kind() -> None:
+    """The laws would pass vacuously on inputs that produce no output."""
     records = [record for seed in range(3) for record in program(seed, 600)]
     kinds = Counter(decode_fields(record.payload)[0] for record in records if record.stream == "tape")
     assert set(kinds) == set(range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1))
@@ -51,42 +51,42 @@ def test_equal_input_gives_equal_output_and_equal_state(case: Case) -> None:
         records = case.inputs(seed, 600)
         first, second = case.make(), case.make()
         assert apply_all(first, records) == apply_all(second, records)
-        assert whole(first.snapshot()) == whole(second.snapshot())
+        assert encode_snapshot(first.snapshot()) == encode_snapshot(second.snapshot())
 
 
 @each_decoder
-def test_restoring_at_any_record_and_reading_the_rest_equals_never_stopping(case: Case) -> None:
+def test_restore_at_any_record_equals_an_uninterrupted_run(case: Case) -> None:
     records = [record for record in case.inputs(5, 110) if case.make().reads(record.stream)]
-    unbroken = case.make()
-    snapshots = [whole(unbroken.snapshot())]
+    uninterrupted = case.make()
+    snapshots = [encode_snapshot(uninterrupted.snapshot())]
     outputs = []
     for record in records:
-        outputs.append(list(unbroken.apply(record)))
-        snapshots.append(whole(unbroken.snapshot()))
+        outputs.append(list(uninterrupted.apply(record)))
+        snapshots.append(encode_snapshot(uninterrupted.snapshot()))
     for end, snapshot in enumerate(snapshots):
         restored = case.make()
-        restored.restore(parts_of(snapshot))
+        restored.restore(decode_snapshot(snapshot))
         assert apply_all(restored, records[end:]) == outputs[end:]
-        assert whole(restored.snapshot()) == snapshots[-1]
+        assert encode_snapshot(restored.snapshot()) == snapshots[-1]
 
 
 @each_decoder
-def test_a_snapshot_survives_its_restoration(case: Case) -> None:
+def test_snapshot_round_trips(case: Case) -> None:
     decoder = case.make()
     for count, record in enumerate(case.inputs(6, 600)):
         if decoder.reads(record.stream):
             decoder.apply(record)
         if count % 7 == 0:
-            snapshot = whole(decoder.snapshot())
+            snapshot = encode_snapshot(decoder.snapshot())
             restored = case.make()
-            restored.restore(parts_of(snapshot))
-            assert whole(restored.snapshot()) == snapshot
-    assert whole(decoder.snapshot()) != whole(case.make().snapshot())
+            restored.restore(decode_snapshot(snapshot))
+            assert encode_snapshot(restored.snapshot()) == snapshot
+    assert encode_snapshot(decoder.snapshot()) != encode_snapshot(case.make().snapshot())
 
 
 @each_decoder
 def test_a_lasting_part_has_the_same_bytes_in_every_snapshot(case: Case) -> None:
-    """Whoever has published it once need not look at it again, whatever was restored in between."""
+    """A lasting part needs to be published only once, even across restores."""
     decoder = case.make()
     published: dict[str, bytes] = {}
     for count, record in enumerate(case.inputs(8, 600)):
@@ -95,17 +95,17 @@ def test_a_lasting_part_has_the_same_bytes_in_every_snapshot(case: Case) -> None
         parts = list(decoder.snapshot())
         assert len({part.name for part in parts}) == len(parts)
         for part in parts:
-            if part.lasting:
+            if part.immutable:
                 assert part.encode() == published.setdefault(part.name, part.encode())
         if count % 50 == 0:
             restored = case.make()
-            restored.restore({part.name: published[part.name] if part.lasting else part.encode() for part in parts})
+            restored.restore({part.name: published[part.name] if part.immutable else part.encode() for part in parts})
             decoder = restored
     assert len(published) > 100 or case.name != "matcher"
 
 
-def test_the_hash_seed_changes_no_byte() -> None:
-    """Nothing that a process draws at its start reaches an output or a state."""
+def test_output_is_independent_of_the_hash_seed() -> None:
+    """Output and state are independent of the process's hash seed and time zone."""
     digests = {
         subprocess.run(
             [sys.executable, "-m", "tests.laws.replay_digest"],
@@ -133,7 +133,7 @@ requests = [record.payload for record in program(7, 150)]
 
 @st.composite
 def altered_payloads(draw: st.DrawFn) -> bytes:
-    """A payload of ours with one field replaced by anything."""
+    """Generate a valid payload with one field replaced by an arbitrary value."""
     fields = list(decode_fields(draw(st.sampled_from(requests).filter(decodes))))
     fields[draw(st.integers(0, len(fields) - 1))] = draw(values)
     return encode(fields)
@@ -163,19 +163,19 @@ hostile_payloads = st.one_of(
 
 
 Hostile = list[tuple[str, bytes]]
-# Drawing costs more than any decoder does: all of them are given what was drawn.
+# Generating examples costs more than running a decoder, so all decoders share each example.
 given_hostile_records = given(st.lists(st.tuples(streams, hostile_payloads), min_size=1, max_size=12))
 
 
 @given_hostile_records
 @settings(max_examples=300, deadline=None)
-def test_apply_never_raises_and_its_state_stays_sound(hostile: Hostile) -> None:
-    """Whatever the bytes, an order stream is answered, outputs are records, and the decoder goes on as it was."""
+def test_apply_never_raises_and_keeps_state_consistent(hostile: Hostile) -> None:
+    """For any bytes: order streams get a response, outputs are valid records, and the state remains restorable."""
     for case in CASES:
-        check_that_it_goes_on(case, hostile)
+        check_survives_hostile_input(case, hostile)
 
 
-def check_that_it_goes_on(case: Case, hostile: Hostile) -> None:
+def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     decoder = case.make()
     history = case.inputs(8, 25)
     apply_all(decoder, history)
@@ -189,46 +189,50 @@ def check_that_it_goes_on(case: Case, hostile: Hostile) -> None:
             assert fields[0] in list(Kind)
             assert draft.stream != "tape" or fields[1] == position
     restored = case.make()
-    restored.restore(parts_of(whole(decoder.snapshot())))
-    assert whole(restored.snapshot()) == whole(decoder.snapshot())
-    sound = _record(position + 1, "orders/ACME/ACME-1", encode(new_order(1, 2, "FRESH", None, "ALFA", 1, 2, 0, 5, 96)))
-    assert decoder.apply(sound) == restored.apply(sound)
+    restored.restore(decode_snapshot(encode_snapshot(decoder.snapshot())))
+    assert encode_snapshot(restored.snapshot()) == encode_snapshot(decoder.snapshot())
+    valid = _record(position + 1, "orders/ACME/ACME-1", encode(new_order(1, 2, "FRESH", None, "ALFA", 1, 2, 0, 5, 96)))
+    assert decoder.apply(valid) == restored.apply(valid)
 
 
 @given_hostile_records
 @settings(max_examples=300, deadline=None)
-def test_a_record_rejected_unread_is_answered_whatever_it_is_and_changes_nothing(hostile: Hostile) -> None:
-    """What members are told of it can be told: reports are rendered without an error."""
+def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
+    """The resulting rejects must also render as FIX messages."""
     for case in CASES:
-        check_that_it_is_answered(case, hostile)
+        check_quarantine_reject(case, hostile)
 
 
-def check_that_it_is_answered(case: Case, hostile: Hostile) -> None:
+def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
     decoder, partitioner = case.make(), UserPartitioner("sym-1")
     history = case.inputs(8, 25)
     apply_all(decoder, history)
     apply_all(partitioner, program(8, 25))
-    before = whole(decoder.snapshot())
-    for place, (stream, payload) in enumerate(hostile, len(history)):
-        outputs = decoder.reject_quarantined(place, stream, 0, place, place, payload)
+    before = encode_snapshot(decoder.snapshot())
+    for position, (stream, payload) in enumerate(hostile, len(history)):
+        outputs = decoder.reject_quarantined(position, stream, 0, position, position, payload)
         assert outputs
         if case.name.startswith("projection"):
             continue  # no member reads it
         for _, output in outputs:
-            reports = partitioner.outputs(place, "tape", 0, place, place, output) if case.name == "matcher" else outputs
+            reports = (
+                partitioner.outputs(position, "tape", 0, position, position, output)
+                if case.name == "matcher"
+                else outputs
+            )
             for fields in (decode_fields(report) for _, report in reports):
                 for session, _ in recipients(fields):
-                    assert b"QUARANTINED" in told_of(fields, session)
-    assert whole(decoder.snapshot()) == before
+                    assert b"QUARANTINED" in render_reject(fields, session)
+    assert encode_snapshot(decoder.snapshot()) == before
 
 
-def told_of(fields: tuple[Any, ...], session: str) -> bytes:
-    """What a session is told of a rejection; of a request on many orders when all partitions have answered."""
-    if fields[0] not in TAKEN_IN:
+def render_reject(fields: tuple[Any, ...], session: str) -> bytes:
+    """Render the reject that a session receives. For a mass request, simulate a response from every partition."""
+    if fields[0] not in CONTROL_KINDS:
         return render(fields, b"sym-1", session)[1]
     requests = MassRequests(session)
-    messages = [requests.take(target, fields, 0) for target in dict.fromkeys(fields[13])]
-    return messages[-1][1] if messages and messages[-1] is not None else b"QUARANTINED: nobody is waited for"
+    messages = [requests.on_record(target, fields, 0) for target in dict.fromkeys(fields[13])]
+    return messages[-1][1] if messages and messages[-1] is not None else b"QUARANTINED: no target partitions"
 
 
 def _record(position: int, stream: str, payload: bytes) -> Record:

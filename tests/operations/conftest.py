@@ -1,4 +1,4 @@
-"""What tests of operations share."""
+"""Shared fixtures for the operations tests."""
 
 from collections.abc import Iterator
 
@@ -8,7 +8,7 @@ from exchange.telemetry.log import structlog
 
 
 @pytest.fixture(autouse=True)
-def log_as_it_was() -> Iterator[None]:
-    """Some commands run in this process, and set its log up for themselves."""
+def restore_logging() -> Iterator[None]:
+    """Restore the logging config, which commands change when they run in the test process."""
     yield
     structlog.reset_defaults()

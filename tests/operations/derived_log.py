@@ -1,4 +1,4 @@
-"""Logs whose tape and user streams follow from what a test puts in, as the decoders of a venue would write them."""
+"""Builds logs whose tape and user streams are derived from a test's input by the real decoders."""
 
 from functools import partial
 from pathlib import Path
@@ -25,11 +25,11 @@ REFDATA: Writes = [
         ],
     )
 ]
-"""Positions 1 to 4: before it stands the record that binds the stream's name."""
+"""Positions 1 to 4. Position 0 binds the stream name."""
 
 
 async def write_derived_log(directory: Path, writes: Writes) -> None:
-    """sym-1's reference data and `writes` into symbol partitions, their tapes, and then what participants are told."""
+    """Write sym-1's reference data and `writes`, then the resulting tapes and user streams."""
     await write_log(directory, [*REFDATA, *writes])
     for partition in sorted({"sym-1", *(name for name, *_ in writes)}):
         for decoder in (Matcher, UserPartitioner):

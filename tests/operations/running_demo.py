@@ -1,4 +1,4 @@
-"""The demo venue run by `ordinal run` as a user runs it, in a process of its own."""
+"""Runs the demo venue in a subprocess with `ordinal run`."""
 
 import asyncio
 import compileall
@@ -30,7 +30,7 @@ _LAST_LINE = "Ctrl-C stops it\n"
 
 
 def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
-    """The sources of the product in a directory of their own, changed: (file, old, new). For `sources` below."""
+    """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
     for package in ("exchange", "gateway", "operations"):
         shutil.copytree(ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__"))
     for name, old, new in changes:
@@ -38,17 +38,17 @@ def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
         text = file.read_text()
         assert text.count(old) == 1, f"{name} has {old!r} {text.count(old)} times"
         file.write_text(text.replace(old, new))
-    compileall.compile_dir(directory, quiet=1)  # or a dozen processes would, each by itself
+    compileall.compile_dir(directory, quiet=1)  # compile once instead of in every process
     return directory
 
 
 def environment(sources: Path | None) -> dict[str, str]:
-    """That of a process which runs a checkout; None: ours."""
+    """Return the environment for running the checkout `sources`, or this source tree if it is None."""
     return {**os.environ} if sources is None else os.environ | {"PYTHONPATH": str(sources)}
 
 
 class RunningVenue:
-    """One `ordinal run`, its output in files beside its data. `sources` is a checkout that it runs instead of ours."""
+    """An `ordinal run` process that logs to a file next to its data. `sources` selects another checkout."""
 
     def __init__(self, data: Path, config: Path = DEMO, sources: Path | None = None, *options: str) -> None:
         self.data = data
@@ -61,7 +61,7 @@ class RunningVenue:
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, env=environment(sources))
 
     def wait_until_open(self) -> str:
-        """What it printed, once it has printed every endpoint."""
+        """Wait for the complete start-up banner and return it."""
         assert self.process.stdout is not None
         text = ""
         while not text.endswith(_LAST_LINE):
@@ -73,29 +73,29 @@ class RunningVenue:
         return text
 
     def stop(self, number: int = signal.SIGTERM) -> int:
-        """Stop it with a signal; its exit code."""
+        """Stop the venue with a signal and return its exit code."""
         self.process.send_signal(number)
         return self.process.wait(DEADLINE_S)
 
     def events(self) -> list[dict[str, Any]]:
-        """What it has logged."""
+        """Return the logged events."""
         return [json.loads(line) for line in self.log.read_text().splitlines() if line.startswith("{")]
 
     def processes(self) -> dict[str, dict[str, Any]]:
-        """What the supervisor says of each process."""
-        # In a thread: an asynchronous test has a loop already.
+        """Return the supervisor's status of each process, by name."""
+        # Use a thread, because an async test already has a running loop.
         with ThreadPoolExecutor(1) as thread:
             status = thread.submit(asyncio.run, fetch_status(self.data / "run" / "node.sock")).result()
         return {process["name"]: process for process in status["processes"]}
 
     def pids(self) -> dict[str, int]:
-        """Process name to pid."""
+        """Return each process's pid, by name."""
         return {name: process["pid"] for name, process in self.processes().items()}
 
 
 @contextmanager
 def running_demo(data: Path, config: Path = DEMO, sources: Path | None = None, *options: str) -> Iterator[RunningVenue]:
-    """An open venue, stopped at the end if the test has not done so."""
+    """Start a venue and wait until it is open. Stop it on exit unless the test already has."""
     venue = RunningVenue(data, config, sources, *options)
     try:
         venue.printed = venue.wait_until_open()
@@ -108,7 +108,7 @@ def running_demo(data: Path, config: Path = DEMO, sources: Path | None = None, *
 
 
 def ordinal(*arguments: str, stdin: str | None = None, sources: Path | None = None) -> subprocess.CompletedProcess[str]:
-    """Run `ordinal` to its end."""
+    """Run `ordinal` to completion."""
     return subprocess.run(
         [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False,
         env=environment(sources),
@@ -116,7 +116,7 @@ def ordinal(*arguments: str, stdin: str | None = None, sources: Path | None = No
 
 
 def http(port: int, path: str) -> tuple[int, str]:
-    """Status and text of what a monitor answers; 0 when it does not listen."""
+    """Return the monitor's HTTP status and body. The status is 0 if it is not listening."""
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=DEADLINE_S) as answer:
             return answer.status, answer.read().decode()
@@ -127,7 +127,7 @@ def http(port: int, path: str) -> tuple[int, str]:
 
 
 def wait_until_healthy(port: int) -> None:
-    """Ask a monitor until it says ok: its first rounds have seen nothing move."""
+    """Poll the monitor until health is ok. It needs a few rounds to see positions advance."""
     deadline = time.monotonic() + DEADLINE_S
     status, answer = http(port, "/health/ready")
     while status != 200 or json.loads(answer)["status"] != "ok":

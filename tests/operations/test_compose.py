@@ -1,4 +1,4 @@
-"""docker-compose.yml starts the config's processes, each by an `ordinal process` that is allowed."""
+"""docker-compose.yml starts each configured process with a valid `ordinal process` command."""
 
 import json
 import re
@@ -19,7 +19,7 @@ COMPOSE = Path(__file__).parents[2] / "docker-compose.yml"
 
 
 def services() -> dict[str, list[str]]:
-    """Service to command. Commands are written as JSON arrays, which are YAML too."""
+    """Return each service's command. Commands are written as JSON arrays, which are also valid YAML."""
     body = COMPOSE.read_text().split("\nservices:\n")[1].split("\nvolumes:\n")[0]
     names = re.findall(r"^  ([a-z0-9-]+):$", body, re.MULTILINE)
     commands = [json.loads(text) for text in re.findall(r"^    command: (\[.*\])$", body, re.MULTILINE)]
@@ -39,7 +39,7 @@ def test_each_service_runs_the_process_it_is_named_after() -> None:
         assert command == ["process", "config/demo.toml", name, "--data", "/data", *host]
 
 
-def test_published_ports_are_the_config_s() -> None:
+def test_published_ports_match_the_config() -> None:
     published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', COMPOSE.read_text())
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
     ports = [getattr(process, key) for process in demo_venue().processes.values() for key in PORT_KEYS]
@@ -54,7 +54,7 @@ def test_docker_compose_accepts_the_file() -> None:
     assert sorted(listed.stdout.split()) == sorted(services())
 
 
-def test_the_services_commands_make_a_venue_outside_containers(tmp_path: Path) -> None:
+def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> None:
     base = free_port_base(PORT_OFFSETS)
     running = {}
     with (tmp_path / "log").open("wb") as log:

@@ -1,4 +1,4 @@
-"""What the README, docs/members/fix.md, docs/members/engines.md and docs/members/certification.md print trades as it is printed."""
+"""The examples in the README and in docs/members (fix.md, engines.md, certification.md) work as printed."""
 
 import re
 import subprocess
@@ -13,7 +13,7 @@ from tests.processes.stock_quickfix import StockClient
 ROOT = DEMO.parents[1]
 
 
-def test_a_pasted_quickfix_program_logs_on_and_prints_what_became_of_its_order(tmp_path: Path) -> None:
+def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:
     (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
     (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "members" / "fix.md").read_text(), re.DOTALL)
     with running_demo(tmp_path / "data") as venue:
@@ -34,7 +34,7 @@ def test_a_pasted_quickfix_program_logs_on_and_prints_what_became_of_its_order(t
     )
 
 
-def test_pasted_settings_trade_in_every_version_and_go_on_after_a_reset(tmp_path: Path) -> None:
+def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path: Path) -> None:
     printed = re.findall(
         r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "members" / "engines.md").read_text(), re.MULTILINE
     )
@@ -44,20 +44,20 @@ def test_pasted_settings_trade_in_every_version_and_go_on_after_a_reset(tmp_path
             connection = tmp_path, venue.port_base + 1, session
             with StockClient(*connection, reset="N", stored=True, version=version, dictionaries=tmp_path) as client:
                 client.send("D", {11: session, 21: "1", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "9.90"})
-                told = [client.report()]
+                reports = [client.report()]
                 reset = ordinal("admin", str(venue.config), "session", "reset", session, "--data", str(venue.data))
                 assert (reset.returncode, reset.stderr) == (0, "")
                 client.wait_for("logout")
                 client.wait_for("logon")
                 client.send("F", {11: f"{session}-C", 41: session, 55: "ALFA", 54: "1", 38: "10"})
-                told += [client.report(), client.report()]
+                reports += [client.report(), client.report()]
                 assert client.rejected == []
-            assert [(report[11], report[150], report.get(97)) for report in told] == [
+            assert [(report[11], report[150], report.get(97)) for report in reports] == [
                 (session, "0", None), (session, "0", "Y"), (f"{session}-C", "4", None),
             ]  # fmt: skip
 
 
-def test_a_pasted_transcript_with_an_order_holds_as_often_as_it_is_played(tmp_path: Path) -> None:
+def test_documented_order_transcript_passes_repeatedly(tmp_path: Path) -> None:
     (transcript,) = re.findall(
         r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "members" / "certification.md").read_text(), re.DOTALL
     )
@@ -66,4 +66,4 @@ def test_a_pasted_transcript_with_an_order_holds_as_often_as_it_is_played(tmp_pa
         address, script = f"127.0.0.1:{venue.port_base + 1}", str(tmp_path / "order.fix")
         who = ("--session", "ACME-1", "--password", "demo")
         played = [ordinal("certify", address, "--script", script, *who) for _ in range(2)]
-    assert [(done.returncode, done.stdout, done.stderr) for done in played] == [(0, "order.fix: holds\n", "")] * 2
+    assert [(done.returncode, done.stdout, done.stderr) for done in played] == [(0, "order.fix: PASS\n", "")] * 2

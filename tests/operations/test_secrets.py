@@ -1,4 +1,4 @@
-"""Passwords and raw data reach no file and no output, whatever becomes of the message that has them."""
+"""Passwords and RawData never appear in files or output, whether their message is accepted or rejected."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,21 +11,21 @@ from tests.operations.running_demo import RunningVenue, http, ordinal, running_d
 from tests.operations.venues import write_demo
 
 MARK = "S3CRET"
-"""Every secret below begins with it."""
+"""The prefix of every secret in these tests."""
 SECRETS = f"95=10|96={MARK}|1=x|554={MARK}-right|"
-"""The raw data holds a separator."""
+"""The RawData(96) value contains a field separator."""
 LOGON = f"98=0|108=30|141=Y|{SECRETS}"
 
 
 def is_marked(text: str | bytes) -> bool:
-    """Whether a secret stands in there, in clear or in hex."""
+    """Return whether `text` contains a secret, in clear text or in hex."""
     data = text.encode() if isinstance(text, str) else text
     return any(mark in data.lower() for mark in (MARK.lower().encode(), MARK.encode().hex().encode()))
 
 
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    """The demo, where ACME-1 has a marked password and may change it."""
+    """Run the demo venue, in which ACME-1 has a marked password and may change it."""
     directory = tmp_path_factory.mktemp("secrets")
     config = write_demo(directory, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\npassword_change = true'))
     credentials = directory / "demo.credentials.toml"
@@ -40,8 +40,8 @@ def message(msg_type: str, number: int, body: str, sender: str = "ACME-1") -> by
     return framed(f"35={msg_type}|49={sender}|56=ORDINAL|34={number}|52={utc_now()}|{body}")
 
 
-async def say(port: int, logon: bytes, *then: bytes) -> str:
-    """Send a first message and, when that is a Logon that holds, others and a Logout; everything that came."""
+async def run_session(port: int, logon: bytes, *then: bytes) -> str:
+    """Send `logon` and, if it is accepted, the other messages and a Logout. Return everything received."""
     client = await FixClient.connect(port)
     await client.send(logon)
     if (await client.first_frame()).startswith("35=A|"):
@@ -50,21 +50,21 @@ async def say(port: int, logon: bytes, *then: bytes) -> str:
 
 
 async def provoke_rejected_logons(port: int) -> list[str]:
-    """Logons that are rejected, for each reason that looks into them."""
+    """Send a Logon for each reject reason that depends on its content, and return the responses."""
     return [
-        await say(port, message("A", 1, f"98=0|108=30|554={MARK}-wrong|")),
-        await say(port, message("A", 1, LOGON, "NOBODY")),
-        await say(port, message("A", 1, f"98=0|108=30|554={MARK}|554={MARK}|")),
-        await say(port, message("A", 1, f"98=0|108=999|554={MARK}-right|925={MARK}|")),
-        await say(port, message("D", 1, SECRETS)),
-        await say(port, b"".join([message("A", 1, LOGON).replace(b"\x0110=", b"\x0110=9")] * 11)),  # garbled
+        await run_session(port, message("A", 1, f"98=0|108=30|554={MARK}-wrong|")),
+        await run_session(port, message("A", 1, LOGON, "NOBODY")),
+        await run_session(port, message("A", 1, f"98=0|108=30|554={MARK}|554={MARK}|")),
+        await run_session(port, message("A", 1, f"98=0|108=999|554={MARK}-right|925={MARK}|")),
+        await run_session(port, message("D", 1, SECRETS)),
+        await run_session(port, b"".join([message("A", 1, LOGON).replace(b"\x0110=", b"\x0110=9")] * 11)),  # garbled
     ]
 
 
-async def say_what_is_rejected(port: int) -> str:
-    """A Logon that changes the password, and messages behind it that are rejected, most of them in words."""
+async def provoke_rejects(port: int) -> str:
+    """Log on with a password change, then send invalid messages. Most get a reject with Text(58)."""
     order = f"55=ALFA|54=1|60={utc_now()}|38=1|40=2|"
-    return await say(
+    return await run_session(
         port,
         message("A", 1, f"{LOGON}925={MARK}-new|"),
         message("D", 2, f"11=A|{order}44=9.9|{SECRETS}"),
@@ -77,31 +77,31 @@ async def say_what_is_rejected(port: int) -> str:
     )
 
 
-def shown(venue: RunningVenue) -> list[str]:
-    """What commands and the monitor tell of the venue, and its log."""
+def collect_output(venue: RunningVenue) -> list[str]:
+    """Return the output of the commands and the monitor, and the venue's log."""
     data = ("--data", str(venue.data))
-    told = [ordinal("status", str(venue.config), *data, *form).stdout for form in ((), ("--json",))]
+    printed = [ordinal("status", str(venue.config), *data, *form).stdout for form in ((), ("--json",))]
     for partition in ("sym-1", "user-1", "session"):
-        told += [ordinal("tail", str(venue.config), partition, *data, *form).stdout for form in ((), ("--json",))]
-    told += [http(venue.port_base + 80, path)[1] for path in ("/", "/metrics")]
-    assert all(told)
-    return [*told, venue.log.read_text()]
+        printed += [ordinal("tail", str(venue.config), partition, *data, *form).stdout for form in ((), ("--json",))]
+    printed += [http(venue.port_base + 80, path)[1] for path in ("/", "/metrics")]
+    assert all(printed)
+    return [*printed, venue.log.read_text()]
 
 
 async def test_passwords_and_raw_data_reach_no_file_and_no_output(venue: RunningVenue) -> None:
-    came = await provoke_rejected_logons(venue.port_base + 1)
-    came += await provoke_rejected_logons(venue.port_base + 2)
-    assert [answer for answer in came if answer.startswith("35=A|")] == []
-    came.append(await say_what_is_rejected(venue.port_base + 1))
-    assert came[-1].startswith("35=A|") and "|373=" in came[-1]
-    told = shown(venue)
-    assert any("password_set" in text for text in told)
-    assert [text for text in (*came, *told) if is_marked(text) or "$argon2" in text] == []
+    responses = await provoke_rejected_logons(venue.port_base + 1)
+    responses += await provoke_rejected_logons(venue.port_base + 2)
+    assert [answer for answer in responses if answer.startswith("35=A|")] == []
+    responses.append(await provoke_rejects(venue.port_base + 1))
+    assert responses[-1].startswith("35=A|") and "|373=" in responses[-1]
+    printed = collect_output(venue)
+    assert any("password_set" in text for text in printed)
+    assert [text for text in (*responses, *printed) if is_marked(text) or "$argon2" in text] == []
     files = [path for path in venue.data.rglob("*") if path.is_file()]
     assert [path for path in files if is_marked(path.read_bytes())] == []
 
 
-def test_the_commands_that_speak_fix_show_no_secret(venue: RunningVenue, tmp_path: Path) -> None:
+def test_fix_commands_print_no_secrets(venue: RunningVenue, tmp_path: Path) -> None:
     address = f"127.0.0.1:{venue.port_base + 1}"
     (tmp_path / "a.fix").write_text(f"iCONNECT\nI35=A|98=0|108=30|{SECRETS}\nE35=A|554={MARK}|\n")
     (tmp_path / "b.fix").write_text(f"iCONNECT\nE35=A|{SECRETS}\n")

@@ -1,4 +1,4 @@
-"""A venue spread over two sequencers is one venue: members trade, and every tool sees all of it."""
+"""A venue with two sequencers behaves as one venue, for members and for every tool."""
 
 import json
 import os
@@ -10,8 +10,8 @@ import pytest
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from operations.config.loader import load_venue
-from tests.operations.admin.test_admin import admin, told
-from tests.operations.config.test_config import faults
+from tests.operations.admin.test_admin import admin, summarize_reports
+from tests.operations.config.test_config import config_errors
 from tests.operations.members import logged_on
 from tests.operations.running_demo import ordinal, running_demo, wait_until_healthy
 from tests.operations.supervisor.test_reload import trade
@@ -28,10 +28,10 @@ SPREAD = tuple(
     (f'[partition.{name}]\nhome = "sequencer"', f'[partition.{name}]\nhome = "sequencer-2"')
     for name in ("sym-2", "user-1")
 )
-"""So that every trade has a part that is caused at one sequencer and told at the other."""
+"""Places the partitions so that one side of every trade is matched on one sequencer and reported on the other."""
 
 
-async def test_members_trade_over_two_sequencers_and_every_tool_sees_all_of_it(tmp_path: Path) -> None:
+async def test_trading_and_tools_work_across_two_sequencers(tmp_path: Path) -> None:
     config = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
     data = tmp_path / "data"
     with running_demo(data, config) as venue:
@@ -43,7 +43,7 @@ async def test_members_trade_over_two_sequencers_and_every_tool_sees_all_of_it(t
         for number, symbol in enumerate(["GAMA", "ALFA"] * 3, 10):
             await trade(bolt, acme, number, symbol)
         await acme.order("A1", "buy 7 GAMA 1.05")
-        assert told(await acme.frames(1)) == [("0", "")]
+        assert summarize_reports(await acme.frames(1)) == [("0", "")]
         assert admin(venue, "instrument", "halt", "GAMA") == (0, "GAMA halted: sym-2 position N\n")
         status = json.loads(ordinal("status", str(config), "--data", str(data), "--json").stdout)
         assert {entry["name"]: entry["epoch"] for entry in status["partitions"]} == {
@@ -81,7 +81,7 @@ def tail_of(config: Path, data: Path, partition: str, stream: str) -> str:
     ).stdout
 
 
-def test_a_partition_stays_at_the_sequencer_whose_log_has_it(tmp_path: Path) -> None:
+def test_partition_cannot_move_to_another_sequencer(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data", write_demo(tmp_path)):
         pass
     moved = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
@@ -90,12 +90,12 @@ def test_a_partition_stays_at_the_sequencer_whose_log_has_it(tmp_path: Path) -> 
     assert (done.returncode, done.stderr.splitlines()[-1]) == (
         1,
         "sequencer: failed before the venue was open: log cannot be used: "
-        "partition.sym-2.home: changed to sequencer-2; allowed: sequencer, whose log has it; "
-        "partition.user-1.home: changed to sequencer-2; allowed: sequencer, whose log has it",
+        "partition.sym-2.home: changed to sequencer-2; allowed: sequencer, which holds its log; "
+        "partition.user-1.home: changed to sequencer-2; allowed: sequencer, which holds its log",
     )
 
 
-def test_one_lost_log_of_several_is_brought_back_or_all_begin_anew(tmp_path: Path) -> None:
+def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     config, data = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2), tmp_path / "data"
     with running_demo(data, config):
         pass
@@ -103,12 +103,12 @@ def test_one_lost_log_of_several_is_brought_back_or_all_begin_anew(tmp_path: Pat
     lost.rename(tmp_path / "lost")
     port_base = str(free_port_base(PORT_OFFSETS))
     rejected = ordinal("run", str(config), "--data", str(data), "--port-base", port_base)
-    accept = f"bring it back, or go on without: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
+    accept = f"restore the log, or accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
     assert (rejected.returncode, rejected.stderr.splitlines()[-1].endswith(accept)) == (1, True)
     command = ("admin", str(config), "accept-loss", "--why", "it burnt", "--data", str(data), "--by", "ana")
     alone = ordinal(*command)
     assert (alone.returncode, alone.stderr) == (
-        2, f"{lost}: gone, and {left} has what followed from it; allowed: when that is moved away, too\n",
+        2, f"{lost}: lost, but {left} has records derived from it; move that log away too\n",
     )  # fmt: skip
     left.rename(tmp_path / "left")
     assert ordinal(*command).returncode == 0
@@ -117,24 +117,24 @@ def test_one_lost_log_of_several_is_brought_back_or_all_begin_anew(tmp_path: Pat
 
 
 @pytest.mark.parametrize("copies", ["", 'copies = "sequencer-2"\n'])
-def test_a_record_settles_where_each_sequencer_has_committers_enough(tmp_path: Path, copies: str) -> None:
+def test_every_sequencer_needs_enough_committers(tmp_path: Path, copies: str) -> None:
     two = ("settle_level = 1 ", "settle_level = 2 ")
     committers = [f'[process.committer-{number}]\nruns = ["committer"]\ndirectory = "{number}"\n' for number in (2, 3)]
-    assert faults(tmp_path, two, *SPREAD, append=SEQUENCER_2 + committers[0] + copies) == [
+    assert config_errors(tmp_path, two, *SPREAD, append=SEQUENCER_2 + committers[0] + copies) == [
         "venue.toml: durability.settle_level: 2 is not allowed; allowed: 1 to the number of committers, 1",
     ]
     both = write_demo(tmp_path, two, *SPREAD, append=SEQUENCER_2 + "".join(committers) + 'copies = "sequencer-2"\n')
     assert load_venue(both).settle_level == 2
 
 
-def test_history_stays_where_several_sequencers_share_the_checkpoints_of_one(tmp_path: Path) -> None:
+def test_several_sequencers_require_history_keep(tmp_path: Path) -> None:
     archive = ("settle_level = 1 ", 'history = "archive"\nsettle_level = 1 ')
-    assert faults(tmp_path, archive, *SPREAD, append=SEQUENCER_2) == [
-        'venue.toml: durability.history: "archive" is not allowed beside several sequencers; allowed: "keep"',
+    assert config_errors(tmp_path, archive, *SPREAD, append=SEQUENCER_2) == [
+        'venue.toml: durability.history: "archive" is not allowed with several sequencers; allowed: "keep"',
     ]
 
 
 def test_a_sequencer_without_a_partition_is_rejected(tmp_path: Path) -> None:
-    assert faults(tmp_path, append=SEQUENCER_2) == [
-        "venue.toml: process.sequencer-2: the home of no partition; allowed: a sequencer with at least one"
+    assert config_errors(tmp_path, append=SEQUENCER_2) == [
+        "venue.toml: process.sequencer-2: hosts no partition; make it the home of at least one"
     ]

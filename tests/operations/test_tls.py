@@ -1,4 +1,4 @@
-"""TLS on every port: the same venue, and nobody without a certificate that the port has asked for."""
+"""TLS on every port: sessions work unchanged, and clients without a trusted certificate are rejected."""
 
 import shutil
 import socket
@@ -36,9 +36,9 @@ STREAMS = (
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """`authority.pem`, and certificates with their keys for the venue, a member and a stranger.
+    """Write the CA `authority.pem`, and certificates with keys for the venue, a member and an untrusted client.
 
-    That of `operator.pem` is `operators.pem`.
+    `operator.pem` is signed by a separate CA, `operators.pem`.
     """
     directory = tmp_path_factory.mktemp("tls")
     authority = trustme.CA()
@@ -73,28 +73,28 @@ def venue(files: Path) -> Iterator[RunningVenue]:
 def certify(venue: RunningVenue, *options: str, script: str = "session/logon.fix") -> tuple[int, str, str]:
     address = f"127.0.0.1:{venue.port_base + 1}"
     who = ("--session", "ACME-1", "--password", "demo", "--script", str(SCENARIOS / script))
-    said = ordinal("certify", address, *who, *options)
-    return said.returncode, said.stdout, said.stderr
+    result = ordinal("certify", address, *who, *options)
+    return result.returncode, result.stdout, result.stderr
 
 
 @pytest.mark.parametrize("script", ["logon", "message-below", "reset-in-mid-session", "second-logon"])
-def test_a_session_is_the_same_by_tls(venue: RunningVenue, files: Path, script: str) -> None:
+def test_session_scripts_pass_over_tls(venue: RunningVenue, files: Path, script: str) -> None:
     ours = ("--tls", str(files / "authority.pem"), "--certificate", str(files / "member.pem"))
-    assert certify(venue, *ours, script=f"session/{script}.fix") == (0, f"{script}.fix: holds\n", "")
+    assert certify(venue, *ours, script=f"session/{script}.fix") == (0, f"{script}.fix: PASS\n", "")
 
 
 @pytest.mark.parametrize("certificate", [(), ("--certificate", "stranger.pem")])
-def test_whoever_shows_no_certificate_of_the_authorities_is_not_let_in(
+def test_client_without_a_trusted_certificate_is_rejected(
     venue: RunningVenue, files: Path, certificate: tuple[str, ...]
 ) -> None:
     shown = [str(files / word) if word.endswith(".pem") else word for word in certificate]
-    code, told, error = certify(venue, "--tls", str(files / "authority.pem"), *shown, "--no-check-orders")
-    assert (code, error) == (1, "1 of 1 transcripts do not hold\n")
-    assert told.startswith("logon.fix: line ")
+    code, output, error = certify(venue, "--tls", str(files / "authority.pem"), *shown, "--no-check-orders")
+    assert (code, error) == (1, "1 of 1 transcripts failed\n")
+    assert output.startswith("logon.fix: line ")
 
 
 def console(venue: RunningVenue, files: Path, certificate: str) -> int:
-    """The HTTP status that whoever shows this certificate gets from the monitor."""
+    """Return the monitor's HTTP status for a client with this certificate."""
     with urllib.request.urlopen(
         f"https://127.0.0.1:{venue.port_base + 80}/health/live",
         timeout=DEADLINE_S,
@@ -103,7 +103,7 @@ def console(venue: RunningVenue, files: Path, certificate: str) -> int:
         return int(answer.status)
 
 
-def test_the_monitor_answers_operators_by_tls_and_no_member(venue: RunningVenue, files: Path) -> None:
+def test_monitor_accepts_operator_but_not_member_certificates(venue: RunningVenue, files: Path) -> None:
     assert f"  health           https://127.0.0.1:{venue.port_base + 80}/health/ready\n" in venue.printed
     assert console(venue, files, "operator.pem") == 200
     with pytest.raises((ssl.SSLError, urllib.error.URLError, ConnectionError)):
@@ -111,7 +111,7 @@ def test_the_monitor_answers_operators_by_tls_and_no_member(venue: RunningVenue,
 
 
 def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
-    """Whether the sequencer says anything to whoever comes with this context."""
+    """Return whether the sequencer sends any data to a client with this TLS context."""
     try:
         with (
             socket.create_connection(("127.0.0.1", venue.port_base + 10), DEADLINE_S) as plain,
@@ -122,65 +122,63 @@ def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
         return False
 
 
-def test_the_sequencer_s_port_takes_the_venue_s_own_certificate_and_no_other(venue: RunningVenue, files: Path) -> None:
+def test_sequencer_port_accepts_only_the_venue_certificate(venue: RunningVenue, files: Path) -> None:
     shown = {name: client_context(files / "authority.pem", files / f"{name}.pem") for name in ("venue", "member")}
     assert {name: greeted(venue, context) for name, context in shown.items()} == {"venue": True, "member": False}
     rejected = [event["reason"] for event in venue.events() if event["event"] == "peer rejected"]
     assert rejected == ["TLS handshake failed: CERTIFICATE_VERIFY_FAILED"]
 
 
-def test_plain_text_is_answered_with_no_fix(venue: RunningVenue) -> None:
+def test_plain_text_gets_no_fix_response(venue: RunningVenue) -> None:
     with socket.create_connection(("127.0.0.1", venue.port_base + 1), DEADLINE_S) as plain:
         plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
         assert b"8=FIX" not in plain.recv(1_000)
 
 
-def test_a_terminal_trades_by_tls(venue: RunningVenue, files: Path) -> None:
+def test_terminal_trades_over_tls(venue: RunningVenue, files: Path) -> None:
     address = f"127.0.0.1:{venue.port_base + 1}"
     ours = ("--tls", str(files / "authority.pem"), "--certificate", str(files / "member.pem"))
-    said = ordinal("client", address, "--session", "BOLT-1", "--password", "demo", *ours, stdin="buy 1 ALFA 9.90\n")
-    assert (said.returncode, said.stderr) == (0, "")
-    assert "ALFA" in said.stdout
+    result = ordinal("client", address, "--session", "BOLT-1", "--password", "demo", *ours, stdin="buy 1 ALFA 9.90\n")
+    assert (result.returncode, result.stderr) == (0, "")
+    assert "ALFA" in result.stdout
 
 
-def test_a_stock_quickfix_trades_by_tls(venue: RunningVenue, files: Path, tmp_path: Path) -> None:
+def test_stock_quickfix_trades_over_tls(venue: RunningVenue, files: Path, tmp_path: Path) -> None:
     with StockClient(tmp_path, venue.port_base + 1, "CRUX-2", tls=files) as member:
         member.send("D", {11: "A1", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "9.90"})
         assert (member.report()[150], member.rejected) == ("0", [])
 
 
-def test_a_running_venue_keeps_its_certificate(venue: RunningVenue, tmp_path: Path) -> None:
+def test_reload_cannot_change_the_certificate(venue: RunningVenue, tmp_path: Path) -> None:
     without = write_venue(tmp_path)
     without.write_text(without.read_text().replace(TLS, ""))
     done = ordinal("admin", str(without), "reload", "--data", str(venue.data))
     running = f'"{venue.config.parent}/venue.pem"'
-    kept = f"{without}: tls.certificate: changed to null; allowed until the venue is stopped: {running}"
+    kept = f"{without}: tls.certificate: changed to null; while the venue is running it must stay {running}"
     assert (done.returncode, done.stderr.splitlines()[0]) == (2, kept)
 
 
-def test_a_certificate_without_its_key_is_wrong_use(venue: RunningVenue, files: Path) -> None:
+def test_certificate_without_its_key_is_a_usage_error(venue: RunningVenue, files: Path) -> None:
     code, _, error = certify(venue, "--tls", str(files / "authority.pem"), "--certificate", str(files / "member.crt"))
-    assert (code, error.partition("; ")[2]) == (2, "allowed: PEM files, that of --certificate with its key\n")
+    assert (code, error.partition("; ")[2]) == (2, "allowed: PEM files; the --certificate file must include its key\n")
 
 
-def test_by_tls_a_venue_may_listen_anywhere(files: Path) -> None:
+def test_tls_allows_any_listen_address(files: Path) -> None:
     assert load_venue(write_venue(files), host="0.0.0.0").host == "0.0.0.0"
 
 
-def test_a_certificate_that_processes_would_not_take_from_each_other_is_a_fault_of_the_config(
-    files: Path, tmp_path: Path
-) -> None:
+def test_certificate_unusable_between_processes_is_a_config_error(files: Path, tmp_path: Path) -> None:
     shutil.copytree(files, tmp_path, ignore=shutil.ignore_patterns("data*"), dirs_exist_ok=True)
     expired = trustme.CA().issue_cert("127.0.0.1", not_after=datetime(2020, 1, 1, tzinfo=UTC))
     expired.private_key_and_cert_chain_pem.write_to_path(tmp_path / "venue.pem")
     config = write_venue(tmp_path)
     with pytest.raises(ConfigError) as rejected:
         load_venue(config)
-    allowed = "one that clients may show as well as servers, as there is a streams_port"
+    allowed = "a certificate valid for both clients and servers, which streams_port requires"
     assert rejected.value.lines == (f"{config}: tls.certificate: certificate has expired; allowed: {allowed}",)
 
 
-def test_a_faulty_certificate_is_a_fault_of_the_config(files: Path, tmp_path: Path) -> None:
+def test_missing_certificate_is_a_config_error(files: Path, tmp_path: Path) -> None:
     config = write_demo(tmp_path, append=TLS)
     with pytest.raises(ConfigError) as rejected:
         load_venue(config)

@@ -1,4 +1,4 @@
-"""Small venues for tests: the demo config with a part replaced, written where the test says."""
+"""Builds test configs by modifying the demo config."""
 
 from functools import cache
 from pathlib import Path
@@ -10,7 +10,7 @@ DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 
 
 def write_demo(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
-    """The demo config in `directory`, each (old, new) replaced once, with its credentials beside it."""
+    """Write the demo config and its credentials to `directory`, applying each (old, new) replacement once."""
     text = DEMO.read_text()
     for old, new in replacements:
         assert old in text, f"the demo config no longer says {old!r}"
@@ -23,5 +23,5 @@ def write_demo(directory: Path, *replacements: tuple[str, str], append: str = ""
 
 @cache
 def demo_venue() -> Venue:
-    """The demo venue as it stands in `config/`."""
+    """Load the unmodified demo config."""
     return load_venue(DEMO)

@@ -1,4 +1,4 @@
-"""Logs with what a test says, sequenced by the real sequencer in this process."""
+"""Writes test records to a log through a real in-process sequencer."""
 
 import asyncio
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
 
 
 async def write_log(data_dir: Path, writes: Writes) -> None:
-    """A log in which each write follows the one before it."""
+    """Sequence `writes` in order, waiting for each to settle."""
     access = [Access("author", name, ("*",), ("*",)) for name in demo_venue().partitions]
     log, partitions = open_own_log(data_dir, StreamLimits()), tuple(demo_venue().partitions)
     sequencer = Sequencer(log, partitions, AccessTable(access), StreamLimits(), None)
@@ -31,7 +31,7 @@ async def write_log(data_dir: Path, writes: Writes) -> None:
             writer = client.writer(partition, stream, tag)
             client.stage(writer, payloads)
             async with asyncio.timeout(60):
-                while writer.settled < writer.next:  # noqa: ASYNC110 - told by the sequencer, announced by nobody
+                while writer.settled < writer.next:  # noqa: ASYNC110 - no event signals this level
                     await asyncio.sleep(0.001)
     finally:
         await client.close()

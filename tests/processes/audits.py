@@ -1,4 +1,4 @@
-"""`ordinal audit` as an auditor runs it: on the log of a stopped venue, in a process of its own."""
+"""Runs `ordinal audit` in a subprocess on the log of a stopped venue."""
 
 import os
 import subprocess
@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 
-def assert_audit_holds(config: Path, data: Path, hash_seed: str = "random") -> str:
-    """Run the audit under a PYTHONHASHSEED; its output, once it has found no difference."""
+def assert_audit_passes(config: Path, data: Path, hash_seed: str = "random") -> str:
+    """Assert that the audit passes with the given PYTHONHASHSEED, and return its output."""
     ordinal = Path(sys.executable).with_name("ordinal")
     audit = subprocess.run(
         [str(ordinal), "audit", str(config), "--data", str(data)],

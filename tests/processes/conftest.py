@@ -1,4 +1,4 @@
-"""What process tests share."""
+"""Fixtures for the process tests."""
 
 import shutil
 import tempfile

@@ -1,4 +1,4 @@
-"""FIX engines that others have made, each as its documents say that it is used, behind one face."""
+"""Third-party FIX engines behind a common interface, each used as its documentation describes."""
 
 import asyncio
 import logging
@@ -48,49 +48,49 @@ SenderCompID={comp_id}
 TargetCompID=ORDINAL
 {dictionaries}
 """
-"""What QuickFIX and fixcore-engine both read, with all that they can check. Their stores are in memory."""
+"""Settings for QuickFIX and fixcore-engine, with all validation enabled. Both use memory stores."""
 
 
 class Engine(ABC):
-    """An initiator that connects again by itself. `hear` is told each application message, in any thread."""
+    """An initiator that reconnects automatically. `on_report` receives each application message, on any thread."""
 
     def __init__(self, version: Version) -> None:
         self.version = version
         self.logons = 0
         self.is_logged_on = False
-        self.hear: Callable[[Report], None]
+        self.on_report: Callable[[Report], None]
 
     def __str__(self) -> str:
         return f"{type(self).__name__} {self.version}"
 
     def settings(self, comp_id: str, port: int, log: Path) -> str:
-        """The text of a settings file."""
+        """Return the text of a settings file."""
         dictionaries = DICTIONARIES[self.version].format(specs=files("fixcore") / "specs")
         begin_string = self.version.begin_string
         return SETTINGS.format(
             log=log, port=port, begin_string=begin_string, comp_id=comp_id, dictionaries=dictionaries
         )
 
-    def logged(self, on: bool) -> None:
-        """Logged on, or out."""
+    def set_logged(self, on: bool) -> None:
+        """Record a logon or logout."""
         self.is_logged_on = on
         self.logons += on
 
     @abstractmethod
     async def start(self, comp_id: str, password: str, port: int, directory: Path) -> None:
-        """Begin to connect."""
+        """Start the initiator."""
 
     @abstractmethod
     async def stop(self) -> None:
-        """Connect no more."""
+        """Stop the initiator."""
 
     @abstractmethod
     async def send(self, msg_type: str, fields: Mapping[int, str]) -> bool:
-        """Hand over an application message; False: the engine does not take it now."""
+        """Send an application message. Return False if the engine cannot accept it now."""
 
 
 class QuickFix(Engine, quickfix.Application):  # type: ignore[misc]
-    """QuickFIX, C++ with its Python module. What it is given between two connections waits in the store."""
+    """QuickFIX (C++ with Python bindings). Messages sent while disconnected wait in its store."""
 
     def __init__(self, version: Version) -> None:
         Engine.__init__(self, version)
@@ -108,7 +108,7 @@ class QuickFix(Engine, quickfix.Application):  # type: ignore[misc]
     async def stop(self) -> None:
         """See Engine."""
         await asyncio.to_thread(self._initiator.stop, True)
-        del self._initiator  # it alone ends the registration of its sessions
+        del self._initiator  # only its destructor unregisters the sessions
 
     async def send(self, msg_type: str, fields: Mapping[int, str]) -> bool:
         """See Engine."""
@@ -122,10 +122,10 @@ class QuickFix(Engine, quickfix.Application):  # type: ignore[misc]
         self._session = session
 
     def onLogon(self, session: quickfix.SessionID) -> None:  # noqa: N802
-        self.logged(on=True)
+        self.set_logged(on=True)
 
     def onLogout(self, session: quickfix.SessionID) -> None:  # noqa: N802
-        self.logged(on=False)
+        self.set_logged(on=False)
 
     def toAdmin(self, message: quickfix.Message, session: quickfix.SessionID) -> None:  # noqa: N802
         if message.getHeader().getField(35) == "A":
@@ -139,11 +139,11 @@ class QuickFix(Engine, quickfix.Application):  # type: ignore[misc]
 
     def fromApp(self, message: quickfix.Message, session: quickfix.SessionID) -> None:  # noqa: N802
         fields = (field.partition("=") for field in message.toString().split("\x01")[:-1])
-        self.hear({int(tag): value for tag, _, value in fields})
+        self.on_report({int(tag): value for tag, _, value in fields})
 
 
 class FixCore(Engine, Application):
-    """fixcore-engine, asyncio. It takes nothing between two connections."""
+    """fixcore-engine (asyncio). It accepts no messages while disconnected."""
 
     async def start(self, comp_id: str, password: str, port: int, directory: Path) -> None:
         """See Engine."""
@@ -168,25 +168,25 @@ class FixCore(Engine, Application):
         except RuntimeError:
             return False
         except OSError:
-            pass  # it stands in the store by now
+            pass  # the message is already stored for resend
         return True
 
     def on_logon(self, session_id: SessionID) -> None:
-        self.logged(on=True)
+        self.set_logged(on=True)
 
     def on_logout(self, session_id: SessionID) -> None:
-        self.logged(on=False)
+        self.set_logged(on=False)
 
     def to_admin(self, message: Message, session_id: SessionID) -> None:
         if message.msg_type == "A":
             message.set_field(554, self._password)
 
     def from_app(self, message: Message, session_id: SessionID) -> None:
-        self.hear({int(tag): value for tag, value in (*message.header.items(), *message.body.items())})
+        self.on_report({int(tag): value for tag, value in (*message.header.items(), *message.body.items())})
 
 
 class AsyncFix(Engine):
-    """asyncfix, asyncio. Its program says Logon, and connects again. It takes nothing between two connections."""
+    """asyncfix (asyncio). The application must log on and reconnect. It accepts no messages while disconnected."""
 
     class _Client(AsyncFIXClient):  # type: ignore[misc]
         def __init__(self, engine: "AsyncFix", password: str, *settings: object) -> None:
@@ -197,17 +197,17 @@ class AsyncFix(Engine):
             await self.send_msg(FIXMessage("A", {98: 0, 108: self.heartbeat_period, 554: self._password}))
 
         async def on_logon(self, is_healthy: bool) -> None:
-            self._engine.logged(on=True)
+            self._engine.set_logged(on=True)
 
         async def on_disconnect(self) -> None:
-            self._engine.logged(on=False)
-            self._msg_buffer = b""  # or the next Logon would be read as the end of what was cut
+            self._engine.set_logged(on=False)
+            self._msg_buffer = b""  # otherwise the next Logon is appended to a partial message
 
         async def on_message(self, msg: FIXMessage) -> None:
-            self._engine.hear({int(tag): value for tag, value in msg.items()})
+            self._engine.on_report({int(tag): value for tag, value in msg.items()})
 
         async def should_replay(self, historical_replay_msg: FIXMessage) -> bool:
-            for tag in (43, 122):  # it adds them anew, and fails on a message that has them already
+            for tag in (43, 122):  # asyncfix adds these tags and fails if they are already present
                 if tag in historical_replay_msg:
                     del historical_replay_msg[tag]
             return True
@@ -229,12 +229,12 @@ class AsyncFix(Engine):
         self._connecting.cancel()
         await self._client.disconnect(ConnectionState.DISCONNECTED_BROKEN_CONN)
         for task in (self._client._aio_task_socket_read, self._client._aio_task_heartbeat):
-            task.cancel()  # or it would connect again by itself
+            task.cancel()  # prevents an automatic reconnect
 
     async def send(self, msg_type: str, fields: Mapping[int, str]) -> bool:
         """See Engine."""
         if self._client.connection_state is not ConnectionState.ACTIVE:
-            return False  # while it sends old messages again, it would give a new one a number of theirs
+            return False  # during a resend, asyncfix would give a new message an old MsgSeqNum
         try:
             await self._client.send_msg(FIXMessage(msg_type, dict(fields)))
         except (FIXConnectionError, ConnectionError):

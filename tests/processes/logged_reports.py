@@ -1,4 +1,4 @@
-"""What each session must have been told: the user streams of a venue's log, rendered as order entry renders them."""
+"""Derives the reports that each session must receive by rendering the user streams in a venue's log."""
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -8,25 +8,25 @@ from exchange.records.codec import decode
 from exchange.records.record import Record
 from exchange.streams.local.storage.log_reader import open_log
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.reports.recipients import CONTROL_KINDS, recipients
 from gateway.sessions.mass_requests import MassRequests
-from tests.processes.members import HEADER, Told
+from tests.processes.members import HEADER, ReportBody
 
-MASS_ANSWERS = "mass answers"
-"""Takes the place of the user stream for what is made of several."""
+MASS_SUMMARIES = "mass answers"
+"""Pseudo stream name for mass request summaries, which combine several user streams."""
 
 
 class Report(NamedTuple):
-    """What a session must be told, and the stream position of its record."""
+    """An expected report, with its session and the stream position of its record."""
 
     session: str
     stream: str
     position: int
-    told: Told
+    content: ReportBody
 
 
 def reports_in(data: Path, user_partitions: Iterable[str]) -> list[Report]:
-    """All reports of a venue, those of a user stream in its order."""
+    """Return all reports in a venue's log, in order within each user stream."""
     log = open_log(data)
     return [report for partition in user_partitions for report in _reports(log.records(partition))]
 
@@ -36,39 +36,39 @@ def _reports(records: Iterable[Record]) -> Iterator[Report]:
     for record in records:
         source, slash, _ = record.stream.partition("/")
         if not slash:
-            continue  # the appender's own
+            continue  # the appender's internal stream
         fields = decode(record.payload)
         for session, _ in recipients(fields):
-            if fields[0] not in TAKEN_IN:
-                told = _told(*render(fields, source.encode(), session))
-                yield Report(session, record.stream, record.stream_position, told)
-            elif answer := mass_requests.setdefault(session, MassRequests(session)).take(source, fields, 0):
-                yield Report(session, MASS_ANSWERS, 0, _told(*answer))
+            if fields[0] not in CONTROL_KINDS:
+                content = _parse_body(*render(fields, source.encode(), session))
+                yield Report(session, record.stream, record.stream_position, content)
+            elif answer := mass_requests.setdefault(session, MassRequests(session)).on_record(source, fields, 0):
+                yield Report(session, MASS_SUMMARIES, 0, _parse_body(*answer))
 
 
-def _told(msg_type: bytes, body: bytes) -> Told:
+def _parse_body(msg_type: bytes, body: bytes) -> ReportBody:
     fields = [(b"35", msg_type), *(tuple(field.split(b"=", 1)) for field in body.split(b"\x01")[:-1])]
     return tuple(sorted((tag, value) for tag, value in fields if tag not in HEADER))
 
 
-def told_to(session: str, reports: Iterable[Report]) -> dict[str, list[Told]]:
-    """What an order-entry session is told, by user stream."""
-    found: dict[str, list[Told]] = {}
+def expected_reports(session: str, reports: Iterable[Report]) -> dict[str, list[ReportBody]]:
+    """Return an order-entry session's expected reports, by user stream."""
+    found: dict[str, list[ReportBody]] = {}
     for report in reports:
         if report.session == session:
-            found.setdefault(report.stream, []).append(report.told)
+            found.setdefault(report.stream, []).append(report.content)
     return found
 
 
-def copied_of(participant: str, reports: Iterable[Report]) -> dict[str, list[Told]]:
-    """What a drop copy of a whole participant is told, by user stream: the same, whose it is, and where it lies."""
-    found: dict[str, list[Told]] = {}
-    for session, stream, position, told in reports:
-        fields = dict(told)
+def expected_drop_copies(participant: str, reports: Iterable[Report]) -> dict[str, list[ReportBody]]:
+    """Return a participant's expected drop copies, by user stream: its reports plus their session and position."""
+    found: dict[str, list[ReportBody]] = {}
+    for session, stream, position, content in reports:
+        fields = dict(content)
         if not session.startswith(participant) or fields.get(b"150") == b"I":
-            continue  # a status is an answer, and no event
+            continue  # status responses are not drop-copied
         fields[b"115"] = session.encode()
-        if stream != MASS_ANSWERS:
+        if stream != MASS_SUMMARIES:
             fields[b"627"] = b"1\x01628=%b\x01630=%d\x01" % (stream.encode(), position + 1)
         if fields[b"35"] == b"8":
             fields[b"797"] = b"Y"

@@ -1,4 +1,4 @@
-"""A member whose connection broke: it logs on anew and sends again, under its ClOrdID, whatever had no answer."""
+"""Helpers for a member that reconnects and resubmits its unanswered requests with their original ClOrdIDs."""
 
 import re
 from collections import Counter
@@ -15,8 +15,8 @@ CL_ORD_ID = re.compile(r"(?:^|\x01)11=([^\x01]+)\x01")
 ANSWERED = re.compile(rb"\x0111=([^\x01]+)\x01")
 
 
-def without_an_answer(client: LoadClient, program: OrderProgram) -> OrderProgram:
-    """The requests of a run that broke off which were not sent, or not answered: most of them in no book."""
+def unanswered_requests(client: LoadClient, program: OrderProgram) -> OrderProgram:
+    """Return the requests of an interrupted run that were not sent or not answered."""
     rest = OrderProgram(program.prefix, program.sessions)
     for number, session in enumerate(client.sessions):
         answered = answered_ids(session)
@@ -29,20 +29,20 @@ def without_an_answer(client: LoadClient, program: OrderProgram) -> OrderProgram
 
 
 def answered_ids(session: LoadSession) -> set[str]:
-    """The ClOrdIDs that a session has had any report of."""
+    """Return the ClOrdIDs for which a session has received a report."""
     received = b"".join(chunk for _, chunk in session.arrivals)
     return {found.decode() for found in ANSWERED.findall(received)}
 
 
 def id_of(body: str) -> str:
-    """ClOrdID(11) of a request."""
+    """Return the ClOrdID(11) of a request."""
     found = CL_ORD_ID.search(body)
     assert found is not None
     return found[1]
 
 
 def order_ids(program: OrderProgram) -> Counter[str]:
-    """The ClOrdIDs of the NewOrderSingle(D) among a program's requests."""
+    """Count the ClOrdIDs of a program's NewOrderSingle(D) requests."""
     return Counter(
         id_of(body)
         for bodies, kinds in zip(program.bodies, program.kinds, strict=True)
@@ -52,7 +52,7 @@ def order_ids(program: OrderProgram) -> Counter[str]:
 
 
 def accepted_ids(data: Path) -> Counter[str]:
-    """The ClOrdIDs of all orders that the tapes of a stopped venue have as accepted."""
+    """Count the ClOrdIDs of the accepted orders on a stopped venue's trade tapes."""
     log = open_log(data)
     tapes = (
         decode(record.payload) for name in ("sym-1", "sym-2") for record in log.records(name) if record.stream == STREAM

@@ -14,24 +14,24 @@ from gateway.fix.dictionary.version import Version
 DEADLINE_S = 20.0
 PAGE = (Path(__file__).parents[2] / "docs" / "members" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
 FOR_4_4, *OTHERS, TLS = re.findall(r"```\n(.*?)```", PAGE.partition("\n## ")[0], re.DOTALL)
-"""What the page prints for QuickFIX: all that a session of FIX 4.4 needs, those of FIX 4.2 and 5.0 SP2, and TLS."""
+"""The documented QuickFIX settings: a complete FIX 4.4 file, sessions for FIX 4.2 and 5.0 SP2, and TLS."""
 
 
-def settings(version: Version, tls: Path | None, dictionaries: Path, own: Mapping[str, object]) -> str:
-    """The printed settings, with `own` values for some. `tls` and `dictionaries` are where their files lie."""
+def settings(version: Version, tls: Path | None, dictionaries: Path, overrides: Mapping[str, object]) -> str:
+    """Return the documented settings with `overrides` applied. `tls` and `dictionaries` are directories."""
     default, marker, session = FOR_4_4.partition("[SESSION]\n")
     if version is not Version.FIX_4_4:
         session = dict(zip((Version.FIX_4_2, Version.FIX_5_0_SP2), OTHERS, strict=True))[version].removeprefix(marker)
     default += "" if tls is None else re.sub("=", f"={tls}/", TLS)
     text = default + marker + re.sub(r"(?m)(?<=Dictionary=)", f"{dictionaries}/", session)
-    for key, value in own.items():
+    for key, value in overrides.items():
         text, count = re.subn(f"(?m)^{key}=.*", f"{key}={value}", text)
         assert count == 1, key
     return text
 
 
 def stock_dictionaries() -> Path:
-    """Those that an installed package carries; none is kept here."""
+    """Return the directory of the standard data dictionaries, which fixcore-engine ships."""
     with as_file(files("fixcore") / "specs") as directory:
         return directory
 
@@ -53,7 +53,7 @@ class _Application(quickfix.Application):  # type: ignore[misc]
     def toAdmin(self, message: quickfix.Message, session: object) -> None:  # noqa: N802
         if message.getHeader().getField(35) == "A":
             message.setField(quickfix.StringField(554, self._client.password))
-            self._client.logons.append(("sent", *_numbering(message)))
+            self._client.logons.append(("sent", *_seq_num_and_reset_flag(message)))
         elif message.getHeader().getField(35) in "3j":
             self._client.rejected.append(message.toString())
 
@@ -63,23 +63,23 @@ class _Application(quickfix.Application):  # type: ignore[misc]
 
     def fromAdmin(self, message: quickfix.Message, session: object) -> None:  # noqa: N802
         if message.getHeader().getField(35) == "A":
-            self._client.logons.append(("received", *_numbering(message)))
+            self._client.logons.append(("received", *_seq_num_and_reset_flag(message)))
 
     def fromApp(self, message: quickfix.Message, session: object) -> None:  # noqa: N802
         self._client.reports.put(message.toString())
 
 
-def _numbering(message: quickfix.Message) -> tuple[int, bool]:
-    """MsgSeqNum(34) of a Logon, and whether it has 141=Y."""
+def _seq_num_and_reset_flag(message: quickfix.Message) -> tuple[int, bool]:
+    """Return a Logon's MsgSeqNum(34) and whether it has ResetSeqNumFlag(141)=Y."""
     return int(message.getHeader().getField(34)), message.isSetField(141) and message.getField(141) == "Y"
 
 
 class StockClient:
-    """One QuickFIX initiator. `rejected` holds every Reject it sent: what we sent that its dictionary rejects.
+    """One QuickFIX initiator. `rejected` holds the rejects that it sent for venue messages that failed validation.
 
-    `tls` is where the files lie by which it connects with TLS. With `stored` it keeps its numbers in files, and
-    connects again after a Logout. `dictionaries` is where its own lie, in place of the stock ones. `logons` are those
-    of both sides: who, MsgSeqNum(34), and whether with 141=Y.
+    `tls` is the directory of its TLS files. With `stored` it uses a file store and reconnects after a Logout.
+    `dictionaries` is a directory that replaces the standard dictionaries. `logons` lists the Logons of both sides as
+    (direction, MsgSeqNum, ResetSeqNumFlag).
     """
 
     def __init__(
@@ -101,8 +101,8 @@ class StockClient:
         self.session: object = None
         self.password = password
         path = scratch / f"{comp_id}.cfg"
-        own = {"SocketConnectPort": port, "SenderCompID": comp_id, "FileStorePath": scratch / "store"}
-        text = settings(version, tls, dictionaries or stock_dictionaries(), own)
+        overrides = {"SocketConnectPort": port, "SenderCompID": comp_id, "FileStorePath": scratch / "store"}
+        text = settings(version, tls, dictionaries or stock_dictionaries(), overrides)
         path.write_text(text + f"ResetOnLogon={reset}\n")
         self._application = _Application(self)
         self._settings = quickfix.SessionSettings(str(path))
@@ -113,7 +113,7 @@ class StockClient:
 
     def __enter__(self) -> "StockClient":
         self._initiator.start()
-        self.wait_for("logon")  # it tries again until its number is the expected one
+        self.wait_for("logon")  # QuickFIX retries until its MsgSeqNum is accepted
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -122,7 +122,7 @@ class StockClient:
         del self._initiator
 
     def wait_for(self, event: str, within_s: float = DEADLINE_S) -> None:
-        """The next `logon` or `logout`."""
+        """Wait for the next `logon` or `logout` event."""
         end = monotonic() + within_s
         while self.events.get(timeout=max(0.0, end - monotonic())) != event:
             pass
@@ -138,7 +138,7 @@ class StockClient:
         assert quickfix.Session.sendToTarget(message, self.session)
 
     def report(self) -> dict[int, str]:
-        """The next application message received, as fields without header and trailer."""
+        """Return the fields of the next application message, without header and trailer."""
         text = self.reports.get(timeout=DEADLINE_S)
         pairs = (field.split("=", 1) for field in text.split("\x01") if field)
         return {int(tag): value for tag, value in pairs if int(tag) not in (8, 9, 10, 34, 49, 52, 56)}

@@ -1,7 +1,7 @@
-"""Connections that all break in a burst: a member that sends again what had no answer has each order once.
+"""All connections break during a burst. After members resubmit unanswered requests, each order is accepted once.
 
-FIX numbers live in the gateway's memory, so its successor wants a Logon with MsgSeqNum 1 and ResetSeqNumFlag(141)=Y. An
-order that was sequenced before the connection broke is rejected the second time, as a duplicate.
+The load client reconnects with ResetSeqNumFlag(141)=Y. An order that was sequenced before the disconnect is rejected as
+a duplicate when it is resubmitted.
 """
 
 import asyncio
@@ -16,8 +16,8 @@ from bench.load_client import LoadClient, LoadError
 from bench.order_program import OrderProgram, seeded_program
 from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, venue_on
-from tests.processes.audits import assert_audit_holds
-from tests.processes.resends import accepted_ids, order_ids, without_an_answer
+from tests.processes.audits import assert_audit_passes
+from tests.processes.resends import accepted_ids, order_ids, unanswered_requests
 from tests.soak import soak_after
 
 RATE, SECONDS = 4_000, 4
@@ -26,9 +26,9 @@ WINDOW, DEADLINE_S = 100, 60
 
 
 async def kill_everything(venue: VenueProcess) -> None:
-    """As when the power fails, but for what the disk's cache loses."""
+    """Simulate a power failure, except that unsynced data survives."""
     processes = await venue.processes()
-    os.kill(processes.pop("node"), signal.SIGSTOP)  # or it would start again what dies first
+    os.kill(processes.pop("node"), signal.SIGSTOP)  # keeps the supervisor from restarting processes
     for pid in processes.values():
         venue.kill(pid)
     venue.kill(venue.supervisor_pid)
@@ -39,27 +39,27 @@ async def terminate(venue: VenueProcess) -> None:
 
 
 async def burst(
-    venue: VenueProcess, program: OrderProgram, breaks: Callable[[VenueProcess], Awaitable[None]]
+    venue: VenueProcess, program: OrderProgram, disrupt: Callable[[VenueProcess], Awaitable[None]]
 ) -> OrderProgram:
-    """Send a program until the connections break; what had no answer by then."""
+    """Send a program until the connections break, and return the unanswered requests."""
     await venue.wait_until_open()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     client.load(program, window=0)
 
     async def break_in_the_middle() -> None:
         await asyncio.sleep(BREAKS_AFTER_S)
-        await breaks(venue)
+        await disrupt(venue)
 
     breaking = asyncio.create_task(break_in_the_middle())
     with pytest.raises(LoadError, match=r"connection lost|MsgType 5"):
         await client.run_rate(program.turns, RATE, DEADLINE_S)
     await breaking
     await client.close()
-    return without_an_answer(client, program)
+    return unanswered_requests(client, program)
 
 
-async def send_again(venue: VenueProcess, rest: OrderProgram) -> None:
-    """Log on anew, and have an answer to everything."""
+async def resubmit(venue: VenueProcess, rest: OrderProgram) -> None:
+    """Log on again, resubmit the requests and wait for all responses."""
     await venue.wait_until_open()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     client.load(rest, WINDOW)
@@ -69,7 +69,7 @@ async def send_again(venue: VenueProcess, rest: OrderProgram) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", soak_after(1, range(3)))
-async def test_a_killed_gateway_loses_no_order_and_doubles_none(seed: int, scratch: Path) -> None:
+async def test_orders_are_accepted_once_after_gateway_kill(seed: int, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
 
@@ -79,24 +79,24 @@ async def test_a_killed_gateway_loses_no_order_and_doubles_none(seed: int, scrat
     with venue_on(scratch / "data", scratch / "log", config) as venue:
         rest = await burst(venue, program, kill_the_gateway)
         assert 0 < len(rest) < len(program)
-        await send_again(venue, rest)
-    assert_audit_holds(config, scratch / "data")
+        await resubmit(venue, rest)
+    assert_audit_passes(config, scratch / "data")
     assert accepted_ids(scratch / "data") == order_ids(program)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", soak_after(1, range(2)))
-@pytest.mark.parametrize("breaks", [terminate, kill_everything])
-async def test_a_venue_that_ends_in_a_burst_and_starts_again_loses_no_order_and_doubles_none(
-    breaks: Callable[[VenueProcess], Awaitable[None]], seed: int, scratch: Path
+@pytest.mark.parametrize("disrupt", [terminate, kill_everything])
+async def test_orders_are_accepted_once_after_venue_restart(
+    disrupt: Callable[[VenueProcess], Awaitable[None]], seed: int, scratch: Path
 ) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
     with venue_on(scratch / "data", scratch / "log", config) as venue:
-        rest = await burst(venue, program, breaks)
+        rest = await burst(venue, program, disrupt)
         assert 0 < len(rest) < len(program)
-    assert_audit_holds(config, scratch / "data")
+    assert_audit_passes(config, scratch / "data")
     with venue_on(scratch / "data", scratch / "log", config) as venue:
-        await send_again(venue, rest)
-    assert_audit_holds(config, scratch / "data")
+        await resubmit(venue, rest)
+    assert_audit_passes(config, scratch / "data")
     assert accepted_ids(scratch / "data") == order_ids(program)

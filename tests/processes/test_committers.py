@@ -1,4 +1,4 @@
-"""Extra committers as processes: what a disk takes with it, and what it cannot."""
+"""Extra committer processes: catch-up after a kill, and recovery from a lost disk at each settle level."""
 
 import os
 import shutil
@@ -18,7 +18,7 @@ from exchange.records.kinds import Kind
 from exchange.records.platform import epochs
 from exchange.records.record import Record
 from exchange.streams.local.storage.log_reader import open_log
-from tests.processes.audits import assert_audit_holds
+from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, RATE, load_with_kills
 
 SECONDS = 1
@@ -26,7 +26,7 @@ OTHER_DISK = "other-disk"
 
 
 def config_with_committer(directory: Path, settle_level: int) -> Path:
-    """The bench's venue with a second committer."""
+    """Write the bench config with a second committer."""
     text = CONFIG.read_text()
     assert text.count("settle_level = 1 ") == 1
     text = text.replace("settle_level = 1 ", f"settle_level = {settle_level} ")
@@ -43,7 +43,7 @@ def ordinal(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 async def trade(venue: VenueProcess) -> None:
-    """A few thousand orders, all answered."""
+    """Send a few thousand orders and wait for the responses."""
     await venue.wait_until_open()
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
@@ -57,13 +57,13 @@ async def ends(venue: VenueProcess, level: str) -> dict[str, int]:
 
 
 def records(data: Path, upto: dict[str, int]) -> dict[str, list[Record]]:
-    """The first records of each partition."""
+    """Return each partition's records below the given end."""
     log = open_log(data)
     return {name: list(log.records(name))[:end] for name, end in upto.items()}
 
 
 async def crash(venue: VenueProcess) -> None:
-    """Every process of the venue dies at once."""
+    """Kill all of the venue's processes."""
     for pid in (await venue.processes()).values():
         os.kill(pid, signal.SIGKILL)
 
@@ -72,7 +72,7 @@ async def test_kills_of_a_committer_under_load_lose_nothing_and_it_catches_up(sc
     await load_with_kills(("committer-2",), 1, scratch, config_with_committer(scratch, settle_level=2))
 
 
-async def test_a_log_lost_at_level_2_comes_back_with_all_that_two_committers_had(scratch: Path) -> None:
+async def test_lost_log_is_restored_at_settle_level_2(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=2), scratch / "data"
     with venue_on(data, scratch / "venue.log", config) as venue:
         await trade(venue)
@@ -84,10 +84,10 @@ async def test_a_log_lost_at_level_2_comes_back_with_all_that_two_committers_had
         await trade(venue)
     assert records(data, settled) == before
     assert sum(map(len, before.values())) > RATE
-    assert_audit_holds(config, data)
+    assert_audit_passes(config, data)
 
 
-async def test_a_venue_opens_without_a_committer_that_it_can_do_without(scratch: Path) -> None:
+async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with venue_on(data, scratch / "venue.log", config) as venue:
         await venue.wait_until_open()
@@ -101,33 +101,36 @@ async def test_a_venue_opens_without_a_committer_that_it_can_do_without(scratch:
         await client.close()
 
 
-async def test_a_log_lost_at_level_1_is_rejected_until_somebody_answers_for_it(scratch: Path) -> None:
+async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with venue_on(data, scratch / "venue.log", config) as venue:
         await trade(venue)
     accept = ("admin", str(config), "accept-loss", "--data", str(data), "--by", "ada", "--why", "it burnt")
-    there = ordinal(*accept)
-    assert (there.returncode, there.stderr) == (2, f"{data}/log: the log is there; allowed: when it is gone\n")
+    with_log = ordinal(*accept)
+    assert (with_log.returncode, with_log.stderr) == (
+        2,
+        f"{data}/log: the log exists; accept-loss applies only to a lost log\n",
+    )
     (data / "log").rename(scratch / "burnt")
-    for level in (1, 2):  # more is promised from now on, and nothing of what was
+    for level in (1, 2):  # raising the settle level does not protect earlier records
         config = config_with_committer(scratch, settle_level=level)
         with (
             pytest.raises(
-                VenueError, match=f"go on without: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
+                VenueError, match=f"accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
             ),
             venue_on(data, scratch / "venue.log", config) as venue,
         ):
             await venue.wait_until_open()
     config = config_with_committer(scratch, settle_level=1)
-    assert ordinal(*accept).stdout == (
-        f"loss accepted: the next start on {data} goes on with the longest log that is left\n"
-    )
+    assert ordinal(*accept).stdout == (f"loss accepted: the next start on {data} will use the longest remaining log\n")
     with venue_on(data, scratch / "venue.log", config) as venue:
         await trade(venue)
     log = open_log(data)
-    told = [decode_fields(record.payload) for record in log.records("command") if record.stream == epochs.STREAM]
-    assert [fields for fields in told if fields[0] == Kind.LOSS_ACCEPTED] == [(Kind.LOSS_ACCEPTED, "ada", "it burnt")]
-    copy = open_log(data / OTHER_DISK)
-    assert copy.end == log.end
-    assert copy.copied(0, log.end) == log.copied(0, log.end)
-    assert_audit_holds(config, data)
+    commands = [decode_fields(record.payload) for record in log.records("command") if record.stream == epochs.STREAM]
+    assert [fields for fields in commands if fields[0] == Kind.LOSS_ACCEPTED] == [
+        (Kind.LOSS_ACCEPTED, "ada", "it burnt")
+    ]
+    follower = open_log(data / OTHER_DISK)
+    assert follower.end == log.end
+    assert follower.read_raw_blocks(0, log.end) == log.read_raw_blocks(0, log.end)
+    assert_audit_passes(config, data)

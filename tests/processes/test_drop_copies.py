@@ -1,4 +1,4 @@
-"""Drop copies of a whole venue: for a stock client, and over the death of the gateway that sent them."""
+"""Drop copy on a running venue: QuickFIX clients, gateway failures and replay."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 ORDERS = 2_000
 
 
-async def test_a_stock_client_takes_copies_trades_told_again_and_the_validate_an_order(scratch: Path) -> None:
+async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratch: Path) -> None:
     with running_venue(scratch, DEMO) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
@@ -27,19 +27,19 @@ async def test_a_stock_client_takes_copies_trades_told_again_and_the_validate_an
             copy.send("AD", {568: "R1", 569: "0"}, timed=False)
             answer = [copy.report() for _ in range(3)]
             copy.send("D", {11: "a3", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "100.50"})
-            reject_reason = copy.report()
+            reject = copy.report()
             assert (acme.rejected, copy.rejected) == ([], [])
-    marks = [(report.pop(115), report.pop(627), report.pop(628), report.pop(797)) for report in copies]
-    assert marks == [("ACME-1", "1", "sym-1/ACME", "Y")] * 4
-    places = [int(report.pop(630)) for report in copies]
-    assert places == sorted(places)
+    headers = [(report.pop(115), report.pop(627), report.pop(628), report.pop(797)) for report in copies]
+    assert headers == [("ACME-1", "1", "sym-1/ACME", "Y")] * 4
+    positions = [int(report.pop(630)) for report in copies]
+    assert positions == sorted(positions)
     assert sorted(report.items() for report in copies) == reports
     assert [message[35] for message in answer] == ["AQ", "AE", "AE"]
-    assert (reject_reason[35], reject_reason[380], reject_reason[372]) == ("j", "6", "D")
+    assert (reject[35], reject[380], reject[372]) == ("j", "6", "D")
 
 
-async def test_a_stock_client_with_an_empty_store_gets_every_copy_though_its_logons_are_rejected(scratch: Path) -> None:
-    """Each has a number too low. The engine counts the Logout in answer as a message, so that it stands for a copy."""
+async def test_quickfix_with_empty_store_receives_every_drop_copy(scratch: Path) -> None:
+    """Its first Logons have too low a MsgSeqNum. QuickFIX counts the Logout reply in place of a drop copy."""
     with running_venue(scratch, DEMO) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
@@ -54,14 +54,14 @@ async def test_a_stock_client_with_an_empty_store_gets_every_copy_though_its_log
         copy.close()
         with StockClient(scratch, port + 1, "ACME-DC", reset="N") as stock:
             copies = [stock.report() for _ in range(9)]
-            asked_for = [(f"a{number}", "Y", None) for number in range(1, 5)]
-            once_more = [(f"a{number}", None, "Y") for number in range(5)]
-            assert [(copy[11], copy.get(43), copy.get(97)) for copy in copies] == asked_for + once_more
+            poss_dups = [(f"a{number}", "Y", None) for number in range(1, 5)]
+            poss_resends = [(f"a{number}", None, "Y") for number in range(5)]
+            assert [(copy[11], copy.get(43), copy.get(97)) for copy in copies] == poss_dups + poss_resends
             assert stock.rejected == []
 
 
 async def until_open(port: int, comp_id: str, number: int, logon: str) -> tuple[FixClient, list[str]]:
-    """Logged on as soon as a gateway listens and has the session; the answer."""
+    """Retry until a gateway answers the Logon. Return the client and the reply."""
     while True:
         with suppress(OSError):
             client = await FixClient.connect(port, comp_id, number)
@@ -77,7 +77,7 @@ async def kill_gateway(venue: VenueProcess) -> None:
     venue.kill((await venue.processes())["gateway-1"])
 
 
-async def test_a_copy_goes_on_with_its_numbers_when_the_gateway_is_killed_in_mid_stream(scratch: Path) -> None:
+async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> None:
     with running_venue(scratch, DEMO) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
@@ -88,7 +88,7 @@ async def test_a_copy_goes_on_with_its_numbers_when_the_gateway_is_killed_in_mid
         await kill_gateway(venue)
         copied += await copy.until_closed()
         acme.close()
-        # The client sends again what it is asked for: here it has lost its numbers instead.
+        # Reset sequence numbers, so that the client does not have to serve a ResendRequest.
         acme, _ = await until_open(port, "ACME-1", 1, "98=0|108=30|141=Y|554=demo|")
         await acme.order("LAST", "buy 1 ALFA 9.90")
         copy, logon = await until_open(port + 1, "ACME-DC", copy.number, "98=0|108=30|554=demo|")
@@ -104,12 +104,12 @@ async def test_a_copy_goes_on_with_its_numbers_when_the_gateway_is_killed_in_mid
         acme.close()
 
 
-async def test_copies_sent_before_a_change_of_dialect_come_again_as_they_were_and_by_number_whoever_dies(
+async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
     scratch: Path,
 ) -> None:
     data, log = scratch / "data", scratch / "log"
     extended = write_demo(scratch, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"'))
-    reset, go_on = "98=0|108=30|141=Y|554=demo|", "98=0|108=30|554=demo|"
+    reset, resume = "98=0|108=30|141=Y|554=demo|", "98=0|108=30|554=demo|"
     with venue_on(data, log, DEMO) as venue:
         await venue.wait_until_open()
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", 1, reset)
@@ -120,26 +120,26 @@ async def test_copies_sent_before_a_change_of_dialect_come_again_as_they_were_an
         acme.close()
     with venue_on(data, log, extended) as venue:
         await venue.wait_until_open()
-        copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, go_on)
+        copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, resume)
         await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
         answer = await copy.until("|1352=Y|")
         await kill_gateway(venue)
         answer += await copy.until_closed()
-        copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, go_on)
+        copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, resume)
         await copy.send(copy.frame("2", f"7={numbers(copied)[0]}|16={numbers(answer)[-1]}|"))
         last = f"|34={numbers(answer)[-1]}|"
         resent = [frame for frame in await copy.until(last) if frame.startswith(("35=8|", "35=BX|"))]
-        told = [frame for frame in [*copied, *answer] if frame.startswith(("35=8|", "35=BX|"))]
-        assert resent == [frame.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for frame in told]
+        originals = [frame for frame in [*copied, *answer] if frame.startswith(("35=8|", "35=BX|"))]
+        assert resent == [frame.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for frame in originals]
         await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
-        again = [frame for frame in await copy.until("|1426=3|") if "|1352=Y|" in frame]
+        replayed = [frame for frame in await copy.until("|1426=3|") if "|1352=Y|" in frame]
         copy.close()
-    assert values(again, 17) == values(copied, 17)
-    assert values(again, 1181) == values(copied, 630)
-    assert set(values(again, 1180)) == set(values(copied, 628)) == {"sym-1/ACME"}
+    assert values(replayed, 17) == values(copied, 17)
+    assert values(replayed, 1181) == values(copied, 630)
+    assert set(values(replayed, 1180)) == set(values(copied, 628)) == {"sym-1/ACME"}
 
 
-async def test_a_copy_that_waits_for_a_second_disk_learns_nothing_earlier_by_asking(scratch: Path) -> None:
+async def test_replay_respects_the_session_commit_level(scratch: Path) -> None:
     waiting = ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"\ncommitted = 2')
     committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "other-disk"\n'
     reset = "98=0|108=30|141=Y|554=demo|"

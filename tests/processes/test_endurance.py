@@ -1,7 +1,7 @@
-"""Members and processes that come and go for a while: in the end every member has what the log says, each once.
+"""After a period of client and process failures, every member has each of its reports exactly once.
 
-Members trade, break off, stop reading and are killed, and some of them lose the store of their FIX engine; processes of
-the venue are killed at seeded moments, gateways with every file of their own.
+Members trade, disconnect, stop reading and sometimes lose their FIX store. Venue processes are killed at seeded times,
+and a killed gateway's files are deleted.
 """
 
 import asyncio
@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.network_config import Network
+from bench.network_config import VenueLayout
 from bench.venue_process import VenueProcess, venue_on
-from tests.processes.audits import assert_audit_holds
-from tests.processes.logged_reports import MASS_ANSWERS, copied_of, reports_in, told_to
-from tests.processes.members import Copier, Member, Told, Trader
+from tests.processes.audits import assert_audit_passes
+from tests.processes.logged_reports import MASS_SUMMARIES, expected_drop_copies, expected_reports, reports_in
+from tests.processes.members import DropCopyMember, Member, ReportBody, Trader
 from tests.processes.test_kills import running_pid
 from tests.soak import soak_after
 
@@ -28,22 +28,22 @@ VENUE_KILLED_EVERY_S = (0.5, 2.0)
 
 
 async def trade(members: Sequence[Trader], rate: float, seconds: float) -> None:
-    """Requests of members that are logged on, `rate` a second in all."""
-    choice = random.Random(len(members))
+    """Send requests from logged-on members, at up to `rate` per second in total."""
+    rng = random.Random(len(members))
     loop = asyncio.get_running_loop()
-    start, asked = loop.time(), 0
+    start, sent = loop.time(), 0
     while (now := loop.time()) < start + seconds:
-        while asked < (now - start) * rate:
-            asked += 1
-            member = choice.choice(members)
-            if member.reads:
-                member.ask()
+        while sent < (now - start) * rate:
+            sent += 1
+            member = rng.choice(members)
+            if member.is_reading:
+                member.send_request()
                 member.write_out()
         await asyncio.sleep(0.005)
 
 
-async def keep_time(members: Sequence[Member]) -> None:
-    """Heartbeats of everybody."""
+async def run_timers(members: Sequence[Member]) -> None:
+    """Run every member's session timers."""
     while True:
         for member in members:
             member.on_time()
@@ -51,129 +51,137 @@ async def keep_time(members: Sequence[Member]) -> None:
 
 
 async def break_connections(members: Sequence[Member], seed: int, pause_s: float) -> None:
-    """One member after another breaks off, half of them with reports unread, a third without its store afterwards."""
-    choice = random.Random(f"connections {seed}")
+    """Disconnect random members: half with unread reports, and a third with loss of their store."""
+    rng = random.Random(f"connections {seed}")
     while True:
-        await asyncio.sleep(choice.uniform(0, 2 * pause_s))
-        member = choice.choice(members)
-        if not member.reads:
+        await asyncio.sleep(rng.uniform(0, 2 * pause_s))
+        member = rng.choice(members)
+        if not member.is_reading:
             continue
         try:
-            if choice.random() < 0.5:
+            if rng.random() < 0.5:
                 member.stop_reading()
-                await asyncio.sleep(choice.uniform(0.05, 0.3))
+                await asyncio.sleep(rng.uniform(0.05, 0.3))
         finally:
             member.die()
-        if choice.random() < 0.33:
-            member.forget()
+        if rng.random() < 0.33:
+            member.lose_store()
 
 
 async def kill_processes(venue: VenueProcess, processes: Sequence[str], seed: int) -> None:
-    """One process of the venue after another."""
-    choice = random.Random(f"processes {seed}")
+    """Kill random venue processes, one at a time."""
+    rng = random.Random(f"processes {seed}")
     killed: set[int] = set()
     while True:
-        await asyncio.sleep(choice.uniform(*VENUE_KILLED_EVERY_S))
-        process = choice.choice(processes)
+        await asyncio.sleep(rng.uniform(*VENUE_KILLED_EVERY_S))
+        process = rng.choice(processes)
         pid = await running_pid(venue, process, killed)
         if process.startswith(("gateway", "copies")):
             for file in (venue.data / "run").glob(f"{process}.*"):
-                if file.suffix != ".json":  # the node's, without which it is not started again
+                if file.suffix != ".json":  # the supervisor needs this file for the restart
                     file.unlink()
         venue.kill(pid)
         killed.add(pid)
 
 
-async def everybody_content(traders: Sequence[Trader], copiers: Sequence[Member]) -> None:
-    """Until each is logged on and has an answer to all that its store knows of."""
+async def wait_until_idle(traders: Sequence[Trader], drop_copy_members: Sequence[Member]) -> None:
+    """Wait until every client is logged on and has no outstanding requests."""
     end = asyncio.get_running_loop().time() + DEADLINE_S
-    while waiting := [it for it in traders if not it.is_content] + [it for it in copiers if not it.reads]:
+    while waiting := [client for client in traders if not client.is_idle] + [
+        client for client in drop_copy_members if not client.is_reading
+    ]:
         assert asyncio.get_running_loop().time() < end, "\n".join(map(str, waiting))
         await asyncio.sleep(0.05)
 
 
-def faults(member: Member, expected: dict[str, list[Told]]) -> list[str]:
-    """How what a member has heard differs from what it must have been told; the order within a stream counts."""
+def find_discrepancies(member: Member, expected: dict[str, list[ReportBody]]) -> list[str]:
+    """List the differences between a member's received and expected reports, including order within a stream."""
     stream_of = {report: stream for stream, reports in expected.items() for report in reports}
-    heard: dict[str, list[Told]] = {stream: [] for stream in expected}
-    found = [f"{member.comp_id}: {complaint}" for complaint in member.complaints]
-    for report in member.heard:
+    received: dict[str, list[ReportBody]] = {stream: [] for stream in expected}
+    found = [f"{member.comp_id}: {complaint}" for complaint in member.errors]
+    for report in member.received:
         if dict(report).get(b"58", b"").startswith(b"PARTIAL"):
             continue
         if report in stream_of:
-            heard[stream_of[report]].append(report)
+            received[stream_of[report]].append(report)
         else:
             found.append(f"{member.comp_id}: not in the log: {report}")
     for stream, reports in expected.items():
-        told = heard[stream]
-        in_order = set(told) == set(reports) if stream == MASS_ANSWERS else told == reports
+        actual = received[stream]
+        in_order = set(actual) == set(reports) if stream == MASS_SUMMARIES else actual == reports
         if not in_order:
-            missing = [report for report in reports if report not in told]
-            what = f"{len(missing)} missing, first {missing[0]}" if missing else "in another order"
-            found.append(f"{member.comp_id} {stream}: {len(told)} of {len(reports)} reports, {what}")
-    return found + [f"{member.comp_id}: twice without PossResend: {report}" for report in member.doubled]
+            missing = [report for report in reports if report not in actual]
+            what = f"{len(missing)} missing, first {missing[0]}" if missing else "out of order"
+            found.append(f"{member.comp_id} {stream}: {len(actual)} of {len(reports)} reports, {what}")
+    return found + [f"{member.comp_id}: twice without PossResend: {report}" for report in member.duplicates]
 
 
-async def until_all_is_heard(members: Sequence[Member], data: Path) -> dict[str, dict[str, list[Told]]]:
-    """What each must have been told, once everybody has heard as much; `faults` will tell if the deadline passes."""
+async def wait_for_reports(members: Sequence[Member], data: Path) -> dict[str, dict[str, list[ReportBody]]]:
+    """Wait until each member has the expected number of reports, or time out. Return the expected reports."""
     reports = await asyncio.to_thread(reports_in, data, USER_PARTITIONS)
     expected = {
-        it.comp_id: copied_of(it.comp_id[:-1], reports) if isinstance(it, Copier) else told_to(it.comp_id, reports)
-        for it in members
+        client.comp_id: expected_drop_copies(client.comp_id[:-1], reports)
+        if isinstance(client, DropCopyMember)
+        else expected_reports(client.comp_id, reports)
+        for client in members
     }
     end = asyncio.get_running_loop().time() + DEADLINE_S
     while asyncio.get_running_loop().time() < end:
-        if all(len(member.heard) >= sum(map(len, expected[member.comp_id].values())) for member in members):
+        if all(len(member.received) >= sum(map(len, expected[member.comp_id].values())) for member in members):
             break
         await asyncio.sleep(0.05)
     return expected
 
 
-async def endure(
-    scratch: Path, network: Network, processes: Sequence[str], seed: int, seconds: float, rate: float, pause_s: float
+async def run_endurance(
+    scratch: Path, layout: VenueLayout, processes: Sequence[str], seed: int, seconds: float, rate: float, pause_s: float
 ) -> None:
     """Trade for a while, with `rate` requests a second and a connection broken every `pause_s` on average."""
-    config = network.write(scratch)
+    config = layout.write(scratch)
     with venue_on(scratch / "data", scratch / "venue.log", config) as venue:
         await venue.wait_until_open()
-        symbols, host = list(network.symbols), venue.host
-        traders = [Trader(name, host, venue.order_entry_port, seed, symbols) for name in network.order_entry]
-        copiers = [Copier(name, host, venue.drop_copy_port, seed) for name in network.drop_copies]
-        members = [*traders, *copiers]
+        symbols, host = list(layout.symbols), venue.host
+        traders = [Trader(name, host, venue.order_entry_port, seed, symbols) for name in layout.order_entry]
+        drop_copy_members = [DropCopyMember(name, host, venue.drop_copy_port, seed) for name in layout.drop_copies]
+        members = [*traders, *drop_copy_members]
         async with asyncio.TaskGroup() as group:
-            lasting = [group.create_task(member.stay_connected()) for member in members]
-            lasting.append(group.create_task(keep_time(members)))
-            await everybody_content(traders, copiers)
-            disturbing = [
+            background = [group.create_task(member.stay_connected()) for member in members]
+            background.append(group.create_task(run_timers(members)))
+            await wait_until_idle(traders, drop_copy_members)
+            fault_tasks = [
                 group.create_task(break_connections(members, seed, pause_s)),
                 group.create_task(kill_processes(venue, processes, seed)),
             ]
             await trade(traders, rate, seconds)
-            for task in disturbing:
+            for task in fault_tasks:
                 task.cancel()
-            await everybody_content(traders, copiers)
-            expected = await until_all_is_heard(members, venue.data)
-            for task in lasting:
+            await wait_until_idle(traders, drop_copy_members)
+            expected = await wait_for_reports(members, venue.data)
+            for task in background:
                 task.cancel()
-        found = [fault for member in members for fault in faults(member, expected[member.comp_id])]
+        found = [
+            discrepancy for member in members for discrepancy in find_discrepancies(member, expected[member.comp_id])
+        ]
         print(
-            f"{sum(it.requests for it in traders)} requests, {sum(len(it.heard) for it in traders)} reports, "
-            f"{sum(len(it.heard) for it in copiers)} copies, {sum(it.repeated for it in members)} repeated, "
-            f"{sum(it.logons for it in members)} logons"
+            f"{sum(client.requests for client in traders)} requests, "
+            f"{sum(len(client.received) for client in traders)} reports, "
+            f"{sum(len(client.received) for client in drop_copy_members)} drop copies, "
+            f"{sum(client.repeated for client in members)} repeated, "
+            f"{sum(client.logons for client in members)} logons"
         )
         assert not found, "\n".join(found[:20])
         venue.stop()
-        assert_audit_holds(config, venue.data)
+        assert_audit_passes(config, venue.data)
 
 
 @pytest.mark.long
 async def test_eight_sessions_outlive_gateways(scratch: Path) -> None:
-    network = Network(copies=4, canceled_after_s=1, limits=LIMITS)
-    await endure(scratch, network, GATEWAYS, seed=1, seconds=10, rate=300, pause_s=0.5)
+    layout = VenueLayout(drop_copy_count=4, disconnect_grace_s=1, limits=LIMITS)
+    await run_endurance(scratch, layout, GATEWAYS, seed=1, seconds=10, rate=300, pause_s=0.5)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", soak_after(1, range(3)))
 async def test_two_hundred_sessions_and_fifty_drop_copies_outlive_every_process(seed: int, scratch: Path) -> None:
-    network = Network(participants=50, sessions_each=4, copies=50, canceled_after_s=1, limits=LIMITS)
-    await endure(scratch, network, GATEWAYS + OTHERS, seed, seconds=30, rate=400, pause_s=0.1)
+    layout = VenueLayout(participants=50, sessions_each=4, drop_copy_count=50, disconnect_grace_s=1, limits=LIMITS)
+    await run_endurance(scratch, layout, GATEWAYS + OTHERS, seed, seconds=30, rate=400, pause_s=0.1)

@@ -1,4 +1,4 @@
-"""A disk that is full in the middle of a burst: the venue stands still, says so, and goes on when there is room."""
+"""When the disk fills during a burst, the venue stops, reports the failure and resumes once space is freed."""
 
 import asyncio
 import subprocess
@@ -11,7 +11,7 @@ from bench.load_client import LoadClient
 from bench.order_program import seeded_program
 from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, venue_on
-from tests.processes.audits import assert_audit_holds
+from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, check_reports
 
 MIB = 1024 * 1024
@@ -21,15 +21,15 @@ RATE, SECONDS = 4_000, 5
 
 @pytest.fixture
 def small_disk(scratch: Path) -> Iterator[Path]:
-    """A file system of its own."""
-    place = scratch / "disk"
-    place.mkdir()
-    mounting = ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(place)]
+    """Mount a small tmpfs."""
+    mount_point = scratch / "disk"
+    mount_point.mkdir()
+    mounting = ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(mount_point)]
     mounted = subprocess.run(mounting, capture_output=True, text=True, check=False)
     if mounted.returncode:
         pytest.skip(f"no file system can be mounted here: {mounted.stderr.strip()}")
-    yield place
-    subprocess.run(["umount", "--lazy", str(place)], check=True)
+    yield mount_point
+    subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
 
 
 async def until_the_log_has_failed(venue: VenueProcess) -> None:
@@ -39,9 +39,7 @@ async def until_the_log_has_failed(venue: VenueProcess) -> None:
 
 
 @pytest.mark.long
-async def test_a_full_disk_loses_nothing_and_the_venue_goes_on_when_there_is_room(
-    small_disk: Path, scratch: Path
-) -> None:
+async def test_venue_recovers_from_full_disk_without_loss(small_disk: Path, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000, log_free_bytes=8 * MIB)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
     ballast = small_disk / "ballast"
@@ -58,5 +56,5 @@ async def test_a_full_disk_loses_nothing_and_the_venue_goes_on_when_there_is_roo
         check_reports(client, program)
         after = await venue.processes()
         await client.close()
-    assert_audit_holds(config, small_disk / "data")
+    assert_audit_passes(config, small_disk / "data")
     assert {name for name, pid in after.items() if pid != before[name]} == {"sequencer"}

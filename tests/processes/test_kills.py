@@ -1,8 +1,8 @@
-"""Kills of real processes under load: every client has every report exactly once, and the audit holds.
+"""Processes are killed under load. Every client must receive every report exactly once, and the audit must pass.
 
-A venue is started, loaded at 5,000 requests a second over eight sessions, and one of its processes is killed with
-SIGKILL at random moments. Four kills to a venue: a fifth within a minute would make the supervisor give it up.
-Checkpoints are frequent, so that most restarts go through one.
+A venue receives 5,000 requests per second over eight sessions while a process is sent SIGKILL at random times. Each run
+has four kills, because the supervisor gives up after five within a minute. Checkpoints are frequent, so most restarts
+restore one.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from bench.order_program import OrderProgram, seeded_program
 from bench.report_check import check_run
 from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, running_venue
-from tests.processes.audits import assert_audit_holds
+from tests.processes.audits import assert_audit_passes
 from tests.soak import soak_after
 
 RATE = 5_000
@@ -40,31 +40,27 @@ PAIRS = (
 
 
 @pytest.mark.parametrize("process", ["matcher-a", "sequencer"])
-async def test_a_kill_under_load_loses_nothing_and_doubles_nothing(process: str, scratch: Path) -> None:
+async def test_reports_arrive_once_despite_kills(process: str, scratch: Path) -> None:
     await load_with_kills((process,), seed=1, scratch=scratch)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", soak_after(1, range(2, 7)))
 @pytest.mark.parametrize("process", soak_after(3, PROCESSES))
-async def test_twenty_kills_of_each_process_lose_nothing_and_double_nothing(
-    process: str, seed: int, scratch: Path
-) -> None:
+async def test_reports_arrive_once_despite_kills_of_each_process(process: str, seed: int, scratch: Path) -> None:
     await load_with_kills((process,), seed, scratch)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("processes", soak_after(4, PAIRS), ids="+".join)
-async def test_kills_of_two_processes_at_once_lose_nothing_and_double_nothing(
-    processes: tuple[str, ...], scratch: Path
-) -> None:
+async def test_reports_arrive_once_despite_simultaneous_kills(processes: tuple[str, ...], scratch: Path) -> None:
     await load_with_kills(processes, 1, scratch)
 
 
 async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, config: Path | None = None) -> None:
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
-    choice = random.Random(f"{'+'.join(processes)} {seed}")
-    moments = sorted(choice.uniform(0.2, SECONDS - 0.2) for _ in range(KILLS))
+    rng = random.Random(f"{'+'.join(processes)} {seed}")
+    moments = sorted(rng.uniform(0.2, SECONDS - 0.2) for _ in range(KILLS))
     config = config or config_with(scratch, checkpoint_records=CHECKPOINT_RECORDS)
     with running_venue(scratch, config) as venue:
         await venue.wait_until_open()
@@ -75,16 +71,16 @@ async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, 
         assert await killing == KILLS * len(processes)
         check_reports(client, program)
         if processes == ("sequencer",):
-            assert await rewinds(venue) == 0, "what was sent has been written, so that a kill sends nobody back"
+            assert await rewinds(venue) == 0, "blocks are written before they are sent, so a kill needs no rewind"
         await client.close()
         venue.stop()
-        assert_audit_holds(config, venue.data)
+        assert_audit_passes(config, venue.data)
 
 
 async def rewinds(venue: VenueProcess) -> int:
-    """How often copies of decoders have gone back to their checkpoints."""
+    """Return how many times decoder replicas have rewound to a checkpoint."""
     processes = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b")
-    return sum([copy["rewinds"] for name in processes for copy in (await venue.status(name))["decoders"]])
+    return sum([replica["rewinds"] for name in processes for replica in (await venue.status(name))["decoders"]])
 
 
 async def kill_at(venue: VenueProcess, processes: tuple[str, ...], moments: list[float]) -> int:
@@ -100,10 +96,10 @@ async def kill_at(venue: VenueProcess, processes: tuple[str, ...], moments: list
 
 
 async def running_pid(venue: VenueProcess, process: str, killed: set[int]) -> int:
-    """The process id, once the process that was killed last has been replaced."""
+    """Wait until the process has been restarted since its last kill, and return its pid."""
     async with asyncio.timeout(DEADLINE_S):
         while True:
-            with contextlib.suppress(OSError, TimeoutError, ValueError):  # a busy node answers the next time
+            with contextlib.suppress(OSError, TimeoutError, ValueError):  # retry if the supervisor is busy
                 pid = (await venue.processes()).get(process)
                 if pid is not None and pid not in killed:
                     return pid
@@ -111,7 +107,7 @@ async def running_pid(venue: VenueProcess, process: str, killed: set[int]) -> in
 
 
 def check_reports(client: LoadClient, program: OrderProgram) -> None:
-    """Every request answered once, halves of trades meet, numbers dense, no ExecID twice in a session."""
+    """Check for one response per request, matching trade sides, gapless MsgSeqNums and unique ExecIDs per session."""
     check_run(client, program)
     for session in client.sessions:
         check_session(session)

@@ -1,18 +1,18 @@
-"""A second `ordinal run` on the same data continues, book and all."""
+"""A second `ordinal run` on the same data directory resumes with the same state."""
 
 import os
 import signal
 from pathlib import Path
 
 from bench.venue_process import venue_on
-from tests.processes.audits import assert_audit_holds
+from tests.processes.audits import assert_audit_passes
 from tests.processes.stock_quickfix import StockClient
 
 DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 RESTING = {11: "rest", 55: "GAMA", 54: "1", 38: "7", 40: "2", 44: "9.99", 59: "1"}
 
 
-async def test_a_resting_order_is_there_after_a_restart_and_can_be_canceled(scratch: Path) -> None:
+async def test_resting_order_survives_restart(scratch: Path) -> None:
     data, log = scratch / "data", scratch / "log"
     with venue_on(data, log, DEMO) as venue:
         await venue.wait_until_open()
@@ -25,14 +25,14 @@ async def test_a_resting_order_is_there_after_a_restart_and_can_be_canceled(scra
             StockClient(scratch, venue.order_entry_port, "ACME-1") as acme,
             StockClient(scratch, venue.order_entry_port, "BOLT-1") as bolt,
         ):
-            repeated = acme.report()  # a Logout proves no receipt, and 141=Y has taken the number away
+            repeated = acme.report()  # resent after the reset, because a Logout acknowledges nothing
             bolt.send("D", {11: "hit", 55: "GAMA", 54: "2", 38: "3", 40: "2", 44: "9.99", 59: "3"})
             filled = acme.report()
             acme.send("D", RESTING)
             duplicate = acme.report()
             acme.send("F", {11: "cxl", 41: "rest", 55: "GAMA", 54: "1"})
             canceled = acme.report()
-    assert_audit_holds(DEMO, data)
+    assert_audit_passes(DEMO, data)
     assert (accepted[150], accepted[151], accepted[11]) == ("0", "7", "rest")
     assert (repeated[17], repeated[150]) == (accepted[17], "0")
     assert (filled[37], filled[150], filled[39], filled[14], filled[151]) == (accepted[37], "F", "1", "3", "4")
@@ -46,8 +46,8 @@ async def test_a_resting_order_is_there_after_a_restart_and_can_be_canceled(scra
     )
 
 
-async def test_a_kill_of_the_sequencer_in_a_second_run_costs_no_other_process(scratch: Path) -> None:
-    """What a reader has read may lie in an epoch of the first run: it is not sent back for that."""
+async def test_sequencer_kill_in_second_run_restarts_no_other_process(scratch: Path) -> None:
+    """A reader's position may be in an epoch of the first run, which must not force a rewind."""
     data, log = scratch / "data", scratch / "log"
     with venue_on(data, log, DEMO) as venue:
         await venue.wait_until_open()
@@ -62,5 +62,5 @@ async def test_a_kill_of_the_sequencer_in_a_second_run_costs_no_other_process(sc
                 report = acme.report()
                 assert (report[150], report[11]) == ("0", f"rest-{number}")
         after = await venue.processes()
-    assert_audit_holds(DEMO, data)
+    assert_audit_passes(DEMO, data)
     assert {name for name, pid in after.items() if pid != before[name]} == {"sequencer"}

@@ -1,4 +1,4 @@
-"""Stock QuickFIX clients with a file store and no setting for it get in step after a reset by themselves."""
+"""QuickFIX clients with a file store recover from a sequence reset without special settings."""
 
 import time
 from collections.abc import Callable
@@ -13,12 +13,12 @@ from tests.operations.venues import write_demo
 from tests.processes.stock_quickfix import StockClient
 
 SESSIONS = ("ACME-1", "ACME-DC")
-IN_STEP = [("received", 1, True), ("sent", 1, True)]
-A_MINUTE = 60
+RESET_LOGONS = [("received", 1, True), ("sent", 1, True)]
+MINUTE_S = 60
 
 
 class Clients:
-    """An order-entry session and a drop copy of it, each with its files."""
+    """An order-entry session and its drop copy, each with a file store."""
 
     def __init__(self, scratch: Path, venue: VenueProcess) -> None:
         ports = (venue.order_entry_port, venue.drop_copy_port)
@@ -27,7 +27,7 @@ class Clients:
         ]
 
     def order(self, cl_ord_id: str) -> None:
-        """Both are told of it once, and of nothing else but what they may know already."""
+        """Send an order. Both sessions must receive its report, preceded only by PossResend reports."""
         self.both[0].send("D", {11: cl_ord_id, 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "9.90"})
         for client in self.both:
             while (report := client.report())[11] != cl_ord_id:
@@ -36,7 +36,7 @@ class Clients:
 
 
 def check_reset(scratch: Path, venue: VenueProcess, reset: Callable[[], None]) -> None:
-    """A reset while both are logged on, and then they come back with what their files say by now."""
+    """Reset while both clients are logged on, and check that they reconnect from their stored sequence numbers."""
     with ExitStack() as connected:
         clients = Clients(scratch, venue)
         for client in clients.both:
@@ -46,16 +46,16 @@ def check_reset(scratch: Path, venue: VenueProcess, reset: Callable[[], None]) -
         before = [client.logons.copy() for client in clients.both]
         reset()
         for client in clients.both:
-            client.wait_for("logout", 3 * A_MINUTE)
+            client.wait_for("logout", 3 * MINUTE_S)
             client.wait_for("logon")
         clients.order("a3")
         for client, logons in zip(clients.both, before, strict=True):
-            (who, number, resets), *answers = client.logons[len(logons) :]
-            assert (who, number > 1, resets, answers) == ("sent", True, False, IN_STEP)
+            (direction, number, resets), *answers = client.logons[len(logons) :]
+            assert (direction, number > 1, resets, answers) == ("sent", True, False, RESET_LOGONS)
             assert (client.rejected, client.reports.empty(), client.events.empty()) == ([], True, True)
 
 
-async def test_after_a_reset_by_the_operator(scratch: Path) -> None:
+async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
     config = write_demo(scratch)
     with running_venue(scratch, config) as venue:
         await venue.wait_until_open()
@@ -66,19 +66,19 @@ async def test_after_a_reset_by_the_operator(scratch: Path) -> None:
                 assert done.returncode == 0, done
 
         check_reset(scratch, venue, reset)
-        reset()  # while they are away
+        reset()  # while the clients are disconnected
         with ExitStack() as connected:
             clients = Clients(scratch, venue)
             for client in clients.both:
                 connected.enter_context(client)
             clients.order("a4")
             for client in clients.both:
-                assert client.logons[1:] == IN_STEP
+                assert client.logons[1:] == RESET_LOGONS
 
 
 @pytest.mark.long
-async def test_after_a_scheduled_reset(scratch: Path) -> None:
-    due = time.strftime("%H:%M", time.gmtime(time.time() + 1.5 * A_MINUTE))
+async def test_quickfix_recovers_from_scheduled_reset(scratch: Path) -> None:
+    due = time.strftime("%H:%M", time.gmtime(time.time() + 1.5 * MINUTE_S))
     config = write_demo(scratch, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'))
     with running_venue(scratch, config) as venue:
         await venue.wait_until_open()

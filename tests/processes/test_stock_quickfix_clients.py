@@ -1,4 +1,4 @@
-"""Two stock QuickFIX clients cross an order over a running venue, and hold exactly the right reports."""
+"""Two unmodified QuickFIX clients trade on a running venue and receive exactly the expected reports."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"
 
 
 def stripped(report: dict[int, str]) -> dict[int, str]:
-    """Without the ids and the time that the sequence decides; those are compared by their own rules."""
+    """Remove the IDs and TransactTime, which depend on sequencing and are checked separately."""
     return {tag: value for tag, value in report.items() if tag not in (17, 37, 60, 527)}
 
 
@@ -56,7 +56,7 @@ async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Pat
     check_ids_and_times(accepted, acme_filled, canceled, bolt_accepted, bolt_filled, too_late)
 
 
-async def test_stock_clients_replace_ask_for_the_status_and_have_a_fill_or_kill_order_killed(scratch: Path) -> None:
+async def test_quickfix_replace_status_and_fill_or_kill(scratch: Path) -> None:
     with running_venue(scratch, DEMO) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
@@ -66,7 +66,7 @@ async def test_stock_clients_replace_ask_for_the_status_and_have_a_fill_or_kill_
             first.send("G", {11: "a2", 41: "a1", 55: "GAMA", 54: BUY, 38: "8", 40: LIMIT, 44: "100.50"})
             replaced = first.report()
             second.send("G", {11: "a3", 37: order_id, 55: "GAMA", 54: BUY, 38: "8", 40: LIMIT, 44: "100.25"})
-            answered, told = second.report(), first.report()
+            answered, unsolicited = second.report(), first.report()
             second.send("H", {11: "a3", 55: "GAMA", 54: BUY, 790: "q1"}, timed=False)
             second.send("H", {11: "a9", 55: "GAMA", 54: BUY}, timed=False)
             status, unknown = second.report(), second.report()
@@ -80,7 +80,7 @@ async def test_stock_clients_replace_ask_for_the_status_and_have_a_fill_or_kill_
     order = {35: "8", 55: "GAMA", 54: "1", 38: "8", 40: "2", 59: "1", 151: "8", 14: "0", 6: "0", 39: "0"}
     assert stripped(replaced) == order | {150: "5", 11: "a2", 41: "a1", 44: "100.50", 638: "0"}
     assert stripped(answered) == order | {150: "5", 11: "a3", 41: "a2", 44: "100.25", 638: "1"}
-    assert told == answered | {58: "REQUESTED: replaced by session ACME-2"}
+    assert unsolicited == answered | {58: "REQUESTED: replaced by session ACME-2"}
     assert stripped(status) == order | {150: "I", 11: "a3", 44: "100.25", 790: "q1"}
     assert (status[17], status[37]) == ("0", order_id)
     assert (unknown[150], unknown[39], unknown[103], unknown[37], unknown[17]) == ("I", "8", "5", "NONE", "0")
@@ -105,7 +105,7 @@ def check_ids_and_times(
     bolt_filled: dict[int, str],
     too_late: dict[int, str],
 ) -> None:
-    """Ids and times are functions of the sequence: partition, positions, ordinals, the cause's time on both halves."""
+    """Check that IDs derive from partition, position and ordinal, and that both fills have their cause's time."""
     assert re.fullmatch(r"sym-1-\d+", accepted[37])
     assert accepted[37] == acme_filled[37] == canceled[37] == too_late[37]
     cause = bolt_accepted[37]

@@ -1,4 +1,4 @@
-"""Processes that hang for seconds without dying (SIGSTOP): nobody is restarted, nothing is lost or doubled."""
+"""Suspending a process for a few seconds (SIGSTOP) causes no restart and no lost or duplicated report."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ from bench.load_client import LoadClient
 from bench.order_program import seeded_program
 from bench.venue_config import COMP_IDS, config_with
 from bench.venue_process import VenueProcess, running_venue
-from tests.processes.audits import assert_audit_holds
+from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, check_reports
 
 RATE, SECONDS = 3_000, 6
@@ -28,9 +28,7 @@ async def hang(venue: VenueProcess, process: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("process", ["matcher-a", "partitioner-b", "clock-a", "sequencer", "gateway-1"])
-async def test_a_process_that_hangs_for_seconds_costs_no_report_and_no_other_process(
-    process: str, scratch: Path
-) -> None:
+async def test_brief_hang_causes_no_loss_or_restart(process: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
     with running_venue(scratch, config) as venue:
@@ -45,4 +43,4 @@ async def test_a_process_that_hangs_for_seconds_costs_no_report_and_no_other_pro
         await client.close()
         assert await venue.processes() == before
         venue.stop()
-        assert_audit_holds(config, venue.data)
+        assert_audit_passes(config, venue.data)

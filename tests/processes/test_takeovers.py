@@ -1,4 +1,4 @@
-"""Sessions outlive their gateway: another one takes them over, and needs nothing of what the dead one had."""
+"""Gateway failover: another gateway takes over a session without any of the failed gateway's local state."""
 
 import os
 import select
@@ -17,19 +17,19 @@ order_entry_port = 9001
 """
 
 
-APART = SECOND_GATEWAY.replace("9001", "9003")
-"""The second gateway behind a port of its own, so that a test can choose."""
+SEPARATE_PORT_GATEWAY = SECOND_GATEWAY.replace("9001", "9003")
+"""A second gateway on its own port, so that a test can choose the gateway."""
 
 
 def gateway_of(venue: RunningVenue, session: str) -> str:
-    """The gateway that a session logged on to last."""
+    """Return the gateway of a session's latest logon."""
     return [event for event in venue.events() if event["event"] == "logged on" and event["session"] == session][-1][
         "process"
     ]
 
 
 async def log_on(venue: RunningVenue, session: str, number: int = 1) -> FixClient:
-    """A member that goes on with a number; the Logon's answer is left to be read."""
+    """Log on with MsgSeqNum `number`, leaving the reply unread."""
     client = await FixClient.connect(venue.port_base + 1, session, number)
     await client.log_on()
     await client.first_frame()
@@ -37,7 +37,7 @@ async def log_on(venue: RunningVenue, session: str, number: int = 1) -> FixClien
 
 
 async def log_on_elsewhere(venue: RunningVenue, session: str, gateway: str) -> FixClient:
-    """A member at another gateway than this one: which one it meets is the kernel's choice."""
+    """Log on repeatedly until the kernel assigns the connection to a gateway other than `gateway`."""
     client = await log_on(venue, session)
     while gateway_of(venue, session) == gateway:
         await client.log_off()
@@ -46,7 +46,7 @@ async def log_on_elsewhere(venue: RunningVenue, session: str, gateway: str) -> F
 
 
 def kill(venue: RunningVenue, gateway: str) -> None:
-    """Kill -9, with every file of its own. Once it is gone the kernel leads nobody to its port."""
+    """Delete a gateway's files, kill it, and wait for its exit so that the kernel routes no connection to it."""
     pid = venue.pids()[gateway]
     for file in (venue.data / "run").glob(f"{gateway}.*"):
         file.unlink()
@@ -56,7 +56,7 @@ def kill(venue: RunningVenue, gateway: str) -> None:
     os.close(gone)
 
 
-async def test_a_session_goes_on_at_another_gateway_with_its_numbers_and_misses_nothing(scratch: Path) -> None:
+async def test_failover_keeps_seq_nums_and_reports(scratch: Path) -> None:
     with running_demo(scratch / "data", write_demo(scratch, append=SECOND_GATEWAY)) as venue:
         acme = await log_on(venue, "ACME-1")
         dying = gateway_of(venue, "ACME-1")
@@ -72,9 +72,9 @@ async def test_a_session_goes_on_at_another_gateway_with_its_numbers_and_misses_
         answer, *missed = await acme.until("|14=2|")
         assert numbers([*reports, answer, *missed]) == list(range(2, 4 + len(missed)))
         if missed[0].endswith("|7=2|16=0|"):
-            # The dead gateway's journal does not say yet that the order is settled. Sent again it is no other order.
+            # The journal does not show the order as settled yet. Resending it must not create a second order.
             order, logon = acme.order_frame("A1", "buy 100 ALFA 9.90"), acme.frame("A", "98=0|108=30|")
-            await acme.send(again(order, 2) + again(logon, 3))
+            await acme.send(as_poss_dup(order, 2) + as_poss_dup(logon, 3))
             acme.number = 4
             missed.pop(0)
         assert (answer[:5], values(missed, 14)) == ("35=A|", ["1", "2"])
@@ -85,8 +85,8 @@ async def test_a_session_goes_on_at_another_gateway_with_its_numbers_and_misses_
         bolt.close()
 
 
-def again(frame: bytes, number: int) -> bytes:
-    """A frame under its first number, as one that may have come before."""
+def as_poss_dup(frame: bytes, number: int) -> bytes:
+    """Rebuild a frame with its original MsgSeqNum `number` and PossDupFlag(43)=Y."""
     head, body = frame.split(b"\x0152=", 1)
     sent, rest = body.split(b"\x01", 1)
     start = head.index(b"35=")
@@ -95,11 +95,11 @@ def again(frame: bytes, number: int) -> bytes:
     return framed((text + rest[: rest.rindex(b"10=")]).decode().replace("\x01", "|"))
 
 
-async def test_a_second_logon_is_rejected_though_it_meets_a_restarted_sequencer_before_the_first_gateway(
+async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
     scratch: Path,
 ) -> None:
     limit = "\n[limits]\nowner_return_ms = 20_000\n"
-    with running_demo(scratch / "data", write_demo(scratch, append=APART + limit)) as venue:
+    with running_demo(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
         first = await log_on(venue, "ACME-1")
         await first.frames(1)
         before = venue.pids()
@@ -108,7 +108,7 @@ async def test_a_second_logon_is_rejected_though_it_meets_a_restarted_sequencer_
         second, new = [await FixClient.connect(venue.port_base + 3, name) for name in ("ACME-1", "BOLT-1")]
         await second.log_on()
         await new.log_on()
-        assert (await new.first_frame()).startswith("35=A|")  # its claim came behind that of the second logon
+        assert (await new.first_frame()).startswith("35=A|")  # its claim was sent after that of the second logon
         os.kill(before["gateway-1"], signal.SIGCONT)
         assert await second.until_closed() == []
         assert len(await first.heartbeat("A")) == 1
@@ -116,14 +116,14 @@ async def test_a_second_logon_is_rejected_though_it_meets_a_restarted_sequencer_
         new.close()
 
 
-async def test_the_members_of_a_gateway_that_hangs_get_their_sessions_back_without_an_operator(scratch: Path) -> None:
+async def test_sessions_fail_over_from_hung_gateway(scratch: Path) -> None:
     limit = "\n[limits]\nhang_timeout_s = 3\n"
-    with running_demo(scratch / "data", write_demo(scratch, append=APART + limit)) as venue:
+    with running_demo(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
         first = await log_on(venue, "ACME-1")
         await first.frames(1)
         os.kill(venue.pids()["gateway-1"], signal.SIGSTOP)
         answer = ""
-        while not answer:  # closed while the gateway that hangs has the session
+        while not answer:  # closed while the hung gateway owns the session
             second = await FixClient.connect(venue.port_base + 3, "ACME-1", first.number)
             await second.log_on()
             answer = await second.first_frame()

@@ -1,4 +1,4 @@
-"""A venue that nothing disturbs: both replicas carry the tape, and it is what the input says under any hash seed."""
+"""Without faults, both replicas contribute to the trade tape, and the audit passes under any hash seed."""
 
 from pathlib import Path
 
@@ -7,13 +7,13 @@ from bench.order_program import seeded_program
 from bench.report_check import check_run
 from bench.venue_config import COMP_IDS, CONFIG
 from bench.venue_process import running_venue
-from tests.processes.audits import assert_audit_holds
+from tests.processes.audits import assert_audit_passes
 
 DEADLINE_S = 60
 ORDERS, RATE = 10_000, 2_000
 
 
-async def test_both_replicas_fill_their_share_and_the_tape_is_what_the_input_says(scratch: Path) -> None:
+async def test_both_replicas_append_to_the_tape_and_audit_passes(scratch: Path) -> None:
     program = seeded_program(ORDERS, len(COMP_IDS), 1)
     with running_venue(scratch) as venue:
         await venue.wait_until_open()
@@ -25,17 +25,17 @@ async def test_both_replicas_fill_their_share_and_the_tape_is_what_the_input_say
         await client.run_rate(program.turns, RATE, DEADLINE_S)
         check_run(client, program)
         await client.close()
-        fills = (await venue.status("sequencer"))["fills"]
+        appended = (await venue.status("sequencer"))["appended"]
         venue.stop()
-        outputs = [assert_audit_holds(CONFIG, venue.data, hash_seed) for hash_seed in ("0", "1")]
+        outputs = [assert_audit_passes(CONFIG, venue.data, hash_seed) for hash_seed in ("0", "1")]
     assert outputs[0] == outputs[1]
     for partition in ("sym-1", "sym-2"):
-        by_tag = fills[partition]["tape"]
-        assert min(by_tag["a"], by_tag["b"]) >= 0.2 * (by_tag["a"] + by_tag["b"]), fills
+        by_tag = appended[partition]["tape"]
+        assert min(by_tag["a"], by_tag["b"]) >= 0.2 * (by_tag["a"] + by_tag["b"]), appended
 
 
 def hash_seed_of(pid: int) -> str | None:
-    """The PYTHONHASHSEED a process was started with; None means random, another one in every process."""
+    """Return a process's PYTHONHASHSEED, or None if it is unset and therefore random."""
     environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
     return next(
         (entry.split(b"=", 1)[1].decode() for entry in environment if entry.startswith(b"PYTHONHASHSEED=")), None

@@ -1,4 +1,4 @@
-"""The transcripts beside this file hold on the venue's gateway, and those of an echo venue there."""
+"""Runs the session transcripts against the venue's gateway. The other transcripts are for the echo venue."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ NAMES = {"SENDER": "ACME-1", "TARGET": "ORDINAL", "PASSWORD": "demo", "VERSION":
 
 
 @on_uvloop
-async def test_every_transcript_holds() -> None:
+async def test_every_session_transcript_passes() -> None:
     async with venue() as running:
         played = Certification("127.0.0.1", running.port, NAMES)
         outcomes = [outcome async for outcome in play_all(played, SCENARIOS / "session")]

@@ -1,7 +1,7 @@
-"""`python -m tests.simulation --seeds N --start S`: many runs on all processors, and what they hit.
+"""`python -m tests.simulation --seeds N --start S`: run many seeds on all CPUs.
 
-Prints how often each fault has hit each component, and for every seed that fails what was wrong and the command that
-runs it again. Exit code 1 when any has. A single seed prints its log, too, when it fails.
+Prints how often each fault hit each component and, for each failing seed, the failure and the command to reproduce it.
+A run of a single seed also prints its log on failure. Exits with code 1 if any seed fails.
 """
 
 import argparse
@@ -25,20 +25,22 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation")
     parser.add_argument("--seeds", type=int, default=1_000)
     parser.add_argument("--start", type=int, default=0)
-    parser.add_argument("--mutation", choices=MUTATIONS, help="break this rule on purpose")
-    parser.add_argument("--fault", action="append", choices=KINDS, default=[], help="let this go wrong, and no other")
-    asked = parser.parse_args()
+    parser.add_argument("--mutation", choices=MUTATIONS, help="inject this bug into the product")
+    parser.add_argument("--fault", action="append", choices=KINDS, default=[], help="inject only these faults")
+    arguments = parser.parse_args()
     hits: Hits = Counter()
     failed, steps, requests = 0, 0, 0
-    for outcome in _outcomes(range(asked.start, asked.start + asked.seeds), asked.mutation, asked.fault):
+    for outcome in _outcomes(
+        range(arguments.start, arguments.start + arguments.seeds), arguments.mutation, arguments.fault
+    ):
         hits.update(outcome.hits)
         steps += outcome.steps
         requests += outcome.requests
         if outcome.failure is not None:
             failed += 1
-            _tell(outcome, asked.mutation, whole=asked.seeds == 1)
+            _print_failure(outcome, arguments.mutation, with_log=arguments.seeds == 1)
     _print_hits(hits)
-    print(f"{asked.seeds} seeds from {asked.start}: {failed} failed, {requests} requests, {steps} steps")
+    print(f"{arguments.seeds} seeds from {arguments.start}: {failed} failed, {requests} requests, {steps} steps")
     return 1 if failed else 0
 
 
@@ -50,12 +52,12 @@ def _outcomes(seeds: range, mutation: str | None, faults: Sequence[str]) -> Iter
     return workers.map(run, seeds, chunksize=10)
 
 
-def _tell(outcome: Outcome, mutation: str | None, whole: bool) -> None:
-    if whole:
+def _print_failure(outcome: Outcome, mutation: str | None, with_log: bool) -> None:
+    if with_log:
         print("\n".join(outcome.log[-_LINES_SHOWN:]))
-    broken = "" if mutation is None else f" with {mutation}"
-    print(f"seed {outcome.seed}{broken}: {outcome.failure}")
-    print(f"  again: make simulate SEEDS=1 SEED_START={outcome.seed}", flush=True)
+    suffix = "" if mutation is None else f" with {mutation}"
+    print(f"seed {outcome.seed}{suffix}: {outcome.failure}")
+    print(f"  reproduce: make simulate SEEDS=1 SEED_START={outcome.seed}", flush=True)
 
 
 def _print_hits(hits: Hits) -> None:

@@ -1,10 +1,8 @@
-"""A simulated disk: holds files in memory, and after a crash of its machine only what was synced, and some of the rest.
+"""A simulated in-memory disk that loses unsynced data when its machine crashes.
 
-Of what was not synced any beginning may survive, with bytes flipped in it or zeros in its place, as file systems do; of
-the names made since the directory was last synced, the first few. A disk may be slow, stuck, full, or fail a sync.
-
-What a failed sync was to make durable, the next one does. There are kernels that take it for written and drop it: those
-are not simulated.
+Any prefix of a file's unsynced tail may survive, possibly with flipped bits or followed by zeros. A prefix of the
+unsynced directory changes survives too. A disk can also be slow, stuck or full, or fail a sync. Bytes covered by a
+failed sync stay readable but are lost in a crash unless they are rewritten.
 """
 
 import errno
@@ -18,16 +16,17 @@ from random import Random
 from exchange.streams.local.storage.disk import Disk, Worker
 from tests.simulation.world import MILLISECOND, KilledError, SimulatedProcess
 
-PLENTY = 1 << 40
+AMPLE_BYTES = 1 << 40
 SYNC_RANGE_NS = (50_000, 400_000)
-"""How long a sync takes while nothing is wrong."""
+"""Range of sync latencies of a healthy disk."""
 
 
 @dataclass(slots=True, eq=False)
 class File:
-    """`synced` bytes of `data` survive whatever happens; `before` is what a cut that is not synced may bring back.
+    """File contents, of which the first `synced` bytes are durable.
 
-    `dropped` is where a sync has failed: the kernel holds those bytes for written, and nothing ever writes them again.
+    `before` holds the contents that a crash may restore after an unsynced truncation. `dropped` is the byte range of a
+    failed sync: the kernel marks those pages clean and never writes them out.
     """
 
     data: bytearray = field(default_factory=bytearray)
@@ -44,7 +43,7 @@ class File:
         self.dropped = first, len(self.data)
 
     def overwrite(self, offset: int, data: bytes) -> None:
-        """The same bytes again: they are to be written once more."""
+        """Rewrite identical bytes, which marks them dirty again."""
         assert self.data[offset : offset + len(data)] == data
         if self.dropped is not None and offset <= self.dropped[0] and self.dropped[1] <= offset + len(data):
             self.dropped = None
@@ -57,46 +56,46 @@ class File:
         if self.dropped is not None:
             self.dropped = None if self.dropped[0] >= size else (self.dropped[0], min(self.dropped[1], size))
 
-    def crash(self, choice: Random) -> str | None:
-        """Lose what was not synced, or some of it; how it was lost."""
+    def crash(self, rng: Random) -> str | None:
+        """Lose some or all of the unsynced data. Return the kind of loss, if any."""
         if self.dropped is not None:
             first, last = self.dropped
             self.data[first:last] = bytes(last - first)
             self.dropped = None
-        if self.before is not None and choice.random() < 0.5:
+        if self.before is not None and rng.random() < 0.5:
             self.data = bytearray(self.before)
             self.sync()
             return None
         tail = len(self.data) - self.synced
         if not tail:
             return None
-        how = choice.choice(("lost", "torn", "flipped", "zeroed"))
-        kept = 0 if how == "lost" else choice.randrange(1, tail + 1)
+        loss = rng.choice(("lost", "torn", "flipped", "zeroed"))
+        kept = 0 if loss == "lost" else rng.randrange(1, tail + 1)
         del self.data[self.synced + kept :]
-        if how == "flipped":
-            for _ in range(choice.randrange(1, 4)):
-                self.data[self.synced + choice.randrange(kept)] ^= 1 << choice.randrange(8)
-        if how == "zeroed":
+        if loss == "flipped":
+            for _ in range(rng.randrange(1, 4)):
+                self.data[self.synced + rng.randrange(kept)] ^= 1 << rng.randrange(8)
+        if loss == "zeroed":
             self.data += bytes(tail - kept)
         self.sync()
-        return how
+        return loss
 
 
 class Storage:
-    """The disk of one machine, for all the processes that it will have."""
+    """The disk of one machine. It outlives the machine's processes."""
 
-    def __init__(self, choice: Random) -> None:
-        self._choice = choice
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
         self.names: dict[Path, File] = {}
         self._synced_names: dict[Path, File] = {}
-        self._renamings: list[tuple[Path | None, Path | None, File]] = []
-        """What was done to names since they were synced: (former name, name, file)."""
-        self.room = PLENTY
+        self._directory_changes: list[tuple[Path | None, Path | None, File]] = []
+        """Unsynced directory changes as (old name, new name, file)."""
+        self.room = AMPLE_BYTES
         """Bytes that can still be written."""
         self.sync_range_ns = SYNC_RANGE_NS
         self.failing_syncs = 0
-        self.doom: tuple[int, Callable[[], None]] | None = None
-        """So many operations from now this happens, in the midst of one."""
+        self.scheduled_fault: tuple[int, Callable[[], None]] | None = None
+        """A scheduled fault: (operations to let pass, callback to run during the next one)."""
         self.losses: Counter[str] = Counter()
 
     def name(self, former: Path | None, name: Path | None, file: File) -> None:
@@ -104,44 +103,44 @@ class Storage:
             del self.names[former]
         if name is not None:
             self.names[name] = file
-        self._renamings.append((former, name, file))
+        self._directory_changes.append((former, name, file))
 
     def sync_names(self) -> None:
         self._synced_names = dict(self.names)
-        self._renamings = []
+        self._directory_changes = []
 
     def crash(self) -> None:
-        """The machine has lost its power."""
-        survivors = self._choice.randrange(len(self._renamings) + 1)
-        for former, name, file in self._renamings[:survivors]:
+        """Simulate a power failure."""
+        survivors = self._rng.randrange(len(self._directory_changes) + 1)
+        for former, name, file in self._directory_changes[:survivors]:
             if former is not None:
                 self._synced_names.pop(former, None)
             if name is not None:
                 self._synced_names[name] = file
         self.names = dict(self._synced_names)
-        self._renamings = []
+        self._directory_changes = []
         for file in self.names.values():
-            how = file.crash(self._choice)
-            if how is not None:
-                self.losses[how] += 1
+            loss = file.crash(self._rng)
+            if loss is not None:
+                self.losses[loss] += 1
 
     def replace(self) -> None:
-        """A new disk: nothing is on it."""
-        self.names, self._synced_names, self._renamings = {}, {}, []
+        """Replace the disk with an empty one."""
+        self.names, self._synced_names, self._directory_changes = {}, {}, []
 
     def sync_takes_ns(self) -> int:
-        return self._choice.randrange(*self.sync_range_ns)
+        return self._rng.randrange(*self.sync_range_ns)
 
-    def is_struck(self) -> Callable[[], None] | None:
-        """Whether what was to happen happens in this operation."""
-        if self.doom is None:
+    def pop_due_fault(self) -> Callable[[], None] | None:
+        """Count one operation and return the scheduled fault if it is due."""
+        if self.scheduled_fault is None:
             return None
-        operations, strike = self.doom
+        operations, inject = self.scheduled_fault
         if operations:
-            self.doom = operations - 1, strike
+            self.scheduled_fault = operations - 1, inject
             return None
-        self.doom = None
-        return strike
+        self.scheduled_fault = None
+        return inject
 
 
 @dataclass(slots=True, eq=False)
@@ -151,7 +150,7 @@ class _Descriptor:
 
 
 class SimulatedDisk(Disk):
-    """What one process sees of its machine's disk."""
+    """One process's view of its machine's disk."""
 
     def __init__(self, storage: Storage, process: SimulatedProcess, locks: dict[Path, SimulatedProcess]) -> None:
         self._storage = storage
@@ -160,7 +159,7 @@ class SimulatedDisk(Disk):
         self._descriptors: dict[int, _Descriptor] = {}
         self._opened = 0
         self._waited_ns = 0
-        self.worker_at_work: SimulatedWorker | None = None
+        self.active_worker: SimulatedWorker | None = None
 
     def worker(self) -> "SimulatedWorker":  # type: ignore[override]
         return SimulatedWorker(self, self._process)
@@ -169,20 +168,20 @@ class SimulatedDisk(Disk):
         return self._process.world.now + self._waited_ns
 
     def _wait(self, duration_ns: int) -> None:
-        """Whoever does this waits: the loop with all that is on it, or the worker."""
+        """Block the calling thread, which is either the event loop or the worker."""
         self._waited_ns += duration_ns
-        if self.worker_at_work is None:
-            self._process.is_busy_for(duration_ns)
+        if self.active_worker is None:
+            self._process.block_for(duration_ns)
         else:
-            self.worker_at_work.ahead_ns += duration_ns
-            self._process.loop.thread_ahead_ns = self.worker_at_work.ahead_ns
+            self.active_worker.ahead_ns += duration_ns
+            self._process.loop.thread_ahead_ns = self.active_worker.ahead_ns
 
     def _operate(self) -> None:
         if not self._process.alive:
             raise KilledError
-        strike = self._storage.is_struck()
-        if strike is not None:
-            strike()
+        inject = self._storage.pop_due_fault()
+        if inject is not None:
+            inject()
             if not self._process.alive:
                 raise KilledError
 
@@ -215,18 +214,18 @@ class SimulatedDisk(Disk):
 
     def write(self, descriptor: int, pieces: Sequence[bytes]) -> int:
         file, data = self._descriptors[descriptor].file, b"".join(pieces)
-        strike = self._storage.is_struck() if self._process.alive else None
-        if strike is not None:
-            file.data += data[: self._process.world.choice.randrange(len(data) + 1)]
-            strike()
+        inject = self._storage.pop_due_fault() if self._process.alive else None
+        if inject is not None:
+            file.data += data[: self._process.world.rng.randrange(len(data) + 1)]
+            inject()
         if not self._process.alive:
             raise KilledError
         if self._storage.room <= 0:
             raise OSError(errno.ENOSPC, "No space left on device")
-        taken = data[: self._storage.room]
-        self._storage.room -= len(taken)
-        file.data += taken
-        return len(taken)
+        written = data[: self._storage.room]
+        self._storage.room -= len(written)
+        file.data += written
+        return len(written)
 
     def overwrite(self, path: Path, offset: int, data: bytes) -> None:
         self._operate()
@@ -286,7 +285,7 @@ class SimulatedDisk(Disk):
 
 
 class SimulatedWorker(Worker):
-    """The thread that waits for a disk, one job after another, while its process does something else."""
+    """The disk I/O thread: runs jobs in order without blocking the event loop."""
 
     def __init__(self, disk: SimulatedDisk, process: SimulatedProcess) -> None:
         self._disk = disk
@@ -298,28 +297,28 @@ class SimulatedWorker(Worker):
     def submit(self, job: Callable[[], None]) -> None:
         self._jobs.append(job)
         world = self._process.world
-        delay = 10_000 + int(world.choice.random() * MILLISECOND / 10)
-        world.call_at(max(world.now, self._busy_until) + delay, world.fate, self._work)
+        delay = 10_000 + int(world.rng.random() * MILLISECOND / 10)
+        world.call_at(max(world.now, self._busy_until) + delay, world.environment, self._work)
 
     def _work(self) -> None:
         world = self._process.world
         if not self._process.alive or not self._jobs:
             return
         if self._busy_until > world.now:
-            world.call_at(self._busy_until, world.fate, self._work)
+            world.call_at(self._busy_until, world.environment, self._work)
             return
         self._do(self._jobs.pop(0))
 
     def _do(self, job: Callable[[], None]) -> None:
         loop, self.ahead_ns = self._process.loop, 0
-        self._disk.worker_at_work = self
+        self._disk.active_worker = self
         try:
             job()
         except KilledError:
             assert not self._process.alive
         finally:
             self._busy_until = self._process.world.now + self.ahead_ns
-            self._disk.worker_at_work = None
+            self._disk.active_worker = None
             loop.thread_ahead_ns = 0
 
     def finish(self) -> None:

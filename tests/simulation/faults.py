@@ -1,14 +1,14 @@
-"""What goes wrong, and what it goes wrong with. A run draws some kinds of fault, and lets them happen at any moment.
+"""Fault injection. Each run draws some kinds of fault and injects them at random times.
 
-Each is counted under (fault, component) when it has really hit something.
+A fault that finds a target is counted under (fault, component).
 """
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
-from tests.simulation.disk import PLENTY, SYNC_RANGE_NS, Storage
+from tests.simulation.disk import AMPLE_BYTES, SYNC_RANGE_NS, Storage
 from tests.simulation.flipped_bits import FlippedBits
-from tests.simulation.network import End
+from tests.simulation.network import Endpoint
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess
 
@@ -16,43 +16,43 @@ Hits = Counter[tuple[str, str]]
 DECODERS = ("matcher", "partitioner", "clock")
 GATEWAYS = ("gateway-1", "gateway-2")
 LOST_TOGETHER = ((), GATEWAYS, GATEWAYS[:1], GATEWAYS[1:])
-"""What may die at the moment at which the sequencer's machine fails."""
+"""Sets of processes that may be killed when the sequencer's machine crashes."""
 
 
 class Faults:
-    """Breaks one venue, and heals it: in the ways named in `kinds`, or in some drawn from all."""
+    """Injects faults into one venue and later clears them. Uses `kinds`, or a random selection if it is empty."""
 
     def __init__(self, venue: SimulatedVenue, bits: FlippedBits, kinds: Sequence[str] = ()) -> None:
         self.hits: Hits = Counter()
         self.bits = bits
         self._venue = venue
         self._world = venue.world
-        self._choice = venue.world.choice
-        self._kinds = kinds or self._choice.sample([*KINDS], self._choice.randrange(2, 9))
+        self._rng = venue.world.rng
+        self._kinds = kinds or self._rng.sample([*KINDS], self._rng.randrange(2, 9))
         self._components = list(dict.fromkeys(map(component, venue.names)))
         self.healed = False
-        self._lost = False
+        self._disk_lost = False
 
     def begin(self, first: int, last: int) -> None:
-        """Let some faults happen between two moments."""
-        for _ in range(self._choice.randrange(3, 14)):
-            self._world.later(self._choice.randrange(first, last) - self._world.now, self._strike)
+        """Schedule faults between the simulated times `first` and `last`."""
+        for _ in range(self._rng.randrange(3, 14)):
+            self._world.later(self._rng.randrange(first, last) - self._world.now, self._inject)
 
-    def _strike(self) -> None:
+    def _inject(self) -> None:
         if not self.healed:
-            KINDS[self._choice.choice(self._kinds)](self)
+            KINDS[self._rng.choice(self._kinds)](self)
 
     def heal(self) -> None:
-        """From here on nothing goes wrong any more, and what is wrong is mended; lost processes are on their way."""
+        """Stop injecting faults and clear the active ones. Restarts of dead processes are already scheduled."""
         self.healed = True
         self._world.network.slowness = 1
         self._world.network.isolated.clear()
         for name in GATEWAYS:
-            for end in self._venue.processes[name].ends:
-                end.doom = None
+            for end in self._venue.processes[name].endpoints:
+                end.scheduled_fault = None
         for machine in self._venue.machines:
             machine.clock_error_ns = 0
-            _mend(machine.storage)
+            _clear_disk_faults(machine.storage)
             for how, count in machine.storage.losses.items():
                 self.hits[f"unsynced tail {how}", "disk"] += count
 
@@ -62,9 +62,9 @@ class Faults:
         self.hits[fault, component(name)] += 1
 
     def _process(self) -> tuple[str, SimulatedProcess] | None:
-        """A process that lives: the sequencer more often than others, and of the others each kind alike."""
-        kind = "sequencer" if self._choice.random() < 0.1 else self._choice.choice(self._components)
-        name = self._choice.choice([name for name in self._venue.names if component(name) == kind])
+        """Pick a process, uniformly by kind but favouring the sequencer. Return None if it is dead."""
+        kind = "sequencer" if self._rng.random() < 0.1 else self._rng.choice(self._components)
+        name = self._rng.choice([name for name in self._venue.names if component(name) == kind])
         process = self._venue.processes[name]
         return (name, process) if process.alive else None
 
@@ -74,47 +74,47 @@ class Faults:
     # --- processes
 
     def kill(self) -> None:
-        """A process is gone from one step to the next."""
+        """Send SIGKILL to a process."""
         chosen = self._process()
         if chosen is not None:
             self._hit("killed", chosen[0])
             self._venue.kill(chosen[0])
 
     def kill_pair(self) -> None:
-        """Both copies die at once."""
-        kind = self._choice.choice(DECODERS)
+        """Kill both replicas at once."""
+        kind = self._rng.choice(DECODERS)
         pair = [f"{kind}-a", f"{kind}-b"]
         if all(self._venue.processes[name].alive for name in pair):
             self._hit("killed with its replica", kind)
             self._venue.kill(*pair)
 
     def flip_bit(self) -> None:
-        """One copy of a pair says something else than the other, which was there first."""
+        """Corrupt a record from the replica that publishes it second."""
         self.hits["bit flipped", "pair"] += 1
         self.bits.due = True
 
     def stop(self) -> None:
-        """SIGTERM."""
+        """Send SIGTERM to a process."""
         chosen = self._process()
         if chosen is not None and chosen[1].signals:
-            self._hit("told to stop", chosen[0])
+            self._hit("terminated", chosen[0])
             chosen[1].stop()
 
     def freeze(self) -> None:
-        """A process does nothing for a while; to the others it is slow."""
-        duration = self._choice.choice((5, 50, 700)) * MILLISECOND
-        if self._choice.random() < 0.25:
-            self._choice.choice(self._venue.clients).process.is_busy_for(duration)
+        """Suspend a process for a while."""
+        duration = self._rng.choice((5, 50, 700)) * MILLISECOND
+        if self._rng.random() < 0.25:
+            self._rng.choice(self._venue.clients).process.block_for(duration)
             self.hits["frozen", "client"] += 1
             return
         chosen = self._process()
         if chosen is not None:
             self._hit("frozen", chosen[0])
-            chosen[1].is_busy_for(duration)
+            chosen[1].block_for(duration)
 
     def crash(self) -> None:
-        """The power of a machine fails."""
-        machine = self._venue.machine(self._choice.choice(self._venue.names))
+        """Cut the power to a machine."""
+        machine = self._venue.machine(self._rng.choice(self._venue.names))
         lost = [name for name, process in machine.processes.items() if process.alive]
         for name in lost:
             if name in self._venue.names:
@@ -122,24 +122,24 @@ class Faults:
         self._venue.crash(machine)
 
     def lose_tail(self) -> None:
-        """The sequencer's machine fails while its disk is behind: what was told of that must come back, or be owned up.
+        """Crash the sequencer's machine while its disk lags, losing records that readers have already seen.
 
-        Gateways may die with it, and members may have lost their connections just before.
+        Gateways may die at the same time, and members may be disconnected just before.
         """
-        delay = self._choice.randrange(20, 200) * MILLISECOND
-        if self._choice.random() < 0.5:
-            self._world.later(self._choice.randrange(delay), self._cut_clients)
-        self._crash_behind_disk(delay, self._choice.choice(LOST_TOGETHER))
+        delay = self._rng.randrange(20, 200) * MILLISECOND
+        if self._rng.random() < 0.5:
+            self._world.later(self._rng.randrange(delay), self._cut_clients)
+        self._crash_with_slow_disk(delay, self._rng.choice(LOST_TOGETHER))
 
     def lose_reports(self) -> None:
-        """The same, while members hear nothing: they ask again for reports that partitioners have yet to bring back."""
-        delay = self._choice.randrange(20, 200) * MILLISECOND
-        for end in self._ends_of_clients():
+        """Lose the tail while clients are stalled, so that they request reports that are not yet republished."""
+        delay = self._rng.randrange(20, 200) * MILLISECOND
+        for end in self._client_endpoints():
             end.stalled_until = self._world.now + delay
         self._world.later(delay, self._cut_clients)
-        self._crash_behind_disk(delay, ("partitioner-a", "partitioner-b"))
+        self._crash_with_slow_disk(delay, ("partitioner-a", "partitioner-b"))
 
-    def _crash_behind_disk(self, delay_ns: int, others: tuple[str, ...]) -> None:
+    def _crash_with_slow_disk(self, delay_ns: int, others: tuple[str, ...]) -> None:
         self._storage().sync_range_ns = (2 * MILLISECOND, 30 * MILLISECOND)
         self._world.later(delay_ns, self._crash_sequencer, others)
 
@@ -152,56 +152,56 @@ class Faults:
             self._venue.crash(self._venue.machine("sequencer"))
             self._venue.kill(*others)
 
-    def _ends_of_clients(self) -> list[End]:
-        return [end for client in self._venue.clients for end in client.process.ends]
+    def _client_endpoints(self) -> list[Endpoint]:
+        return [end for client in self._venue.clients for end in client.process.endpoints]
 
     def _cut_clients(self) -> None:
-        for end in self._ends_of_clients():
+        for end in self._client_endpoints():
             self.hits["connection cut", "client"] += 1
             end.cut()
 
-    def strike_in_send(self) -> None:
-        """A gateway dies in the midst of what it sends to the sequencer: some streams have it, and others do not.
+    def kill_during_send(self) -> None:
+        """Kill a gateway during a write to the sequencer, so that only some streams receive their records.
 
-        Often that is what it has to say of a client that it has just lost.
+        The write is often the one that records a client's disconnect.
         """
-        name = self._choice.choice(GATEWAYS)
+        name = self._rng.choice(GATEWAYS)
         process = self._venue.processes[name]
 
-        def strike() -> None:
+        def inject() -> None:
             if not self.healed and process.alive:
                 self._hit("killed in a send", name)
                 self._venue.kill(name)
 
-        to_sequencer = [end for end in process.ends if end.peer.process.name == "sequencer"]
-        to_clients = [end for end in process.ends if end not in to_sequencer]
-        has_lost = bool(to_clients) and self._choice.random() < 0.5
-        if has_lost:
-            self._choice.choice(to_clients).cut()
+        to_sequencer = [end for end in process.endpoints if end.peer.process.name == "sequencer"]
+        to_clients = [end for end in process.endpoints if end not in to_sequencer]
+        drops_client = bool(to_clients) and self._rng.random() < 0.5
+        if drops_client:
+            self._rng.choice(to_clients).cut()
         for end in to_sequencer:
-            end.doom = self._choice.randrange(3 if has_lost else 60), strike
+            end.scheduled_fault = self._rng.randrange(3 if drops_client else 60), inject
 
     def reset_numbers(self) -> None:
-        """The operator resets a session."""
-        client = self._choice.choice(self._venue.clients)
-        self.hits["numbers reset", "client"] += 1
+        """Reset a session's sequence numbers as the operator."""
+        client = self._rng.choice(self._venue.clients)
+        self.hits["sequence numbers reset", "client"] += 1
         self._venue.reset_numbers(client.name)
 
     # --- connections
 
     def isolate(self) -> None:
-        """A gateway does not reach the sequencer for a while; its members go elsewhere, and the sequencer may die."""
-        name = self._choice.choice(GATEWAYS)
+        """Cut a gateway off from the sequencer for a while. Its members fail over, and the sequencer may be killed."""
+        name = self._rng.choice(GATEWAYS)
         process = self._venue.processes[name]
         if not process.alive:
             return
         self._hit("isolated", name)
-        duration = self._choice.choice((50, 300, 700)) * MILLISECOND
+        duration = self._rng.choice((50, 300, 700)) * MILLISECOND
         self._world.network.isolated[name] = self._world.now + duration
-        for end in tuple(process.ends):
+        for end in tuple(process.endpoints):
             end.cut()
-        if self._choice.random() < 0.5:
-            self._world.later(self._choice.randrange(duration), self._kill_sequencer)
+        if self._rng.random() < 0.5:
+            self._world.later(self._rng.randrange(duration), self._kill_sequencer)
 
     def _kill_sequencer(self) -> None:
         if not self.healed and self._venue.processes["sequencer"].alive:
@@ -209,112 +209,112 @@ class Faults:
             self._venue.kill("sequencer")
 
     def cut(self) -> None:
-        """A connection breaks, with what was on its way."""
-        if self._choice.random() < 0.25:
-            client = self._choice.choice(self._venue.clients)
-            for end in tuple(client.process.ends):
+        """Break a connection and drop the data in flight."""
+        if self._rng.random() < 0.25:
+            client = self._rng.choice(self._venue.clients)
+            for end in tuple(client.process.endpoints):
                 self.hits["connection cut", "client"] += 1
                 end.cut()
             return
         chosen = self._process()
-        if chosen is not None and chosen[1].ends:
+        if chosen is not None and chosen[1].endpoints:
             self._hit("connection cut", chosen[0])
-            self._choice.choice(list(chosen[1].ends)).cut()
+            self._rng.choice(list(chosen[1].endpoints)).cut()
 
     def stall(self) -> None:
-        """A connection brings nothing for a while."""
+        """Suspend delivery on a connection for a while."""
         chosen = self._process()
-        if chosen is not None and chosen[1].ends:
+        if chosen is not None and chosen[1].endpoints:
             self._hit("connection stalled", chosen[0])
-            end = self._choice.choice(list(chosen[1].ends))
-            end.stalled_until = self._world.now + self._choice.choice((5, 50, 500)) * MILLISECOND
+            end = self._rng.choice(list(chosen[1].endpoints))
+            end.stalled_until = self._world.now + self._rng.choice((5, 50, 500)) * MILLISECOND
 
     def slow_network(self) -> None:
-        """Everything takes long."""
+        """Increase all network delays for a while."""
         network = self._world.network
         self.hits["slow", "network"] += 1
-        network.slowness = self._choice.choice((10, 100))
-        self._world.later(self._choice.randrange(300) * MILLISECOND, lambda: setattr(network, "slowness", 1))
+        network.slowness = self._rng.choice((10, 100))
+        self._world.later(self._rng.randrange(300) * MILLISECOND, lambda: setattr(network, "slowness", 1))
 
     # --- clocks
 
     def jump(self) -> None:
-        """The clocks of some machines are set: a little or a day, forwards or back."""
+        """Step the clocks of some machines forwards or back, by up to a day."""
         for _ in range(2):
             chosen = self._process()
             if chosen is not None:
                 self._set_clock(chosen[0])
 
     def _set_clock(self, name: str) -> None:
-        jump = self._choice.choice((1, 150, 3_000, 90_000, 86_400_000)) * MILLISECOND
-        forwards = self._choice.random() < 0.5
+        jump = self._rng.choice((1, 150, 3_000, 90_000, 86_400_000)) * MILLISECOND
+        forwards = self._rng.random() < 0.5
         self._hit("clock jumped forwards" if forwards else "clock jumped back", name)
         self._venue.machine(name).clock_error_ns += jump if forwards else -jump
 
     # --- the sequencer's disk
 
     def fill_disk(self) -> None:
-        """The disk takes a little more, and then nothing."""
+        """Leave little or no free space on the disk for a while."""
         storage = self._storage()
         self.hits["full", "disk"] += 1
-        storage.room = self._choice.choice((0, 100, 3_000))
-        self._world.later(self._choice.randrange(50, 500) * MILLISECOND, lambda: setattr(storage, "room", PLENTY))
+        storage.room = self._rng.choice((0, 100, 3_000))
+        self._world.later(self._rng.randrange(50, 500) * MILLISECOND, lambda: setattr(storage, "room", AMPLE_BYTES))
 
     def fail_sync(self) -> None:
-        """The next sync fails, and what it was to make durable may be gone."""
+        """Fail the next sync, which may lose the data that it covers."""
         self.hits["sync failed", "disk"] += 1
         self._storage().failing_syncs = 1
 
     def slow_disk(self) -> None:
-        """Syncs take long, or one takes very long."""
+        """Make syncs slow for a while, or make one sync very slow."""
         storage = self._storage()
-        stuck = self._choice.random() < 0.5
+        stuck = self._rng.random() < 0.5
         self.hits["stuck" if stuck else "slow", "disk"] += 1
         storage.sync_range_ns = (SECOND // 2, SECOND) if stuck else (MILLISECOND, 20 * MILLISECOND)
-        duration = 1 if stuck else self._choice.randrange(50, 600)
+        duration = 1 if stuck else self._rng.randrange(50, 600)
         self._world.later(duration * MILLISECOND, lambda: setattr(storage, "sync_range_ns", SYNC_RANGE_NS))
 
     def lose_disk(self) -> None:
-        """A machine with a copy of the log gets a new disk: once a run, and only where another copy has all of it."""
+        """Replace the disk under one log, at most once per run and only if another log has all settled records."""
         least = 0 if self._venue.settle_level > 1 else 1
-        copies = [name for name in self._venue.names if component(name) in ("sequencer", "committer")]
-        copies.sort(key=component, reverse=True)
-        if self._lost or not copies[least:]:
+        log_hosts = [name for name in self._venue.names if component(name) in ("sequencer", "committer")]
+        log_hosts.sort(key=component, reverse=True)
+        if self._disk_lost or not log_hosts[least:]:
             return
-        self._lost = True
-        name = self._choice.choice(copies[least:])
+        self._disk_lost = True
+        name = self._rng.choice(log_hosts[least:])
         self._hit("disk lost", name)
         machine = self._venue.machine(name)
         self._venue.crash(machine)
         machine.storage.replace()
 
-    def strike_in_write(self) -> None:
-        """The sequencer dies, or its machine does, in the midst of something that it does to its disk."""
+    def kill_during_disk_io(self) -> None:
+        """Kill the sequencer or crash its machine during a disk operation."""
         venue = self._venue
 
-        def strike() -> None:
+        def inject() -> None:
             if self.healed or not venue.processes["sequencer"].alive:
                 return
-            if power:
+            if power_fails:
                 self.hits["machine crashed in a disk operation", "sequencer"] += 1
                 venue.crash(venue.machine("sequencer"))
             else:
                 self.hits["killed in a disk operation", "sequencer"] += 1
                 venue.kill("sequencer")
 
-        power = self._choice.random() < 0.7
-        self._storage().doom = self._choice.randrange(12), strike
+        power_fails = self._rng.random() < 0.7
+        self._storage().scheduled_fault = self._rng.randrange(12), inject
 
 
-def _mend(storage: Storage) -> None:
-    storage.room = PLENTY
+def _clear_disk_faults(storage: Storage) -> None:
+    storage.room = AMPLE_BYTES
     storage.failing_syncs = 0
     storage.sync_range_ns = SYNC_RANGE_NS
-    storage.doom = None
+    storage.scheduled_fault = None
 
 
 def component(name: str) -> str:
-    """`matcher` of `matcher-a`."""
+    """Return the kind of a process: `matcher` for `matcher-a`."""
     return name.partition("-")[0]
 
 
@@ -323,8 +323,8 @@ KINDS: Mapping[str, Callable[[Faults], None]] = {
     for kind in (
         Faults.kill, Faults.kill_pair, Faults.flip_bit, Faults.stop, Faults.freeze, Faults.crash, Faults.cut,
         Faults.stall, Faults.slow_network, Faults.jump, Faults.fill_disk, Faults.fail_sync, Faults.slow_disk,
-        Faults.lose_disk, Faults.strike_in_write, Faults.strike_in_send, Faults.lose_tail, Faults.lose_reports,
+        Faults.lose_disk, Faults.kill_during_disk_io, Faults.kill_during_send, Faults.lose_tail, Faults.lose_reports,
         Faults.isolate, Faults.reset_numbers,
     )
 }  # fmt: skip
-"""By name, every way in which a run can go wrong."""
+"""All faults, by name."""

@@ -1,8 +1,8 @@
-"""Whoever is connected to the venue: it loses its connections, comes back, and remembers what it was told.
+"""Base class of the simulated FIX clients, which reconnect after each disconnect and record the reports they receive.
 
-The session is the product's own, on the initiator's side. Clients differ in what they keep. One has its numbers and all
-that it was told after any disconnect, and goes on where it stood. One loses all that it has not confirmed to have at
-some disconnects, and begins its numbers again. One is as forgetful, and answers no TestRequest as such.
+Clients use the product's own session in the initiator role, with one of three stores. A "kept" store retains sequence
+numbers and reports across disconnects. A "lost" store sometimes drops unacknowledged reports on disconnect and resets
+sequence numbers. An "unconfirmed" store does the same, and its client omits TestReqID from Heartbeats.
 """
 
 import asyncio
@@ -22,33 +22,33 @@ from tests.simulation.world import SimulatedProcess
 _HEART_BT_INT_S = 1
 _HEADER = (b"8", b"9", b"10", b"34", b"35", b"43", b"49", b"52", b"56", b"97", b"122")
 _LENIENT = Limits(sending_time_skew_s=10**9, logon_timeout_s=2)
-"""A client reads what a venue with a wrong clock says."""
+"""Limits that tolerate a wrong venue clock."""
 _STORES = ("kept", "kept", "lost", "unconfirmed")
-Told = tuple[tuple[bytes, bytes], ...]
+ReportBody = tuple[tuple[bytes, bytes], ...]
 """A report without its header."""
 
 
-def body_of(fields: Mapping[bytes, bytes]) -> Told:
-    """What a report says, whatever number it came under."""
+def body_of(fields: Mapping[bytes, bytes]) -> ReportBody:
+    """Strip the header and trailer, so that reports compare equal regardless of MsgSeqNum."""
     return tuple(sorted(item for item in fields.items() if item[0] not in _HEADER))
 
 
 class _Engine(MemorySession):
-    """A client's FIX engine. `confirmed` is the last number that it has told the venue to have."""
+    """A client's FIX engine. `confirmed` is the last MsgSeqNum that it has acknowledged to the venue."""
 
-    def __init__(self, name: str, venue: str, reports: frozenset[bytes], confirms: bool, wishes: bytes) -> None:
+    def __init__(self, name: str, venue: str, reports: frozenset[bytes], confirms: bool, logon_fields: bytes) -> None:
         super().__init__(name.encode(), venue.encode(), reports, limits=_LENIENT)
         self.confirmed = 0
         self._confirms = confirms
-        self._wishes = wishes
+        self._logon_fields = logon_fields
 
-    def _reset_numbers(self) -> int:
+    def _reset_seq_nums(self) -> int:
         self.confirmed = 0
-        return super()._reset_numbers()
+        return super()._reset_seq_nums()
 
     def _send(self, msg_type: bytes, body: bytes, now: Instant) -> None:
         if msg_type == LOGON:
-            body += self._wishes
+            body += self._logon_fields
         if msg_type == HEARTBEAT and not self._confirms:
             body = b""
         if (msg_type == HEARTBEAT and body) or msg_type == RESEND_REQUEST:
@@ -57,77 +57,78 @@ class _Engine(MemorySession):
 
 
 class FixClient(asyncio.Protocol):
-    """One FIX session's other end, as long as the simulation lasts.
+    """The client side of one FIX session, for the whole simulation.
 
-    `record` is what it has of reports: what it has confirmed is safe, the rest goes when it loses its store.
-    `told` is all that it was ever told, `doubled` what came again under another number without PossResend, and
-    `endings` why it has closed connections. Once `quiet` it asks for nothing and loses nothing any more.
-    Some begin their numbers again when they are logged out for that, as stock engines do not.
-    `REPORTS` are the types that it is sent, `wishes` the fields that its Logon has besides the usual ones.
+    `stored_reports` is its store: acknowledged reports are durable, and the rest can be lost. `received_reports` holds
+    every report received, `duplicates` those repeated under a new MsgSeqNum without PossResend, and `close_reasons` the
+    reasons for which it closed connections. Once `quiet` is set, it sends no requests and keeps its store. Unlike stock
+    engines, some clients reset their sequence numbers after a SESSION_RESET Logout.
+
+    `REPORTS` lists the application MsgTypes that it accepts, and `logon_fields` holds extra Logon fields.
     """
 
     REPORTS: frozenset[bytes]
 
     def __init__(
-        self, name: str, venue: str, process: SimulatedProcess, port: tuple[str, int], wishes: bytes = b""
+        self, name: str, venue: str, process: SimulatedProcess, port: tuple[str, int], logon_fields: bytes = b""
     ) -> None:
         self.name = name
         self.process = process
-        self.told: set[Told] = set()
-        self.doubled: list[Told] = []
-        self.endings: list[str] = []
+        self.received_reports: set[ReportBody] = set()
+        self.duplicates: list[ReportBody] = []
+        self.close_reasons: list[str] = []
         self.requests = 0
         self.quiet = False
         self._venue = venue
         self._port = port
-        self._wishes = wishes
-        self._choice = process.world.choice
-        self.store = self._choice.choice(_STORES)
-        self._reads_texts = self._choice.random() < 0.5
-        self._safe: set[Told] = set()
-        self._fresh: dict[Told, int] = {}
-        """Reports that it has not confirmed to have, by number."""
+        self._logon_fields = logon_fields
+        self._rng = process.world.rng
+        self.store = self._rng.choice(_STORES)
+        self._parses_logout_text = self._rng.random() < 0.5
+        self._durable: set[ReportBody] = set()
+        self._unacked: dict[ReportBody, int] = {}
+        """The MsgSeqNum of each unacknowledged report."""
         self._transport: asyncio.Transport | None = None
         self._ended = asyncio.Event()
         self._lose_store()
 
     def _lose_store(self) -> None:
-        self.fix = _Engine(self.name, self._venue, self.REPORTS, self.store != "unconfirmed", self._wishes)
+        self.fix = _Engine(self.name, self._venue, self.REPORTS, self.store != "unconfirmed", self._logon_fields)
         self._reset = True
-        self._must_begin_again = False
-        self._forget()
+        self._must_reset = False
+        self._discard_volatile_state()
 
-    def _forget(self) -> None:
-        """What it has sent is not sent again, and what it has not confirmed to have comes again."""
-        self._fresh.clear()
+    def _discard_volatile_state(self) -> None:
+        """Discard the sent messages, and the unacknowledged reports, which the venue must resend."""
+        self._unacked.clear()
         self._sent: list[tuple[bytes, bytes]] = []
 
-    def _keep(self) -> None:
-        """What has come in is not lost by a reset."""
+    def _persist_unacked(self) -> None:
+        """Make unacknowledged reports durable before a reset, if the store is "kept"."""
         if self.store == "kept":
-            self._safe |= self._fresh.keys()
+            self._durable |= self._unacked.keys()
 
-    def _begin_again(self) -> None:
-        """Both numbers are 1 again, without a word of it in the Logon."""
-        self._keep()
+    def _reset_silently(self) -> None:
+        """Reset both sequence numbers to 1 without setting ResetSeqNumFlag on the next Logon."""
+        self._persist_unacked()
         self._lose_store()
         self._reset = False
 
     @property
-    def record(self) -> set[Told]:
-        """What it has of what it was told."""
-        return self._safe | self._fresh.keys()
+    def stored_reports(self) -> set[ReportBody]:
+        """The reports currently in the client's store."""
+        return self._durable | self._unacked.keys()
 
     @property
-    def is_content(self) -> bool:
-        """Whether it is logged on and waits for nothing."""
+    def is_idle(self) -> bool:
+        """Whether the client is logged on and has no outstanding requests."""
         return self.fix.established
 
     def now(self) -> Instant:
         return Instant(self.process.world.now, self.process.clock.time_ns())
 
-    async def live(self) -> None:
-        """Connect, again and again; and work."""
+    async def run(self) -> None:
+        """Run the workload and reconnect after every disconnect."""
         loop = asyncio.get_running_loop()
         working = loop.create_task(self._work())
         while True:
@@ -137,18 +138,18 @@ class FixClient(asyncio.Protocol):
                 await self._ended.wait()
             except OSError:
                 pass
-            await asyncio.sleep(self._choice.randrange(5, 60) / 1000)
+            await asyncio.sleep(self._rng.randrange(5, 60) / 1000)
             if working.done():
                 working.result()
 
     async def _work(self) -> None:
-        """What it does as long as it lives, connected or not."""
+        """Run the client's workload forever, whether connected or not."""
         raise NotImplementedError
 
-    def _pass_time(self) -> None:
-        """Whatever the session has to do by now."""
+    def _run_timers(self) -> None:
+        """Run the session's due timers."""
         for event in self.fix.on_time(self.now()):
-            self._take(event)
+            self._on_event(event)
 
     # --- the connection
 
@@ -160,24 +161,24 @@ class FixClient(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
         self.fix.disconnected()
-        if self._must_begin_again:
-            self._begin_again()
-        elif self.store != "kept" and not self.quiet and self._choice.random() < 0.5:
+        if self._must_reset:
+            self._reset_silently()
+        elif self.store != "kept" and not self.quiet and self._rng.random() < 0.5:
             self._lose_store()
         self._ended.set()
 
     def data_received(self, data: bytes) -> None:
         for event in self.fix.receive(data, self.now()):
-            self._take(event)
-        self._confirm()
+            self._on_event(event)
+        self._persist_acked()
         self._write()
 
-    def _confirm(self) -> None:
-        """What it has told the venue to have is on its disk."""
-        confirmed = [report for report, number in self._fresh.items() if number <= self.fix.confirmed]
-        self._safe.update(confirmed)
+    def _persist_acked(self) -> None:
+        """Make acknowledged reports durable."""
+        confirmed = [report for report, number in self._unacked.items() if number <= self.fix.confirmed]
+        self._durable.update(confirmed)
         for report in confirmed:
-            del self._fresh[report]
+            del self._unacked[report]
 
     def _write(self) -> None:
         if self._transport is None:
@@ -186,38 +187,38 @@ class FixClient(asyncio.Protocol):
         if data:
             self._transport.write(data)
         if self.fix.close_expected:
-            self.endings.append(self.fix.close_reason)
+            self.close_reasons.append(self.fix.close_reason)
             self._transport.close()
 
-    def _take(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         if isinstance(event, ApplicationMessage):
-            self._hear(event.msg_seq_num, event.fields)
+            self._on_message(event.msg_seq_num, event.fields)
         elif isinstance(event, LoggedOn):
-            if event.reset and not self._reset:  # the venue has begun again
-                self._keep()
-                self._forget()
+            if event.reset and not self._reset:  # the venue initiated the reset
+                self._persist_unacked()
+                self._discard_volatile_state()
             self._reset = False
         elif isinstance(event, LoggedOut):
-            self._must_begin_again |= self._reads_texts and event.text.startswith(b"SESSION_RESET")
+            self._must_reset |= self._parses_logout_text and event.text.startswith(b"SESSION_RESET")
         elif isinstance(event, ResendRequested):
             while items := self.fix.next_resend_chunk(100):
                 for item in items:
-                    self.fix.resend(item, *self._sent[item.reference.position], self.now())
+                    self.fix.resend_item(item, *self._sent[item.reference.position], self.now())
 
     def _send(self, msg_type: bytes, body: bytes) -> int:
-        """Ask the venue for something; the MsgSeqNum."""
+        """Send an application message and return its MsgSeqNum."""
         self.requests += 1
         self._sent.append((msg_type, body))
         return self.fix.send_application(msg_type, body, 0, len(self._sent) - 1, self.now())
 
-    def _hear(self, number: int, fields: Fields) -> None:
-        """A report, or what else the venue says."""
+    def _on_message(self, number: int, fields: Fields) -> None:
+        """Handle an application message from the venue."""
         raise NotImplementedError
 
-    def _note(self, number: int, report: Told, is_again: bool) -> None:
-        """Put a report into the record; `is_again` says that the venue says that it may be known."""
-        if report in self.told and not is_again:
-            self.doubled.append(report)
-        self.told.add(report)
-        if report not in self._safe:
-            self._fresh[report] = number
+    def _store_report(self, number: int, report: ReportBody, poss_resend: bool) -> None:
+        """Store a report. `poss_resend` is its PossResend flag."""
+        if report in self.received_reports and not poss_resend:
+            self.duplicates.append(report)
+        self.received_reports.add(report)
+        if report not in self._durable:
+            self._unacked[report] = number

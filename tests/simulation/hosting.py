@@ -1,8 +1,8 @@
-"""The product's processes as they are, in simulated ones.
+"""Runs the product's processes inside simulated processes.
 
-What runs is `run_sequencer`, `run_decoders`, `run_gateway` and the operator's own code. For the time of a simulation
-the names in REPLACED mean what the simulated process that runs has in their place: its clock, its disk. Nothing else
-of the product is touched, and nothing of it is written anew.
+The simulator runs the real `run_sequencer`, `run_decoders`, `run_gateway` and operator code. During a simulation, the
+attributes listed in `_host_replacements` are patched to use the environment of the running simulated process, such as
+its clock. No product logic is reimplemented.
 """
 
 import asyncio
@@ -53,28 +53,30 @@ SESSIONS: Mapping[str, Mapping[str, Any]] = {
     "ACME-DC": {"copies_participants": ["ACME", "BOLT"]},
     "CRUX-DC": {"copies_accounts": [ACCOUNT], "copies_sessions": ["ACME-2", "CRUX-1"]},
 }
-"""What is not as in the demo config: a session may send nothing again that is old; one may cancel orders of others,
-and is told of its own at each logon; one drop copy has whole participants, of both user partitions, and one a narrow
-scope."""
-BEACON_S = 0.2
-GATEWAY_LAPSE_TICKS = 5
-"""A gateway that is silent for so long counts as dead: a short run sees it."""
-CHILDREN_KILLED = 0.05
-"""So many of the children that encode snapshots come to no end."""
+"""Overrides of the demo config.
+
+ACME-1 may not resend stale orders. ACME-2 may mass cancel for its whole participant and receives its open orders at
+each logon. ACME-DC covers whole participants in both user partitions, and CRUX-DC has a narrow scope.
+"""
+FEED_HEARTBEAT_S = 0.2
+GATEWAY_TIMEOUT_TICKS = 5
+"""Clock ticks after which a silent gateway counts as dead. Low enough to occur in a short run."""
+CHILD_KILL_PROBABILITY = 0.05
+"""Probability that a snapshot-encoding child process is killed."""
 
 
 class _SocketPath(type(Path())):  # type: ignore[misc]
-    """A path whose socket is a simulated one, which no file system knows."""
+    """The path of a simulated socket, which does not exist in the file system."""
 
     def unlink(self, missing_ok: bool = False) -> None:
         """There is nothing to remove."""
 
     def chmod(self, mode: int, *, follow_symlinks: bool = True) -> None:
-        """Everybody in a simulation may connect."""
+        """Do nothing: simulated sockets have no permissions."""
 
 
 def machine_of(process: SimulatedProcess) -> Machine:
-    """Where a process runs."""
+    """Return the machine that a process runs on."""
     assert isinstance(process.clock, Machine)
     return process.clock
 
@@ -93,21 +95,21 @@ async def _run_committer(config: ProcessConfig, stop: Stop) -> int:
     return await run_committer.run_committer(config, stop, _host()[1])
 
 
-Body = Callable[[ProcessConfig, Stop], Coroutine[Any, Any, int]]
-BODIES: Mapping[str, Body] = {
+EntryPoint = Callable[[ProcessConfig, Stop], Coroutine[Any, Any, int]]
+ENTRY_POINTS: Mapping[str, EntryPoint] = {
     "sequencer": _run_sequencer,
     "committer": _run_committer,
     "decoders": run_decoders.run_decoders,
     "gateway": gateway.run_gateway.run_gateway,
 }
-"""Family of processes to what such a process runs."""
+"""The entry point of each process family."""
 Replacement = tuple[Any, str, Any]
-"""An object, the name of an attribute, and what takes its place."""
-_SECRET = "shown by nobody but proven by all"
+"""A patch: (object, attribute name, new value)."""
+_SECRET = "shared secret of simulated venues"
 
 
 class _Time:
-    """The module `time`, as far as drivers use it."""
+    """A simulated version of the parts of `time` that drivers use."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -122,7 +124,7 @@ class _Time:
     perf_counter_ns = monotonic_ns
 
 
-def _replaced(world: World) -> list[tuple[ModuleType, str, Any]]:
+def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     def running() -> SimulatedProcess:
         assert world.running is not None
         return world.running
@@ -131,15 +133,15 @@ def _replaced(world: World) -> list[tuple[ModuleType, str, Any]]:
         return StreamClient(*arguments, wall_clock=running().clock.time_ns)
 
     def encode(parts: Iterable[Part], known: Container[str]) -> asyncio.Future[list[EncodedPart]]:
-        """What a forked child does: the state as it is now, some time later; or the child is killed."""
+        """Simulate a forked child: deliver the current state after a delay, or fail as if killed."""
         encoded = [encode_part(part, known) for part in parts]
-        answer: asyncio.Future[list[EncodedPart]] = running().loop.create_future()
-        takes_ns = world.choice.randrange(100_000, 30 * MILLISECOND)
-        if world.choice.random() < CHILDREN_KILLED:
-            world.call_at(world.now + takes_ns, running(), _end, answer, ChildFailedError("killed"))
+        future: asyncio.Future[list[EncodedPart]] = running().loop.create_future()
+        takes_ns = world.rng.randrange(100_000, 30 * MILLISECOND)
+        if world.rng.random() < CHILD_KILL_PROBABILITY:
+            world.call_at(world.now + takes_ns, running(), _resolve, future, ChildFailedError("killed"))
         else:
-            world.call_at(world.now + takes_ns, running(), _end, answer, encoded)
-        return answer
+            world.call_at(world.now + takes_ns, running(), _resolve, future, encoded)
+        return future
 
     class Driver(DecoderDriver):
         def __init__(self, *arguments: Any) -> None:
@@ -165,55 +167,59 @@ def _replaced(world: World) -> list[tuple[ModuleType, str, Any]]:
     )  # fmt: skip
     hosts = (run_sequencer, run_committer, run_decoders, gateway.run_gateway)
     return [
-        *((module, "GATEWAY_LAPSE_TICKS", GATEWAY_LAPSE_TICKS) for module in (connection_tracker, oracle)),
-        (gateway.order_entry.cancel_on_disconnect, "_RENEWAL_S", 0.25),
+        *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
+        (gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (run_committer, "Path", _SocketPath),
         (process, "StreamClient", client),
         (process, "handle_hangup", lambda _: None),
         (run_decoders, "DecoderDriver", Driver),
         (gateway.run_gateway, "Gateway", SimulatedGateway),
         (gateway.sessions.credentials, "_verify", verify),
-        (operator_peer, "peer_config", lambda venue, data_dir, peer: reached(peer_config(venue, data_dir, peer))),
+        (
+            operator_peer,
+            "peer_config",
+            lambda venue, data_dir, peer: with_simulated_addresses(peer_config(venue, data_dir, peer)),
+        ),
         *((module, "time", _Time(world)) for module in timed),
         *((module, "serve", serve) for module in hosts),
         *((module, "freeze_memory", lambda: None) for module in hosts),
     ]
 
 
-def _end(answer: asyncio.Future[Any], result: Any) -> None:
-    if answer.done():
+def _resolve(future: asyncio.Future[Any], result: Any) -> None:
+    if future.done():
         return
     if isinstance(result, Exception):
-        answer.set_exception(result)
+        future.set_exception(result)
     else:
-        answer.set_result(result)
+        future.set_result(result)
 
 
 @contextmanager
 def hosted(world: World, replacements: Iterable[Replacement] = ()) -> Iterator[None]:
-    """For so long the product's processes live in `world`; `replacements` are made besides."""
-    former: list[tuple[Any, str, Any]] = []
-    for owner, name, value in (*_replaced(world), *replacements):
-        former.append((owner, name, getattr(owner, name)))
+    """Patch the product to run in `world`, and apply the extra `replacements`, until the context exits."""
+    originals: list[tuple[Any, str, Any]] = []
+    for owner, name, value in (*_host_replacements(world), *replacements):
+        originals.append((owner, name, getattr(owner, name)))
         setattr(owner, name, value)
     try:
         yield
     finally:
-        for owner, name, value in reversed(former):
+        for owner, name, value in reversed(originals):
             setattr(owner, name, value)
 
 
-def reached(config: ProcessConfig) -> ProcessConfig:
-    """The same process, which reaches its sequencers over the simulated network."""
+def with_simulated_addresses(config: ProcessConfig) -> ProcessConfig:
+    """Return `config` with its sequencer addresses on the simulated network."""
     addresses = {name: SequencerAddress(None, name, 1, _SECRET) for name in config.sequencers}
     return replace(config, sequencers=addresses)
 
 
 @cache
 def simulated_venue(committers: int = 0) -> Venue:
-    """The demo venue, with a second gateway, drop copies of another scope, and so many extra committers.
+    """Return the demo venue with a second gateway, other drop-copy scopes and `committers` extra committers.
 
-    Its sessions are reset at midnight, which comes when a clock is set forwards.
+    Sessions reset at midnight, which a forward clock jump can reach.
     """
     venue = demo_venue()
     names = [f"committer-{number}" for number in range(2, committers + 2)]
@@ -228,21 +234,23 @@ def simulated_venue(committers: int = 0) -> Venue:
         processes={**extra, **venue.processes, "gateway-2": second},
         accounts=(AccountTable(name=ACCOUNT, participant="ACME"),),
         sessions=tuple(
-            session.model_copy(update={"beacon_s": BEACON_S, **SESSIONS.get(session.comp_id, {})})
+            session.model_copy(update={"beacon_s": FEED_HEARTBEAT_S, **SESSIONS.get(session.comp_id, {})})
             for session in venue.sessions
             if session.purpose == "order_entry" or session.comp_id in SESSIONS
         ),
     )
 
 
-def planned(
-    limits: Mapping[str, int], committers: int, settle_level: int, observe: Body
-) -> dict[str, tuple[Body, ProcessConfig]]:
-    """What each process of the venue runs, and its config with other limits. An observer takes the monitor's place."""
+def plan_simulation(
+    limits: Mapping[str, int], committers: int, settle_level: int, observe: EntryPoint
+) -> dict[str, tuple[EntryPoint, ProcessConfig]]:
+    """Return each process's entry point and config, with `limits` overridden. An observer replaces the monitor."""
     venue = simulated_venue(committers)
     venue = replace(venue, limits={**venue.limits, **limits}, settle_level=settle_level)
     plan = plan_processes(venue, DATA)
     families = {name: process.family for name, process in venue.processes.items()}
-    bodies = {name: (BODIES[families[name]], config) for name, config in plan.items() if families[name] in BODIES}
+    bodies = {
+        name: (ENTRY_POINTS[families[name]], config) for name, config in plan.items() if families[name] in ENTRY_POINTS
+    }
     bodies[OBSERVER] = observe, peer_config(venue, DATA, OBSERVER)
-    return {name: (body, reached(config)) for name, (body, config) in bodies.items()}
+    return {name: (body, with_simulated_addresses(config)) for name, (body, config) in bodies.items()}

@@ -1,28 +1,28 @@
-"""The load: members who trade, and wait for their answers."""
+"""The simulated load: members that send requests and track the responses."""
 
 import asyncio
 
 from gateway.fix.codec.fields import Fields, timestamp_text
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.session.events import Event, RejectReceived
-from tests.simulation.fix_client import FixClient, Told, body_of
+from tests.simulation.fix_client import FixClient, ReportBody, body_of
 from tests.simulation.hosting import ACCOUNT
 from tests.simulation.world import SimulatedProcess
 
 
-def is_made(report: Told) -> bool:
-    """Whether this answers a mass request, and is made by a gateway from what several partitions have said."""
+def is_mass_summary(report: ReportBody) -> bool:
+    """Return whether this is a mass request summary, which the gateway builds from several partitions' results."""
     return any(tag in (b"531", b"912") for tag, _ in report)
 
 
 class Member(FixClient):
-    """An order-entry session's other end.
+    """The client side of an order-entry session.
 
-    `desk` is named in all that it sends, unless it is empty.
-    `early` are the fills that came before their orders were accepted. With `cancels` its orders go when it is
-    disconnected.
-    `asked` is what its store knows that it has asked for, `forgotten` what it asked for before, `rejected` what the
-    venue took for no request. `unanswered` has those that it waits for.
+    `desk`, if not empty, is sent as SenderSubID on every request. `cancel_on_disconnect` is requested at logon.
+    `early_fills` lists fills that arrived before their order's acknowledgement.
+
+    Requests are tracked by ID: `requested` are in the current store, `forgotten` were sent before the store was lost,
+    `rejected` received a session-level Reject, and `unanswered` await a response.
     """
 
     REPORTS = frozenset((b"8", b"9", b"B", b"j", b"r"))
@@ -30,154 +30,154 @@ class Member(FixClient):
     def __init__(
         self, name: str, venue: str, process: SimulatedProcess, port: tuple[str, int], symbols: list[str]
     ) -> None:
-        choice = process.world.choice
-        self.early: list[Told] = []
+        rng = process.world.rng
+        self.early_fills: list[ReportBody] = []
         self.unanswered: dict[bytes, int] = {}
-        self.asked: set[bytes] = set()
+        self.requested: set[bytes] = set()
         self.forgotten: set[bytes] = set()
         self.rejected: set[bytes] = set()
-        self.cancels = choice.random() < 0.5
-        self.desk = choice.choice((b"", b"", b"DESK-%b" % name.encode()))
+        self.cancel_on_disconnect = rng.random() < 0.5
+        self.desk = rng.choice((b"", b"", b"DESK-%b" % name.encode()))
         self._symbols = symbols
-        self._pause_ms = choice.choice((40, 100, 300))
-        self._spread = choice.choice((2, 6))
-        self._sweeps = choice.choice((2, 2, 10))
-        """How many of 40 requests are about many orders."""
+        self._pause_ms = rng.choice((40, 100, 300))
+        self._spread = rng.choice((2, 6))
+        self._mass_request_rate = rng.choice((2, 2, 10))
+        """Mass requests per 40 requests."""
         self._accepted: set[bytes] = set()
         self._live: list[tuple[bytes, str, int]] = []
         """Orders that may be live: (ClOrdID, symbol, side)."""
-        super().__init__(name, venue, process, port, b"8013=Y\x01" if self.cancels else b"")
+        super().__init__(name, venue, process, port, b"8013=Y\x01" if self.cancel_on_disconnect else b"")
 
-    def _forget(self) -> None:
-        super()._forget()
-        self.forgotten |= self.asked
-        self.asked.clear()
+    def _discard_volatile_state(self) -> None:
+        super()._discard_volatile_state()
+        self.forgotten |= self.requested
+        self.requested.clear()
         self.unanswered.clear()
-        self._numbers: dict[int, bytes] = {}
-        """MsgSeqNum to what the answer will name."""
+        self._request_ids: dict[int, bytes] = {}
+        """The request ID of each MsgSeqNum sent."""
 
     @property
-    def listed(self) -> set[tuple[bytes, int]]:
-        """What it was told of its live orders behind its logons: under which id, and how many they were."""
-        return {(request, count) for request, count in self._whole_answers() if request.startswith(b"LOGON-")}
+    def logon_lists(self) -> set[tuple[bytes, int]]:
+        """(MassStatusReqID, order count) of each open-order list received after a logon."""
+        return {(request, count) for request, count in self._complete_summaries() if request.startswith(b"LOGON-")}
 
-    def asked_for(self, report: Told) -> bool:
-        """Whether this answers something that it has asked for, or tells of an order that it has entered.
+    def is_solicited(self, report: ReportBody) -> bool:
+        """Return whether a report concerns one of this member's requests or orders.
 
-        For the list behind a logon nobody has asked.
+        The open-order list after a logon is unsolicited and does not count.
         """
         if any(tag == b"584" and text.startswith(b"LOGON-") for tag, text in report):
             return False
         return any(tag in (b"11", b"584") and text.startswith(self.name.encode()) for tag, text in report)
 
     @property
-    def mass_answers(self) -> set[tuple[bytes, int]]:
-        """Requests on many orders and how many those were, by the whole answers in its record."""
-        return self._whole_answers() - self.listed
+    def mass_summaries(self) -> set[tuple[bytes, int]]:
+        """(request ID, order count) of each complete mass request summary in the store."""
+        return self._complete_summaries() - self.logon_lists
 
-    def _whole_answers(self) -> set[tuple[bytes, int]]:
-        answers = [dict(report) for report in self.record if is_made(report)]
+    def _complete_summaries(self) -> set[tuple[bytes, int]]:
+        answers = [dict(report) for report in self.stored_reports if is_mass_summary(report)]
         return {
-            (_answered(answer), int(answer[b"533" if b"533" in answer else b"911"]))
+            (_completed_request_id(answer), int(answer[b"533" if b"533" in answer else b"911"]))
             for answer in answers
             if not answer.get(b"58", b"").startswith(b"PARTIAL")
         }
 
     @property
-    def is_content(self) -> bool:
+    def is_idle(self) -> bool:
         """See FixClient."""
-        return super().is_content and not self.unanswered
+        return super().is_idle and not self.unanswered
 
-    def _take(self, event: Event) -> None:
-        super()._take(event)
+    def _on_event(self, event: Event) -> None:
+        super()._on_event(event)
         if isinstance(event, RejectReceived):
-            asked = self._numbers.get(int(event.fields[b"45"]), b"")
-            self.rejected.add(asked)
-            self.unanswered.pop(asked, None)
+            requested = self._request_ids.get(int(event.fields[b"45"]), b"")
+            self.rejected.add(requested)
+            self.unanswered.pop(requested, None)
 
-    def _hear(self, number: int, fields: Fields) -> None:
+    def _on_message(self, number: int, fields: Fields) -> None:
         if b"148" in fields:  # News about a stall
             return
         report = body_of(fields)
         if fields.get(b"150") in (b"0", b"5"):
             self._accepted.add(fields[b"11"])
         elif fields.get(b"150") == b"F" and fields[b"11"] not in self._accepted:
-            self.early.append(report)
-        self._note(number, report, fields.get(b"97") == b"Y")
+            self.early_fills.append(report)
+        self._store_report(number, report, fields.get(b"97") == b"Y")
         if not fields.get(b"58", b"").startswith(b"PARTIAL"):
-            self.unanswered.pop(_answered(fields), None)
+            self.unanswered.pop(_completed_request_id(fields), None)
 
-    # --- what it asks for
+    # --- requests
 
     async def _work(self) -> None:
         while True:
-            await asyncio.sleep(self._choice.random() * self._pause_ms / 500)
-            self._pass_time()
+            await asyncio.sleep(self._rng.random() * self._pause_ms / 500)
+            self._run_timers()
             if not self.quiet and self.fix.established:
-                for _ in range(self._choice.choice((1, 1, 2, 5))):
-                    self._ask()
+                for _ in range(self._rng.choice((1, 1, 2, 5))):
+                    self._send_request()
             self._write()
 
-    def _ask(self) -> None:
-        draw = self._choice.randrange(40)
+    def _send_request(self) -> None:
+        draw = self._rng.randrange(40)
         cl_ord_id = b"%b-%d" % (self.name.encode(), self.requests)
         awaited = cl_ord_id
-        if draw < self._sweeps:
-            msg_type, body = self._sweep(cl_ord_id)
+        if draw < self._mass_request_rate:
+            msg_type, body = self._mass_request(cl_ord_id)
         elif draw < 24 or not self._live:
             msg_type, body = b"D", self._order(cl_ord_id)
         else:
-            order = self._choice.choice(self._live[-12:])
+            order = self._rng.choice(self._live[-12:])
             if draw < 28:
-                # A status request names its order by the order's own ClOrdID, and is told apart by 790.
+                # A status request names its order by the order's own ClOrdID, and is identified by tag 790.
                 awaited = b"Q%d" % self.requests
                 msg_type, body = b"H", b"790=%b\x0111=%b\x01%b" % (awaited, order[0], _instrument(*order[1:]))
             elif draw < 32:
                 msg_type, body = b"G", self._replacement(cl_ord_id, *order)
             else:
                 msg_type, body = b"F", self._request(cl_ord_id, *order) + b"38=1\x01"
-        self.asked.add(awaited)
+        self.requested.add(awaited)
         self.unanswered[awaited] = self.process.world.now
         routed = b"50=%b\x01%b" % (self.desk, body) if self.desk else body
-        self._numbers[self._send(msg_type, routed)] = awaited
+        self._request_ids[self._send(msg_type, routed)] = awaited
 
-    def _sweep(self, request_id: bytes) -> tuple[bytes, bytes]:
-        """A mass status request, or a mass cancel of everything or of one instrument."""
-        if self._choice.random() < 0.5:
+    def _mass_request(self, request_id: bytes) -> tuple[bytes, bytes]:
+        """Build a mass status request, or a mass cancel for one instrument or all."""
+        if self._rng.random() < 0.5:
             return b"AF", b"584=%b\x01585=7\x01" % request_id
-        scope = b"7" if self._choice.random() < 0.5 else b"1\x0155=" + self._choice.choice(self._symbols).encode()
+        scope = b"7" if self._rng.random() < 0.5 else b"1\x0155=" + self._rng.choice(self._symbols).encode()
         return b"q", b"11=%b\x01530=%b\x0160=%b\x01" % (request_id, scope, self._time())
 
     def _order(self, cl_ord_id: bytes) -> bytes:
-        choice = self._choice
-        symbol, side = choice.choice(self._symbols), choice.choice((1, 2))
+        rng = self._rng
+        symbol, side = rng.choice(self._symbols), rng.choice((1, 2))
         self._live.append((cl_ord_id, symbol, side))
-        account = choice.choice((b"", b"1=%b\x01" % ACCOUNT.encode()))
-        may_be_known = choice.choice((b"",) * 7 + (POSS_RESEND,))
+        account = rng.choice((b"", b"1=%b\x01" % ACCOUNT.encode()))
+        poss_resend = rng.choice((b"",) * 7 + (POSS_RESEND,))
         return b"%b11=%b\x01%b%b60=%b\x01%b59=%d\x01" % (
-            may_be_known, cl_ord_id, account, _instrument(symbol, side), self._time(), self._terms(side),
-            choice.choice((0, 0, 1, 1, 3, 4)),
+            poss_resend, cl_ord_id, account, _instrument(symbol, side), self._time(), self._quantity_and_price(side),
+            rng.choice((0, 0, 1, 1, 3, 4)),
         )  # fmt: skip
 
     def _replacement(self, cl_ord_id: bytes, order: bytes, symbol: str, side: int) -> bytes:
         self._live.append((cl_ord_id, symbol, side))
-        return self._request(cl_ord_id, order, symbol, side) + self._terms(side)
+        return self._request(cl_ord_id, order, symbol, side) + self._quantity_and_price(side)
 
     def _request(self, cl_ord_id: bytes, order: bytes, symbol: str, side: int) -> bytes:
         return b"11=%b\x0141=%b\x01%b60=%b\x01" % (cl_ord_id, order, _instrument(symbol, side), self._time())
 
-    def _terms(self, side: int) -> bytes:
-        """A quantity and a price around 10.00, bids mostly below asks."""
+    def _quantity_and_price(self, side: int) -> bytes:
+        """Draw a quantity and a price around 10.00, with bids mostly below asks."""
         middle = 1000 + (-self._spread if side == 1 else self._spread) // 2
-        price = middle + self._choice.randrange(-self._spread, self._spread + 1)
-        return b"38=%d\x0140=2\x0144=%d.%02d\x01" % (self._choice.randrange(1, 20), price // 100, price % 100)
+        price = middle + self._rng.randrange(-self._spread, self._spread + 1)
+        return b"38=%d\x0140=2\x0144=%d.%02d\x01" % (self._rng.randrange(1, 20), price // 100, price % 100)
 
     def _time(self) -> bytes:
         return timestamp_text(self.now().wall)
 
 
-def _answered(fields: Fields) -> bytes:
-    """What a report answers, if it answers anything."""
+def _completed_request_id(fields: Fields) -> bytes:
+    """Return the ID of the request that a report completes, or empty bytes."""
     if b"584" in fields:
         return fields[b"584"] if b"912" in fields else b""
     return fields.get(b"790") or fields.get(b"379") or fields[b"11"]

@@ -1,7 +1,6 @@
-"""Rules broken on purpose, one at a time, in the product's own code: whoever checks must see it.
+"""Mutations: bugs injected into the product, one at a time, to prove that the checkers detect them.
 
-Each mutation gives what takes a name's place while the simulation runs. A simulator that finds nothing with a rule left
-out would find nothing with the rule forgotten.
+Each mutation yields the patches to apply during a simulation.
 """
 
 import asyncio
@@ -25,19 +24,19 @@ from tests.simulation.world import World
 
 
 def live_partitioner(_: World) -> Iterator[Replacement]:
-    """The partitioner reads the live edge: members are told what may still be lost."""
+    """Make the partitioner read the live edge, so that members receive reports whose cause can still be lost."""
     original = DecoderDriver.__init__
 
-    def begin(self: DecoderDriver, make: Any, partition: str, tag: str, _: int, *others: Any) -> None:
+    def init(self: DecoderDriver, make: Any, partition: str, tag: str, _: int, *others: Any) -> None:
         original(self, make, partition, tag, SEQUENCED, *others)
 
-    yield DecoderDriver, "__init__", begin
+    yield DecoderDriver, "__init__", init
 
 
-def forgetful_writer(_: World) -> Iterator[Replacement]:
-    """Writers do not publish again, on a new epoch, what they had sent in the one before."""
+def no_republish(_: World) -> Iterator[Replacement]:
+    """Stop writers from republishing, in a new epoch, the records that they sent in the previous one."""
 
-    class Forgetful(StreamWriter):
+    class NonRepublishingWriter(StreamWriter):
         sent_to = 0
 
         def take_unsent(self) -> Any:
@@ -49,21 +48,21 @@ def forgetful_writer(_: World) -> Iterator[Replacement]:
             super().opened(*arguments)
             self._unsent = [run for run in self._unsent if run.first >= self.sent_to]
 
-    yield client, "StreamWriter", Forgetful
+    yield client, "StreamWriter", NonRepublishingWriter
 
 
 def stale_epoch(_: World) -> Iterator[Replacement]:
-    """What was derived in an epoch that has ended is published in the next one: nobody goes back."""
+    """Skip the decoder's rewind, so that output derived in an ended epoch is published in the next."""
 
-    def cut(self: DecoderDriver, cut: Position) -> None:
+    def on_truncated(self: DecoderDriver, cut: Position) -> None:
         self.block_reader.next = cut
         self.block_reader._ends = {}
 
-    yield DecoderDriver, "cut", cut
+    yield DecoderDriver, "on_truncated", on_truncated
 
 
-def clock_in_a_trade(world: World) -> Iterator[Replacement]:
-    """The matcher takes the time from its machine."""
+def wall_clock_in_matcher(world: World) -> Iterator[Replacement]:
+    """Make the matcher use its machine's clock instead of the sequencing time."""
     original = Matcher.outputs
 
     def outputs(self: Matcher, *fields: Any) -> Any:
@@ -75,7 +74,7 @@ def clock_in_a_trade(world: World) -> Iterator[Replacement]:
 
 
 def iterated_set(world: World) -> Iterator[Replacement]:
-    """The end of a day goes through a set of instruments, whose order depends on the process's hash seed."""
+    """Expire Day orders in an instrument order that depends on the process's hash seed."""
     original = Matcher._expire
 
     def expire(self: Matcher, cause: Any) -> Any:
@@ -92,36 +91,36 @@ def iterated_set(world: World) -> Iterator[Replacement]:
     yield Matcher, "_expire", expire
 
 
-def hasty_checkpoint(_: World) -> Iterator[Replacement]:
-    """A checkpoint names output that is not settled."""
+def unsettled_checkpoint(_: World) -> Iterator[Replacement]:
+    """Let a checkpoint refer to unsettled output."""
 
-    async def at_once(self: Checkpointer, partition: str, least: End, ends: Mapping[Any, Any]) -> End:
+    async def without_waiting(self: Checkpointer, partition: str, least: End, ends: Mapping[Any, Any]) -> End:
         sequenced, *_ = await self._clients[partition].state(partition, ())
         return max(sequenced, least)
 
-    yield Checkpointer, "_settled_end", at_once
+    yield Checkpointer, "_settled_end", without_waiting
 
 
 def torn_tail_kept(_: World) -> Iterator[Replacement]:
-    """Repair leaves a torn tail where it is."""
-    yield log, "cut_torn_tail", lambda loaded: loaded.torn
+    """Skip the truncation of a torn tail during repair."""
+    yield log, "truncate_torn_tail", lambda loaded: loaded.torn
 
 
 def failed_sync_trusted(_: World) -> Iterator[Replacement]:
-    """What a file shows is taken to be on disk, though a sync of it has failed."""
-    original = log.cut_torn_tail
+    """Treat all readable file contents as durable, even after a failed sync."""
+    original = log.truncate_torn_tail
 
-    def cut_torn_tail(loaded: LoadedLog) -> Any:
+    def truncate_torn_tail(loaded: LoadedLog) -> Any:
         loaded.synced = loaded.end
         return original(loaded)
 
-    yield log, "cut_torn_tail", cut_torn_tail
+    yield log, "truncate_torn_tail", truncate_torn_tail
 
 
-def snapshot_from_elsewhere(_: World) -> Iterator[Replacement]:
-    """One copy's snapshots are taken a run later than their cut says."""
+def snapshot_after_cut(_: World) -> Iterator[Replacement]:
+    """Take one replica's snapshots one run after their cut."""
     original = Runner.cut_at
-    received = DecoderDriver.received
+    received = DecoderDriver.on_records
 
     def late(self: DecoderDriver, run: Any) -> None:
         if self._tag == "b" and self._schedule.due(run.position, run.sequencing_time):
@@ -131,11 +130,11 @@ def snapshot_from_elsewhere(_: World) -> Iterator[Replacement]:
         else:
             received(self, run)
 
-    yield DecoderDriver, "received", late
+    yield DecoderDriver, "on_records", late
 
 
 def unsynced_settled(_: World) -> Iterator[Replacement]:
-    """What is written is called settled before it is on disk."""
+    """Report records as settled before they are synced."""
     original = Sequencer._seal
 
     def seal(self: Sequencer, appender: Any) -> None:
@@ -145,8 +144,8 @@ def unsynced_settled(_: World) -> Iterator[Replacement]:
     yield Sequencer, "_seal", seal
 
 
-def unheard_alarm(_: World) -> Iterator[Replacement]:
-    """What a copy says behind its replica is absorbed unseen."""
+def no_replica_comparison(_: World) -> Iterator[Replacement]:
+    """Absorb the second replica's records without comparing them."""
     yield appender, "_compare", lambda *_: None
 
 
@@ -160,23 +159,23 @@ Mutation = Callable[[World], Iterator[Replacement]]
 MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | {
     mutation.__name__: mutation
     for mutation in (
-        live_partitioner, forgetful_writer, stale_epoch, clock_in_a_trade, iterated_set, hasty_checkpoint,
-        torn_tail_kept, failed_sync_trusted, snapshot_from_elsewhere, unsynced_settled, unheard_alarm,
+        live_partitioner, no_republish, stale_epoch, wall_clock_in_matcher, iterated_set, unsettled_checkpoint,
+        torn_tail_kept, failed_sync_trusted, snapshot_after_cut, unsynced_settled, no_replica_comparison,
     )
 }  # fmt: skip
-"""By name."""
+"""All mutations, by name."""
 
-FAULTS_THAT_TELL = {
-    "forgotten_fence": ("isolate", "cut"),
-    "stubborn_owner": ("isolate", "cut"),
-    "no_jump": ("lose_tail", "kill"),
-    "silent_jump": ("lose_tail", "kill"),
-    "hasty_logon": ("lose_tail", "cut", "kill"),
-    "forgetful_journal": ("lose_tail", "cut"),
-    "covered_report": ("lose_reports",),
-    "reports_by_partition": ("strike_in_write", "lose_tail"),
-    "half_a_mass_cancel": ("strike_in_send",),
-    "unheard_alarm": ("flip_bit",),
-    "half_a_disconnect": ("strike_in_send",),
+EXPOSING_FAULTS = {
+    "fencing_tokens_lost": ("isolate", "cut"),
+    "fenced_owner_reclaims": ("isolate", "cut"),
+    "no_seq_num_jump": ("lose_tail", "kill"),
+    "jump_without_poss_resend": ("lose_tail", "kill"),
+    "unsettled_logon": ("lose_tail", "cut", "kill"),
+    "no_journal_republish": ("lose_tail", "cut"),
+    "gap_filled_report": ("lose_reports",),
+    "reports_by_partition": ("kill_during_disk_io", "lose_tail"),
+    "partial_mass_cancel": ("kill_during_send",),
+    "no_replica_comparison": ("flip_bit",),
+    "partial_cancel_on_disconnect": ("kill_during_send",),
 }
-"""Where few runs have the faults that a rule is there for: what goes wrong in those that break it."""
+"""The faults to inject for mutations that a random selection of faults rarely exposes."""

@@ -1,7 +1,7 @@
-"""Simulated connections: late, cut into pieces, stalled and lost, but in order, as TCP is.
+"""Simulated TCP connections: data can be delayed, fragmented, stalled or lost, but never reordered.
 
-A connection has two ends, each the transport of one process's protocol. Bytes wait at the end that sent them until the
-other takes them, so a reader that is slow or frozen fills its writer's buffer.
+Each of a connection's two endpoints is the transport of one protocol. Bytes stay in the sender's buffer until the peer
+reads them, so a slow or frozen reader causes backpressure.
 """
 
 import asyncio
@@ -14,68 +14,68 @@ from tests.simulation.world import MILLISECOND, SimulatedProcess, World
 
 Address = tuple[Any, Any]
 _HIGH_BYTES = 64 * 1024
-"""What asyncio takes for the limit of a write buffer unless told otherwise."""
+"""asyncio's default high-water mark for a write buffer."""
 
 
 class _Socket:
-    """What the sequencer asks a connection's socket."""
+    """The socket attributes that the sequencer reads."""
 
     family = socket.AF_INET
 
 
-class End(asyncio.Transport):
+class Endpoint(asyncio.Transport):
     """One process's end of a connection."""
 
     def __init__(self, process: SimulatedProcess, network: "Network") -> None:
         super().__init__({"socket": _Socket})
         self.process = process
         self.protocol: asyncio.Protocol
-        self.peer: End
+        self.peer: Endpoint
         self._network = network
         self._world = process.world
         self._waiting: list[bytes] = []
-        """Sent by this end and not taken by the other."""
+        """Data written here that the peer has not read yet."""
         self._size = 0
         self._high, self._low = _HIGH_BYTES, _HIGH_BYTES // 4
         self._is_full = False
         self._is_reading = True
-        self._arrives = False
+        self._delivery_scheduled = False
         self._closing = False
         self._lost = False
         self._is_cut = False
-        """Nothing arrives any more, whatever this end still writes before it learns of it."""
+        """Whether the connection is broken. Further writes are silently dropped."""
         self._ended: Exception | Literal[False] | None = False
-        """How the other end went: False while it has not."""
+        """How the peer closed: an exception, None for EOF, or False while it is open."""
         self.stalled_until = 0
-        self.doom: tuple[int, Callable[[], None]] | None = None
-        """So many writes from now this happens, in the midst of one."""
-        process.ends[self] = None
+        self.scheduled_fault: tuple[int, Callable[[], None]] | None = None
+        """A scheduled fault: (writes to let pass, callback to run during the next one)."""
+        process.endpoints[self] = None
 
-    # --- what protocols ask of a transport
+    # --- asyncio.Transport interface
 
     def write(self, data: Any) -> None:
         if self._closing or self._is_cut or not self.process.alive or not data:
             return
-        if self.doom is not None:
-            data = self._struck(data)
+        if self.scheduled_fault is not None:
+            data = self._apply_scheduled_fault(data)
         self._waiting.append(bytes(data))
         self._size += len(data)
-        self.peer.arrive_later()
+        self.peer.schedule_delivery()
         if self._size > self._high and not self._is_full:
             self._is_full = True
             self.protocol.pause_writing()
 
-    def _struck(self, data: bytes) -> bytes:
-        """What is still written; the rest never is when it happens now."""
-        assert self.doom is not None
-        writes, strike = self.doom
+    def _apply_scheduled_fault(self, data: bytes) -> bytes:
+        """Count one write and return the data to send: only a prefix if the scheduled fault is due."""
+        assert self.scheduled_fault is not None
+        writes, inject = self.scheduled_fault
         if writes:
-            self.doom = writes - 1, strike
+            self.scheduled_fault = writes - 1, inject
             return data
-        self.doom = None
+        self.scheduled_fault = None
         self._is_cut = True
-        self._world.call_at(self._world.now, self._world.fate, strike)
-        return data[: self._world.choice.randrange(1, len(data) + 1)]
+        self._world.call_at(self._world.now, self._world.environment, inject)
+        return data[: self._world.rng.randrange(1, len(data) + 1)]
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._high = _HIGH_BYTES if high is None else high
@@ -92,76 +92,76 @@ class End(asyncio.Transport):
 
     def resume_reading(self) -> None:
         self._is_reading = True
-        self.arrive_later()
+        self.schedule_delivery()
 
     def is_closing(self) -> bool:
         return self._closing
 
     def close(self) -> None:
-        """What was written still goes out."""
+        """Close the connection. Buffered data is still delivered."""
         self._close(None)
 
     def can_write_eof(self) -> bool:
         return True
 
     def write_eof(self) -> None:
-        """The other end reads to the end, and closes; then so does this one."""
-        self.peer.end_later(None)
+        """Send EOF. The peer reads the remaining data and closes, which closes this endpoint."""
+        self.peer.schedule_close(None)
 
     def abort(self) -> None:
         self._drop_waiting()
         self._close(None)
 
-    # --- what happens to them
+    # --- delivery and faults
 
     def _close(self, error: Exception | None) -> None:
         if self._closing or not self.process.alive:
             return
         self._closing = True
-        self.peer.end_later(error)
-        self._world.call_at(self._world.now, self.process, self._lose, error)
+        self.peer.schedule_close(error)
+        self._world.call_at(self._world.now, self.process, self._notify_lost, error)
 
     def _drop_waiting(self) -> None:
         self._waiting, self._size = [], 0
 
-    def arrive_later(self) -> None:
-        """What the other end has sent is on its way."""
-        if not self._arrives:
-            self._arrives = True
+    def schedule_delivery(self) -> None:
+        """Schedule delivery of the peer's buffered data."""
+        if not self._delivery_scheduled:
+            self._delivery_scheduled = True
             at = max(self._world.now + self._network.delay_ns(), self.stalled_until)
-            self._world.call_at(at, self.process, self._arrive)
+            self._world.call_at(at, self.process, self._deliver)
 
-    def end_later(self, error: Exception | None) -> None:
-        """The other end is gone: known here behind everything that it has sent."""
+    def schedule_close(self, error: Exception | None) -> None:
+        """Schedule notification of the peer's close, after all the data that it sent."""
         if self._ended is False:
             self._ended = error
-            self.arrive_later()
+            self.schedule_delivery()
 
-    def _arrive(self) -> None:
-        self._arrives = False
+    def _deliver(self) -> None:
+        self._delivery_scheduled = False
         if self._closing:
             return
         if isinstance(self._ended, Exception) and not (self._is_reading and self.peer._waiting):
             self._closing = True
-            self._lose(self._ended)
+            self._notify_lost(self._ended)
         elif self.stalled_until > self._world.now:
-            self.arrive_later()
+            self.schedule_delivery()
         elif self._is_reading:
             self._read()
 
     def _read(self) -> None:
-        data = self.peer.take()
+        data = self.peer.pop_chunk()
         if data:
             self.protocol.data_received(data)
         elif self._ended is None and not self.protocol.eof_received():
             self.close()
         if self.peer._waiting or (data and self._ended is not False):
-            self.arrive_later()
+            self.schedule_delivery()
 
-    def take(self) -> bytes:
-        """What arrives at once at the other end: all that was sent, or a piece of it."""
+    def pop_chunk(self) -> bytes:
+        """Remove and return the next chunk for the peer: all buffered data, or a prefix."""
         data = b"".join(self._waiting)
-        size = self._network.piece_of(len(data))
+        size = self._network.chunk_size(len(data))
         self._waiting = [data[size:]] if size < len(data) else []
         self._size = len(data) - size
         if self._is_full and self._size <= self._low:
@@ -173,30 +173,30 @@ class End(asyncio.Transport):
         if not self._lost and not self._is_full:
             self.protocol.resume_writing()
 
-    def _lose(self, error: Exception | None) -> None:
+    def _notify_lost(self, error: Exception | None) -> None:
         if not self._lost:
             self._lost = True
-            self.process.ends.pop(self, None)
+            self.process.endpoints.pop(self, None)
             self.protocol.connection_lost(error)
 
     def cut(self) -> None:
-        """The connection breaks: what was on its way is lost, and each end learns of it in its own time."""
+        """Break the connection and drop the data in flight. Each endpoint is notified after its own delay."""
         for end in (self, self.peer):
             end._is_cut = True
             end._drop_waiting()
-            end.end_later(ConnectionResetError("connection reset by peer"))
+            end.schedule_close(ConnectionResetError("connection reset by peer"))
 
-    def vanish(self) -> None:
-        """This end's process has died: what it sent may still arrive."""
+    def close_on_exit(self) -> None:
+        """Close the endpoint of a dead process. Data already sent may still arrive."""
         self._closing = self._lost = True
-        self.process.ends.pop(self, None)
-        if self._world.choice.random() < 0.3:
+        self.process.endpoints.pop(self, None)
+        if self._world.rng.random() < 0.3:
             self._drop_waiting()
-        self.peer.end_later(ConnectionResetError("connection reset by peer"))
+        self.peer.schedule_close(ConnectionResetError("connection reset by peer"))
 
 
 class Listener:
-    """What create_server gives; a socket of its own that knows its name."""
+    """The result of `create_server`. It also acts as its own listening socket."""
 
     def __init__(self, close: Callable[[], object], address: Address = (None, None)) -> None:
         self.close = close
@@ -208,32 +208,32 @@ class Listener:
 
 
 class Network:
-    """Who listens where, and how long things take. `slowness` multiplies the delays."""
+    """Tracks listeners and draws network delays. `slowness` multiplies the delays."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self._listening: dict[Address, list[tuple[SimulatedProcess, Callable[[], asyncio.Protocol]]]] = {}
         self.slowness = 1
         self.isolated: dict[str, int] = {}
-        """Until when these processes reach nobody."""
-        self.pieces = world.choice.choice((0.0, 0.0, 0.05, 0.3))
-        """How often what arrives is cut into pieces."""
+        """The time until which each isolated process cannot connect."""
+        self.fragmentation = world.rng.choice((0.0, 0.0, 0.05, 0.3))
+        """Probability that a read is fragmented."""
 
     def delay_ns(self) -> int:
-        """Mostly tens of microseconds, now and then milliseconds."""
-        random = self._world.choice.random
+        """Draw a delay: usually tens of microseconds, occasionally milliseconds."""
+        random = self._world.rng.random
         delay = 10_000 + int(random() * 60_000)
         if random() < 0.02:
             delay += int(random() * 5 * MILLISECOND)
         return delay * self.slowness
 
-    def piece_of(self, size: int) -> int:
-        """How much of so many bytes arrives at once."""
-        choice = self._world.choice
-        return choice.randrange(1, size + 1) if size > 1 and choice.random() < self.pieces else size
+    def chunk_size(self, size: int) -> int:
+        """Draw how many of `size` buffered bytes arrive in one read."""
+        rng = self._world.rng
+        return rng.randrange(1, size + 1) if size > 1 and rng.random() < self.fragmentation else size
 
     def listen(self, process: SimulatedProcess, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
-        """Take connections for a process. Several may share an address, as with SO_REUSEPORT."""
+        """Accept connections for a process. Several may share an address, as with SO_REUSEPORT."""
         entry = process, factory
         listening = [other for other in self._listening.get(address, ()) if other[0].alive]
         self._listening[address] = [*listening, entry]
@@ -247,21 +247,21 @@ class Network:
     async def connect(
         self, process: SimulatedProcess, factory: Callable[[], asyncio.Protocol], address: Address
     ) -> Any:
-        """(transport, protocol) of a new connection to any who listens. ConnectionRefusedError when nobody does."""
+        """Connect to a random listener and return (transport, protocol), or raise ConnectionRefusedError."""
         await asyncio.sleep(self.delay_ns() / 1e9)
         if self.isolated.get(process.name, 0) > self._world.now:
             raise OSError(errno.EHOSTUNREACH, "No route to host")
         listening = [entry for entry in self._listening.get(address, ()) if entry[0].alive]
         if not listening:
-            raise ConnectionRefusedError(f"nobody listens on {address[0]}:{address[1]}")
-        server, server_factory = self._world.choice.choice(listening)
-        near, far = End(process, self), End(server, self)
+            raise ConnectionRefusedError(f"no listener on {address[0]}:{address[1]}")
+        server, server_factory = self._world.rng.choice(listening)
+        near, far = Endpoint(process, self), Endpoint(server, self)
         near.peer, far.peer = far, near
         near.protocol = factory()
         self._world.call_at(self._world.now, server, self._accepted, far, server_factory)
         near.protocol.connection_made(near)
         return near, near.protocol
 
-    def _accepted(self, end: End, factory: Callable[[], asyncio.Protocol]) -> None:
+    def _accepted(self, end: Endpoint, factory: Callable[[], asyncio.Protocol]) -> None:
         end.protocol = factory()
         end.protocol.connection_made(end)

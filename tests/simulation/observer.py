@@ -1,46 +1,46 @@
-"""An observer inside the venue: reads every partition once it is settled, from the beginning, again and again.
+"""An observer process that reads every partition at the settled level, from position 0 after each restart.
 
-What it was given once it must be given again, whoever has died meanwhile.
+It asserts that a settled record never changes, whichever processes have failed in between.
 """
 
 from exchange.hosting.process import Stop, stream_clients
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
-from tests.simulation.checkers.evidence import Noted
+from tests.simulation.checkers.evidence import ObservedRecord
 
-Settled = dict[str, dict[int, Noted]]
+Settled = dict[str, dict[int, ObservedRecord]]
 
 
 class Observation:
-    """One partition, read by one life of the observer."""
+    """One observer instance's subscription to one partition."""
 
-    def __init__(self, partition: str, level: int, noted: dict[int, Noted]) -> None:
+    def __init__(self, partition: str, level: int, observed: dict[int, ObservedRecord]) -> None:
         self.level = level
         self.streams: tuple[str, ...] | None = None
         self.block_reader = BlockReader(partition, Position(0))
         self._partition = partition
-        self._noted = noted
+        self._observed = observed
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Nothing to prepare."""
 
-    def cut(self, cut: Position) -> None:
-        raise AssertionError(f"{self._partition}: settled records cut at {cut}")
+    def on_truncated(self, cut: Position) -> None:
+        raise AssertionError(f"{self._partition}: settled records truncated at {cut}")
 
-    def received(self, run: ReadRun) -> None:
+    def on_records(self, run: ReadRun) -> None:
         for offset, payload in enumerate(run.payloads):
             position = run.position + offset
             found = (run.stream, run.first + offset, run.sequencing_time, payload)
-            noted = self._noted.setdefault(position, found)
-            assert noted == found, f"{self._partition} {position}: was settled as {noted}, is {found}"
+            observed = self._observed.setdefault(position, found)
+            assert observed == found, f"{self._partition} {position}: was settled as {observed}, is {found}"
 
-    def level_passed(self, end: End) -> None:
-        """How far the partition has come does not matter here."""
+    def on_level(self, end: End) -> None:
+        """Ignore level updates."""
 
 
 async def observe(config: ProcessConfig, stop: Stop, settled: Settled) -> int:
-    """Read until told to stop."""
+    """Read all partitions until the process is stopped."""
     clients = stream_clients(config)
     for partition, client in clients.items():
         client.subscribe(Observation(partition, config.settle_level, settled.setdefault(partition, {})))

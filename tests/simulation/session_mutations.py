@@ -1,4 +1,4 @@
-"""Rules of sessions broken on purpose: who owns a stream, which numbers may be used, and what is owed."""
+"""Mutations of the session rules: stream ownership, sequence numbers and report delivery."""
 
 from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import Any
@@ -11,7 +11,7 @@ from exchange.streams.local import client
 from exchange.streams.local.appender import Appender
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.reports.dispatcher import ReportDispatcher
-from gateway.reports.history_reader import ReadBack
+from gateway.reports.history_reader import HistoryReader
 from gateway.reports.replayer import Replayer
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.connection_state import SessionConnectionState
@@ -22,29 +22,29 @@ from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 
 
-def forgotten_fence(_: World) -> Iterator[Replacement]:
-    """A sequencer that starts knows no owners: an earlier one comes back, and goes on from whatever end it finds."""
-    begin, opened = Appender.__init__, OwnedWriter.opened
+def fencing_tokens_lost(_: World) -> Iterator[Replacement]:
+    """Drop fencing tokens when the sequencer starts, so that a former owner resumes from the current stream end."""
+    init, opened = Appender.__init__, OwnedWriter.opened
 
-    def begin_without(self: Appender, *arguments: Any) -> None:
-        begin(self, *arguments)
+    def init_without_tokens(self: Appender, *arguments: Any) -> None:
+        init(self, *arguments)
         for stream in self.streams:
             stream.fencing_token = 0
 
-    def go_on(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
-        if not self.numbers_on_from_end and end > self.next:
+    def resume_from_end(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+        if not self.starts_at_end and end > self.next:
             payloads = [payload for run in self._retained for payload in run.payloads()]
             self.restart(StreamPosition(end))
             self.stage(payloads, Nanoseconds(0))
         opened(self, number, end, settled)
 
-    yield Appender, "__init__", begin_without
-    yield OwnedWriter, "opened", go_on
+    yield Appender, "__init__", init_without_tokens
+    yield OwnedWriter, "opened", resume_from_end
 
 
-def stubborn_owner(_: World) -> Iterator[Replacement]:
-    """Whoever has lost a stream to another owner takes it back."""
-    original = client.StreamClient._claimed
+def fenced_owner_reclaims(_: World) -> Iterator[Replacement]:
+    """Make a fenced writer reclaim its stream from the new owner."""
+    original = client.StreamClient._on_claim_reply
 
     def claimed(self: Any, writer: OwnedWriter, answer: Any, kind: Any, fields: Any) -> None:
         if answer is None and kind == client.FrameType.FAILED:
@@ -53,154 +53,154 @@ def stubborn_owner(_: World) -> Iterator[Replacement]:
         else:
             original(self, writer, answer, kind, fields)
 
-    yield client.StreamClient, "_claimed", claimed
+    yield client.StreamClient, "_on_claim_reply", claimed
 
 
-def remembered_session(_: World) -> Iterator[Replacement]:
-    """A gateway goes on with what it remembers of a session that it has let go."""
-    leave, original = SessionAcquirer.leave, SessionAcquirer._standing
-    remembered: dict[tuple[SessionAcquirer, str], JournalState] = {}
+def stale_session_state(_: World) -> Iterator[Replacement]:
+    """Make a gateway reuse its cached state for a session that it has released."""
+    release, original = SessionAcquirer.release, SessionAcquirer._recover_state
+    cache: dict[tuple[SessionAcquirer, str], JournalState] = {}
 
-    async def leave_remembering(self: SessionAcquirer, owned: OwnedSession, *arguments: Any) -> None:
-        await leave(self, owned, *arguments)
-        remembered[self, owned.journal_writer.name] = owned.journal.standing
+    async def release_and_cache(self: SessionAcquirer, owned: OwnedSession, *arguments: Any) -> None:
+        await release(self, owned, *arguments)
+        cache[self, owned.journal_writer.name] = owned.journal.state
 
-    async def standing(
+    async def recover_state(
         self: SessionAcquirer, entry: SessionEntry, *arguments: Any
     ) -> tuple[JournalState, StateChangeReason]:
         found = await original(self, entry, *arguments)
-        known = remembered.get((self, entry.comp_id))
+        known = cache.get((self, entry.comp_id))
         return found if known is None else (known, StateChangeReason.OPENED)
 
-    yield SessionAcquirer, "leave", leave_remembering
-    yield SessionAcquirer, "_standing", standing
+    yield SessionAcquirer, "release", release_and_cache
+    yield SessionAcquirer, "_recover_state", recover_state
 
 
 def reports_by_partition(_: World) -> Iterator[Replacement]:
-    """What a new epoch brings back is taken for new, since it stands behind the cut."""
-    original = ReportDispatcher.received
+    """Treat reports republished in a new epoch as new, because their partition position is after the cut."""
+    original = ReportDispatcher.on_records
 
-    def received(self: ReportDispatcher, run: Any) -> None:
+    def on_records(self: ReportDispatcher, run: Any) -> None:
         feed = self._feeds.get(run.stream)
         if feed is not None:
             feed.end = min(feed.end, run.first)
         original(self, run)
 
-    yield ReportDispatcher, "received", received
+    yield ReportDispatcher, "on_records", on_records
 
 
-def half_a_mass_cancel(_: World) -> Iterator[Replacement]:
-    """Only the gateway that took a mass cancel knows where it must go: the next owner does not complete it."""
+def partial_mass_cancel(_: World) -> Iterator[Replacement]:
+    """Stop a session's next owner from completing a mass cancel that reached only some partitions."""
 
-    async def nothing(*_: Any) -> None:
-        """Nobody looks."""
+    async def skip(*_: Any) -> None:
+        """Skip the completion."""
 
-    yield SessionAcquirer, "_complete_mass_requests", nothing
-
-
-def half_a_disconnect(_: World) -> Iterator[Replacement]:
-    """Nobody has partitions cancel for a disconnect that others have canceled for."""
-    yield SessionConnectionState, "_behind", lambda _: []
+    yield SessionAcquirer, "_complete_mass_requests", skip
 
 
-def no_jump(_: World) -> Iterator[Replacement]:
-    """Numbers go on where the journal ends, though its last records may be lost."""
-    yield SessionAcquirer, "_knows_all", lambda *_: True
+def partial_cancel_on_disconnect(_: World) -> Iterator[Replacement]:
+    """Leave a cancel on disconnect incomplete when it reached only some partitions."""
+    yield SessionConnectionState, "_lagging", lambda _: []
 
 
-def silent_jump(_: World) -> Iterator[Replacement]:
-    """What the last owner may have sent under lost numbers is sent as if it were new."""
-    original = SessionAcquirer._standing
-
-    async def standing(self: SessionAcquirer, *arguments: Any) -> tuple[JournalState, StateChangeReason]:
-        found, occasion = await original(self, *arguments)
-        found.doubtful.clear()
-        return found, occasion
-
-    yield SessionAcquirer, "_standing", standing
+def no_seq_num_jump(_: World) -> Iterator[Replacement]:
+    """Continue outbound sequence numbers from the journal's end, even if its last records may be lost."""
+    yield SessionAcquirer, "_is_journal_complete", lambda *_: True
 
 
-def hasty_logon(_: World) -> Iterator[Replacement]:
-    """A Logon is answered before the journal is settled up to it."""
-    original = fix_connection.FixConnection._take_over
+def jump_without_poss_resend(_: World) -> Iterator[Replacement]:
+    """Omit PossResend from reports that the previous owner may have sent under lost sequence numbers."""
+    original = SessionAcquirer._recover_state
 
-    async def at_once(*_: Any) -> None:
-        """Nothing is waited for."""
+    async def recover_state(self: SessionAcquirer, *arguments: Any) -> tuple[JournalState, StateChangeReason]:
+        found, reason = await original(self, *arguments)
+        found.poss_resend_below_cause.clear()
+        return found, reason
 
-    async def take_over(self: Any, session: Any, logon: Any) -> None:
+    yield SessionAcquirer, "_recover_state", recover_state
+
+
+def unsettled_logon(_: World) -> Iterator[Replacement]:
+    """Answer a Logon before the journal is settled up to it."""
+    original = fix_connection.FixConnection._accept_logon
+
+    async def without_waiting(*_: Any) -> None:
+        """Return immediately."""
+
+    async def accept_logon(self: Any, session: Any, logon: Any) -> None:
         journal = self._acceptor.journal_client
-        journal.settled = at_once.__get__(journal)
+        journal.settled = without_waiting.__get__(journal)
         await original(self, session, logon)
 
-    yield fix_connection.FixConnection, "_take_over", take_over
+    yield fix_connection.FixConnection, "_accept_logon", accept_logon
 
 
-def generous_reset(_: World) -> Iterator[Replacement]:
-    """What was sent counts as received when the numbers begin again."""
+def reset_drops_unacked(_: World) -> Iterator[Replacement]:
+    """Treat every sent message as acknowledged when sequence numbers are reset."""
     original = SessionJournal.reset
 
-    def reset(self: SessionJournal, session_epoch: int, mark: int = 0) -> bytes:
-        self.prove(self.standing.next_out - 1)
-        return original(self, session_epoch, mark)
+    def reset(self: SessionJournal, sequence_index: int, settled_inbound_seq_num: int = 0) -> bytes:
+        self.acknowledge(self.state.next_out - 1)
+        return original(self, sequence_index, settled_inbound_seq_num)
 
     yield SessionJournal, "reset", reset
 
 
 def sequenced_twice(_: World) -> Iterator[Replacement]:
-    """Nobody looks which of the orders that a member sends again are sequenced already."""
+    """Skip the check for resent orders that are already sequenced."""
 
-    async def nothing(*_: Any) -> list[Any]:
+    async def skip(*_: Any) -> list[Any]:
         return []
 
-    yield SessionAcquirer, "_behind", nothing
+    yield SessionAcquirer, "_read_sequenced_requests", skip
 
 
-def forgetful_journal(_: World) -> Iterator[Replacement]:
-    """A journal's writer does not publish again, on a new epoch, what was lost: it goes on from the surviving end."""
+def no_journal_republish(_: World) -> Iterator[Replacement]:
+    """Make the journal writer continue from the surviving end in a new epoch, without republishing lost records."""
     original = OwnedWriter.opened
 
     def opened(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
-        if self.partition == SESSION and end < self.next and not self.numbers_on_from_end:
+        if self.partition == SESSION and end < self.next and not self.starts_at_end:
             self.restart(StreamPosition(end))
         original(self, number, end, settled)
 
     yield OwnedWriter, "opened", opened
 
 
-def covered_report(_: World) -> Iterator[Replacement]:
-    """A resend covers with a GapFill whatever report a new epoch has not brought back yet."""
+def gap_filled_report(_: World) -> Iterator[Replacement]:
+    """Gap-fill, during a resend, any report that has not yet been republished in the new epoch."""
     original = Replayer._messages_of
 
-    async def messages_of(self: Replayer, runs: Any, asked: Any) -> AsyncGenerator[Any, None]:
+    async def messages_of(self: Replayer, runs: Any, request: Any) -> AsyncGenerator[Any, None]:
         try:
-            async for message in original(self, runs, asked):
+            async for message in original(self, runs, request):
                 yield message
-        except _NotBackError:
+        except _NotRepublishedError:
             return
 
-    async def stretch_from(self: ReadBack, stream: str, first: StreamPosition) -> list[bytes]:
+    async def read_range(self: HistoryReader, stream: str, first: StreamPosition) -> list[bytes]:
         try:
             runs, _ = await self._client.read_stream(self._read.partition, stream, first)
         except ConnectionError:
             runs = []
         if not runs:
-            raise _NotBackError
+            raise _NotRepublishedError
         return [payload for _, payloads in runs for payload in payloads]
 
     yield Replayer, "_messages_of", messages_of
-    yield ReadBack, "_stretch_from", stretch_from
+    yield HistoryReader, "_read_range", read_range
 
 
-class _NotBackError(Exception):
-    """A record that was there is not there now."""
+class _NotRepublishedError(Exception):
+    """A lost record has not been republished yet."""
 
 
 SESSION_MUTATIONS: dict[str, Callable[[World], Iterator[Replacement]]] = {
     mutation.__name__: mutation
     for mutation in (
-        forgotten_fence, stubborn_owner, remembered_session, reports_by_partition, no_jump,
-        silent_jump, forgetful_journal, hasty_logon, generous_reset, sequenced_twice, covered_report,
-        half_a_mass_cancel, half_a_disconnect,
+        fencing_tokens_lost, fenced_owner_reclaims, stale_session_state, reports_by_partition, no_seq_num_jump,
+        jump_without_poss_resend, no_journal_republish, unsettled_logon, reset_drops_unacked, sequenced_twice,
+        gap_filled_report, partial_mass_cancel, partial_cancel_on_disconnect,
     )
 }  # fmt: skip
-"""By name."""
+"""The session mutations, by name."""

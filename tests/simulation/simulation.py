@@ -1,6 +1,6 @@
-"""One seed, one run: break everything, heal everything, demand every answer, and then look at what was written.
+"""One simulation run: inject faults, clear them, wait for every response, then check the log.
 
-The seed decides all of it. Whoever fails prints the command that runs it again.
+The seed determines the whole run, so every failure can be reproduced.
 """
 
 import gc
@@ -22,28 +22,28 @@ from tests.simulation.checkers import (
     checkpoints,
     consequences,
     derivation,
+    drop_copies,
     mass_requests,
     positions,
     replicas,
     reports,
     requests,
 )
-from tests.simulation.checkers import drop_copies as copies
 from tests.simulation.checkers.evidence import Evidence, read_evidence
 from tests.simulation.faults import Faults, Hits
 from tests.simulation.flipped_bits import FlippedBits
 from tests.simulation.hosting import DATA, hosted
-from tests.simulation.mutations import FAULTS_THAT_TELL, MUTATIONS
+from tests.simulation.mutations import EXPOSING_FAULTS, MUTATIONS
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
 CHAOS_NS = 1_500 * MILLISECOND
 TRADING_AFTER_NS = 100 * MILLISECOND
 LONGEST_FAULT_NS = 750 * MILLISECOND
-"""What was frozen or stalled when everything was healed goes on by then."""
+"""All freezes and stalls end within this time after the faults are cleared."""
 LAST_TICK_NS = 50 * MILLISECOND
-PATIENCE_NS = 20 * SECOND
-"""Simulated time in which a healed venue must have answered everything."""
+RECOVERY_TIMEOUT_NS = 20 * SECOND
+"""Simulated time that the venue has for each recovery step after the faults are cleared."""
 
 
 CHECKERS = (
@@ -54,24 +54,24 @@ CHECKERS = (
     requests,
     reports,
     mass_requests,
-    copies,
+    drop_copies,
     checkpoints,
     replicas,
     books,
 )
 
 
-class DeathError(AssertionError):
-    """A process ended by an error of its own, which nothing that happens to it may bring about."""
+class ProcessCrashError(AssertionError):
+    """A process exited with an unhandled exception, which no fault may cause."""
 
 
 class NoProgressError(AssertionError):
-    """A healed venue did not do in time what it must."""
+    """The venue did not recover in time after the faults were cleared."""
 
 
 @dataclass
 class Outcome:
-    """How a run went: `failure` is what a checker, or the product itself, found wrong."""
+    """The result of a run. `failure` describes the error found by a checker or by the product itself."""
 
     seed: int
     failure: str | None = None
@@ -82,20 +82,20 @@ class Outcome:
 
 
 def simulate(seed: int, mutation: str | None = None, faults: Sequence[str] = ()) -> Outcome:
-    """Run one seed to its end, or to the first thing that is wrong; `mutation` names a rule to break.
+    """Run one seed to completion or to its first failure, optionally with a mutation.
 
-    `faults` names what goes wrong; else the rule that is broken says it, or the seed draws it.
+    `faults` names the faults to inject. The default is the mutation's exposing faults, or a random selection.
     """
-    with _garbage_kept():
-        return _simulate(seed, mutation, faults or FAULTS_THAT_TELL.get(mutation or "", ()))
+    with _deferred_gc():
+        return _simulate(seed, mutation, faults or EXPOSING_FAULTS.get(mutation or "", ()))
 
 
 def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> Outcome:
     world = World(seed)
     outcome = Outcome(seed)
     bits = FlippedBits(world)
-    broken = () if mutation is None else MUTATIONS[mutation](world)
-    with hosted(world, (*bits.replacements(), *broken)), _logged(world, outcome.log):
+    patches = () if mutation is None else MUTATIONS[mutation](world)
+    with hosted(world, (*bits.replacements(), *patches)), _captured_log(world, outcome.log):
         venue = SimulatedVenue(world)
         faults = Faults(venue, bits, kinds)
         try:
@@ -110,22 +110,26 @@ def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> Outcome:
 def _run(venue: SimulatedVenue, faults: Faults) -> None:
     world = venue.world
     venue.open()
-    faults.begin(venue.world.choice.choice((0, 200 * MILLISECOND)), CHAOS_NS)
-    _pass(venue, CHAOS_NS)
+    faults.begin(venue.world.rng.choice((0, 200 * MILLISECOND)), CHAOS_NS)
+    _advance(venue, CHAOS_NS)
     faults.heal()
-    _pass(venue, world.now + TRADING_AFTER_NS)
+    _advance(venue, world.now + TRADING_AFTER_NS)
     for client in venue.clients:
         client.quiet = True
-    _pass(venue, CHAOS_NS + LONGEST_FAULT_NS)
-    _until(venue, "every member has every answer", lambda: all(client.is_content for client in venue.clients))
+    _advance(venue, CHAOS_NS + LONGEST_FAULT_NS)
+    _run_until(venue, "every member has every answer", lambda: all(client.is_idle for client in venue.clients))
     venue.end("clock-a", "clock-b")
-    _pass(venue, world.now + LAST_TICK_NS)
-    _until(venue, "every decoder has read everything", venue.is_caught_up)
-    beacons = [copy.beacons for copy in venue.copies]
-    _until(venue, "there are beacons", lambda: all(map(int.__lt__, beacons, (copy.beacons for copy in venue.copies))))
+    _advance(venue, world.now + LAST_TICK_NS)
+    _run_until(venue, "every decoder has read everything", venue.is_caught_up)
+    feed_heartbeats = [copy.feed_heartbeats for copy in venue.drop_copies]
+    _run_until(
+        venue,
+        "a new feed heartbeat on every drop copy",
+        lambda: all(map(int.__lt__, feed_heartbeats, (copy.feed_heartbeats for copy in venue.drop_copies))),
+    )
     venue.end("sequencer")
-    _until(venue, "the sequencer has stopped", lambda: not venue.processes["sequencer"].alive)
-    assert not faults.bits.unnoticed, f"nobody has noticed that copies differ: {faults.bits.unnoticed}"
+    _run_until(venue, "the sequencer has stopped", lambda: not venue.processes["sequencer"].alive)
+    assert not faults.bits.undetected, f"undetected replica mismatch: {faults.bits.undetected}"
     evidence = _evidence(venue)
     for checker in CHECKERS:
         checker.check(evidence)
@@ -138,29 +142,31 @@ def _evidence(venue: SimulatedVenue) -> Evidence:
         settled=venue.settled,
         decoders=[(driver.partition, driver.status()["position"], driver.decoder) for driver in venue.drivers()],
         members=venue.members,
-        copies=venue.copies,
+        drop_copies=venue.drop_copies,
     )
 
 
-def _pass(venue: SimulatedVenue, until: int) -> None:
+def _advance(venue: SimulatedVenue, until: int) -> None:
     venue.world.run(until)
     if venue.world.escaped is not None:
         raise AssertionError(repr(venue.world.escaped)) from venue.world.escaped
-    for name, error in venue.deaths:
-        raise DeathError(f"{name}: {error!r}") from error
+    for name, error in venue.crashes:
+        raise ProcessCrashError(f"{name}: {error!r}") from error
 
 
-def _until(venue: SimulatedVenue, what: str, reached: Any) -> None:
-    deadline = venue.world.now + PATIENCE_NS
+def _run_until(venue: SimulatedVenue, what: str, reached: Any) -> None:
+    deadline = venue.world.now + RECOVERY_TIMEOUT_NS
     while not reached():
         if venue.world.now >= deadline:
-            raise NoProgressError(f"not in {PATIENCE_NS // SECOND} s: {what}; {venue.state()}")
-        _pass(venue, venue.world.now + 20 * MILLISECOND)
+            raise NoProgressError(
+                f"timed out after {RECOVERY_TIMEOUT_NS // SECOND} s waiting for: {what}; {venue.state()}"
+            )
+        _advance(venue, venue.world.now + 20 * MILLISECOND)
 
 
 @contextmanager
-def _logged(world: World, lines: list[str]) -> Iterator[None]:
-    """What the product logs from warnings on, with simulated times."""
+def _captured_log(world: World, lines: list[str]) -> Iterator[None]:
+    """Capture the product's log, at level info and above, with simulated timestamps."""
 
     def note(_: object, method: str, event: MutableMapping[str, Any]) -> None:
         process = world.running.name if world.running else ""
@@ -174,14 +180,14 @@ def _logged(world: World, lines: list[str]) -> Iterator[None]:
 
 
 @contextmanager
-def _garbage_kept() -> Iterator[None]:
-    """Processes that were killed leave coroutines that never end: they are swept up behind the run, and say nothing."""
+def _deferred_gc() -> Iterator[None]:
+    """Defer garbage collection, then silently collect the unfinished coroutines of killed processes."""
 
     def drop(*_: object) -> None:
         raise structlog.DropEvent
 
     gc.disable()
-    gc.freeze()  # what was there before the run is not looked at when it is swept up
+    gc.freeze()  # exclude existing objects from the final collection
     hook = sys.unraisablehook
     try:
         yield
@@ -189,7 +195,7 @@ def _garbage_kept() -> Iterator[None]:
         sys.unraisablehook = lambda _: None
         structlog.configure(processors=[drop])
         with warnings.catch_warnings(action="ignore"):
-            gc.collect()  # ends coroutines, some of which wait once more
+            gc.collect()  # closes coroutines, some of which await again
             gc.collect()
         structlog.reset_defaults()
         sys.unraisablehook = hook

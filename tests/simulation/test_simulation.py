@@ -1,4 +1,4 @@
-"""A hundred runs of the whole venue, each of which breaks something else; `make test-long` has more."""
+"""Simulate the whole venue with 100 seeds. `make test-long` and `make soak` run more."""
 
 import os
 import subprocess
@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.mutations import MUTATIONS
+from tests.simulation.faults import KINDS
+from tests.simulation.mutations import EXPOSING_FAULTS, MUTATIONS
 from tests.simulation.simulation import simulate
+from tests.simulation.world import World
 from tests.soak import soak_after
 
 SEEDS = 100
@@ -17,7 +19,7 @@ SOAK_SEEDS = 2_000
 ROOT = Path(__file__).parents[2]
 
 
-def simulated(*options: str, hash_seed: str = "0") -> subprocess.CompletedProcess[str]:
+def run_simulator(*options: str, hash_seed: str = "0") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "tests.simulation", *options],
         cwd=ROOT, capture_output=True, text=True, check=False, env=os.environ | {"PYTHONHASHSEED": hash_seed},
@@ -27,22 +29,35 @@ def simulated(*options: str, hash_seed: str = "0") -> subprocess.CompletedProces
 @pytest.mark.parametrize(
     "seeds", [SEEDS, pytest.param(LONG_SEEDS, marks=pytest.mark.long), pytest.param(SOAK_SEEDS, marks=pytest.mark.soak)]
 )
-def test_whatever_breaks_no_rule_is_broken_and_everybody_is_answered(seeds: int) -> None:
-    run = simulated("--seeds", str(seeds))
+def test_invariants_hold_under_faults(seeds: int) -> None:
+    run = run_simulator("--seeds", str(seeds))
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-def test_a_seed_is_one_run_whatever_the_hashes() -> None:
-    """Else a failure could not be run again."""
-    first, second = (simulated("--seeds", "4", "--start", "7", hash_seed=seed) for seed in ("1", "2"))
+def test_run_is_independent_of_hash_seed() -> None:
+    """Failures must be reproducible from the seed alone."""
+    first, second = (run_simulator("--seeds", "4", "--start", "7", hash_seed=seed) for seed in ("1", "2"))
     assert first.stdout == second.stdout
     assert first.returncode == 0, first.stdout + first.stderr
 
 
+@pytest.mark.parametrize("name", MUTATIONS)
+def test_mutation_patches_existing_attributes(name: str) -> None:
+    """Most mutations run only in `make soak`, so a rename in the product could break one unnoticed."""
+    replacements = list(MUTATIONS[name](World(0)))
+    assert replacements
+    assert [(owner, attribute) for owner, attribute, _ in replacements if not hasattr(owner, attribute)] == []
+
+
+def test_exposing_faults_name_existing_mutations_and_faults() -> None:
+    assert EXPOSING_FAULTS.keys() <= MUTATIONS.keys()
+    assert {fault for faults in EXPOSING_FAULTS.values() for fault in faults} <= KINDS.keys()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("name", soak_after(2, MUTATIONS))
-def test_a_rule_that_is_broken_on_purpose_is_noticed(name: str) -> None:
-    for seed in range(1_000):  # the rarest is noticed in one of a hundred
+def test_mutation_is_detected(name: str) -> None:
+    for seed in range(1_000):  # the hardest to detect fails about one seed in 100
         if simulate(seed, name).failure is not None:
             return
-    pytest.fail(f"nobody has noticed: {MUTATIONS[name].__doc__}")
+    pytest.fail(f"mutation not detected: {MUTATIONS[name].__doc__}")

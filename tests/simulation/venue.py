@@ -1,6 +1,6 @@
-"""The simulated venue: every process of the demo config but the monitor, on one machine or several, and its clients.
+"""The simulated venue: the demo config's processes except the monitor, spread over machines, and the FIX clients.
 
-A process that ends is started again, as the node does it. One that ends by an error of its own is remembered with it.
+A process that exits is restarted, as under the supervisor. Unhandled exceptions are recorded.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from operations.admin.reference_data import publish_reference_data
 from operations.errors import CheckFailedError, UnreachableError
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
-from tests.simulation.hosting import DATA, planned, simulated_venue
+from tests.simulation.hosting import DATA, plan_simulation, simulated_venue
 from tests.simulation.machines import Machine
 from tests.simulation.members import Member
 from tests.simulation.network import Network
@@ -39,32 +39,32 @@ PLACEMENTS = (
     {"sequencer": 1, "committer-3": 2, "gateway-2": 1},
     {"sequencer": 1, "committer-2": 2, "matcher-b": 2, "partitioner-b": 2, "clock-b": 2, "gateway-1": 2},
 )
-"""SimulatedProcess to machine; those that are not named run on machine 0."""
+"""Alternative maps from process name to machine number. Unlisted processes run on machine 0."""
 DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
-"""Extra committers, and how many disks settle a record."""
+"""Alternative pairs of (extra committers, settle level)."""
 
 
 class SimulatedVenue:
-    """Processes by name; `deaths` are the errors that processes ended with, by process."""
+    """The venue's processes, by name. `crashes` lists (process name, unhandled exception)."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         world.network = Network(world)
-        choice = world.choice
+        rng = world.rng
         self.machines = [Machine(world, f"machine-{number}") for number in range(3)]
         for machine in self.machines:
-            machine.clock_error_ns = choice.randrange(-20, 21) * MILLISECOND
-        self._placement = choice.choice(PLACEMENTS)
+            machine.clock_error_ns = rng.randrange(-20, 21) * MILLISECOND
+        self._placement = rng.choice(PLACEMENTS)
         self.settled: Settled = {}
-        committers, self.settle_level = choice.choice(DURABILITIES)
-        self._plan = planned(
-            _limits(choice), committers, self.settle_level, lambda config, stop: observe(config, stop, self.settled)
+        committers, self.settle_level = rng.choice(DURABILITIES)
+        self._plan = plan_simulation(
+            _limits(rng), committers, self.settle_level, lambda config, stop: observe(config, stop, self.settled)
         )
         self.processes: dict[str, SimulatedProcess] = {}
-        self.deaths: list[tuple[str, BaseException]] = []
-        self._over: set[str] = set()
-        self._errands: deque[Callable[[], Coroutine[Any, Any, None]]] = deque((_prepare,))
-        """What the operator has yet to do."""
+        self.crashes: list[tuple[str, BaseException]] = []
+        self._stopped: set[str] = set()
+        self._operator_tasks: deque[Callable[[], Coroutine[Any, Any, None]]] = deque((_prepare,))
+        """Pending operator tasks."""
         self.symbols = {entry.symbol: entry.partition for entry in simulated_venue().instruments}
         outside = Machine(world, "outside")
         sessions = {entry.comp_id: entry.purpose for entry in simulated_venue().sessions}
@@ -73,15 +73,15 @@ class SimulatedVenue:
             for name, purpose in sessions.items()
             if purpose == "order_entry"
         ]
-        self.copies = [
+        self.drop_copies = [
             DropCopyClient(name, simulated_venue().comp_id, outside.process(name), self._port(purpose))
             for name, purpose in sessions.items()
             if purpose == "drop_copy"
         ]
-        self.clients: list[FixClient] = [*self.members, *self.copies]
+        self.clients: list[FixClient] = [*self.members, *self.drop_copies]
 
     def _port(self, purpose: str) -> tuple[str, int]:
-        """The one that the gateways share for such sessions."""
+        """Return the address that the gateways share for sessions of this purpose."""
         entries = [entry for _, config in self._plan.values() if (entry := config.gateway)]
         ((host, *ports),) = {(entry.host, entry.port, entry.drop_copy_port) for entry in entries}
         port = ports[purpose == "drop_copy"]
@@ -94,19 +94,19 @@ class SimulatedVenue:
         return [*self._plan]
 
     def machine(self, name: str) -> Machine:
-        """Where a process runs."""
+        """Return the machine that a process runs on."""
         return self.machines[self._placement.get(name, 0)]
 
     def open(self) -> None:
-        """Start everything: the operator publishes the reference data, clients come when they can."""
+        """Start the processes, the clients and the operator, which publishes the reference data."""
         for name in self._plan:
             self.start(name)
         self._start_operator()
         for client in self.clients:
-            start(client.process, client.live, lambda task: task.result())
+            start(client.process, client.run, lambda task: task.result())
 
     def _start_operator(self) -> None:
-        """Unless somebody is at it."""
+        """Start the operator process unless it is already running."""
         if "operator" in self.machines[0].processes and self.machines[0].processes["operator"].alive:
             return
         process = self.machines[0].process("operator")
@@ -118,50 +118,50 @@ class SimulatedVenue:
             else:
                 task.result()
 
-        start(process, self._run_errands, ended)
+        start(process, self._run_operator_tasks, ended)
 
-    async def _run_errands(self) -> None:
-        while self._errands:
-            await self._errands[0]()
-            self._errands.popleft()
+    async def _run_operator_tasks(self) -> None:
+        while self._operator_tasks:
+            await self._operator_tasks[0]()
+            self._operator_tasks.popleft()
 
     def reset_numbers(self, session: str) -> None:
-        """The operator has both numberings of a session begin again."""
-        self._errands.append(partial(_reset_numbers, session))
+        """Queue an operator reset of a session's sequence numbers."""
+        self._operator_tasks.append(partial(_reset_numbers, session))
         self._start_operator()
 
     def start(self, name: str) -> None:
-        """Begin another life of a process, unless it lives."""
-        if name in self._over or (name in self.processes and self.processes[name].alive):
+        """Start a process unless it is running or permanently stopped."""
+        if name in self._stopped or (name in self.processes and self.processes[name].alive):
             return
         body, config = self._plan[name]
         process = self.processes[name] = self.machine(name).process(name)
-        start(process, lambda: _run(body, config), lambda task: self._ended(process, task))
+        start(process, lambda: _run(body, config), lambda task: self._on_exit(process, task))
 
-    def _ended(self, process: SimulatedProcess, task: asyncio.Task[Any]) -> None:
+    def _on_exit(self, process: SimulatedProcess, task: asyncio.Task[Any]) -> None:
         error = task.exception()
         if error is not None:
-            self.deaths.append((process.name, error))
+            self.crashes.append((process.name, error))
         process.die()
         self.start_later(process.name)
 
     def start_later(self, name: str) -> None:
-        """What the node does for a process that has ended."""
-        self.world.later(self.world.choice.randrange(5, 200) * MILLISECOND, self.start, name)
+        """Schedule a restart, as the supervisor would."""
+        self.world.later(self.world.rng.randrange(5, 200) * MILLISECOND, self.start, name)
 
     def end(self, *names: str) -> None:
-        """Stop processes for good."""
+        """Stop processes permanently."""
         for name in names:
-            self._over.add(name)
+            self._stopped.add(name)
             if self.processes[name].alive:
                 self.processes[name].stop()
 
     def drivers(self) -> list[DecoderDriver]:
-        """Every decoder that runs."""
+        """Return the drivers of all running decoders."""
         return [driver for process in self.processes.values() if process.alive for driver in process.drivers]
 
     def is_caught_up(self) -> bool:
-        """Whether all decoders and gateways have read everything, members too, and all that was written is settled."""
+        """Return whether all records are settled and all decoders, gateways and clients have read them."""
         sequencer = self.processes["sequencer"].status
         gateways = [process.gateway for process in self.processes.values() if process.alive and process.gateway]
         if sequencer is None or len(gateways) < 2:
@@ -182,29 +182,29 @@ class SimulatedVenue:
                 for name, dispatcher in gateway.status()["user_partitions"].items()
             )
             and not any(writer.retained for writer in published)
-            and all(any(_is_served(client, gateway) for gateway in gateways) for client in self.clients)
+            and all(any(_is_in_sync(client, gateway) for gateway in gateways) for client in self.clients)
         )
 
     def log_disk(self) -> Disk:
-        """The disk with the log, as the last sequencer left it."""
+        """Return the disk that holds the log, as the last sequencer left it."""
         machine = self.machine("sequencer")
         return machine.disk_of(self.processes["sequencer"])
 
     def state(self) -> str:
-        """Who waits for what, for whoever must find out why."""
+        """Describe unanswered requests, dead processes and decoder positions, for failure messages."""
         waiting = {member.name: list(member.unanswered)[:3] for member in self.members if member.unanswered}
         dead = [name for name, process in self.processes.items() if not process.alive]
         reading = {f"{d.decoder.kind}:{d.partition}": d.status()["position"] for d in self.drivers()}
         return f"unanswered {waiting}, dead {dead}, read {reading}"
 
     def kill(self, *names: str) -> None:
-        """SIGKILL."""
+        """Send SIGKILL to processes and schedule their restart."""
         for name in names:
             self.processes[name].die()
             self.start_later(name)
 
     def crash(self, machine: Machine) -> None:
-        """A whole machine loses its power, and comes back."""
+        """Cut a machine's power and schedule the restart of its processes."""
         lost = [name for name, process in self.processes.items() if process.alive and self.machine(name) is machine]
         if "operator" in machine.processes and machine.processes["operator"].alive:
             self.world.later(100 * MILLISECOND, self._start_operator)
@@ -213,9 +213,11 @@ class SimulatedVenue:
             self.start_later(name)
 
 
-def _is_served(client: FixClient, gateway: Any) -> bool:
-    """Whether a client is on a gateway, is owed nothing, and both know the same numbers."""
-    session = (gateway.copies.sessions if isinstance(client, DropCopyClient) else gateway.sessions)[client.name]
+def _is_in_sync(client: FixClient, gateway: Any) -> bool:
+    """Return whether the client is live on this gateway, with no backlog and matching sequence numbers."""
+    session = (gateway.drop_copy_acceptor.sessions if isinstance(client, DropCopyClient) else gateway.sessions)[
+        client.name
+    ]
     if not session.live or session.owned is None:
         return False
     fix = session.owned.fix
@@ -223,7 +225,7 @@ def _is_served(client: FixClient, gateway: Any) -> bool:
 
 
 async def _prepare() -> None:
-    """What the node does before anybody may trade: reference data, and the installed versions from the beginning on."""
+    """Publish reference data and activate the installed decoder versions from position 0, as the supervisor does."""
     await publish_reference_data(simulated_venue(), DATA)
     async with operator_peer(simulated_venue(), DATA) as peer:
         await peer.open(COMMAND, decoder_commands.STREAM)
@@ -239,11 +241,11 @@ async def _prepare() -> None:
 
 
 async def _reset_numbers(session: str) -> None:
-    """What `ordinal admin session reset` does, but for asking the gateways whether they have heard of it."""
+    """Do the same as `ordinal admin session reset`, without waiting for the gateways to confirm."""
     (home,) = {entry.home_partition for entry in simulated_venue().sessions if entry.comp_id == session}
     async with operator_peer(simulated_venue(), DATA) as peer:
         await peer.open(home, operator_commands.STREAM)
-        with suppress(CheckFailedError):  # it may have been lost: whoever needs it asks again
+        with suppress(CheckFailedError):  # a crash may lose the command, which is allowed
             await peer.publish(home, operator_commands.STREAM, [encode(session_reset(session, CONFIG, ""))])
 
 
@@ -252,19 +254,19 @@ async def _run(body: Callable[[ProcessConfig, Stop], Any], config: ProcessConfig
     return result
 
 
-def _limits(choice: Any) -> dict[str, int]:
-    """Limits so small that a short run meets them."""
+def _limits(rng: Any) -> dict[str, int]:
+    """Draw limits small enough for a short run to reach."""
     return {
-        "segment_bytes": choice.choice((8_000, 30_000, 1 << 20)),
-        "segment_blocks": choice.choice((20, 100, 100_000)),
-        "block_bytes": choice.choice((500, 4_000, 1 << 20)),
-        "recent_bytes": choice.choice((1_000, 20_000, 1 << 20)),
-        "reader_buffer_bytes": choice.choice((2_000, 20_000, 1 << 20)),
-        "unsettled_tail_bytes": choice.choice((4_000, 1 << 20)),
-        "prompt_sync_bytes": choice.choice((1, 1_000, 65_536)),
-        "unsettled_numbers": choice.choice((20, 100, 10_000)),
-        "checkpoint_records": choice.choice((10, 50, 300)),
-        "checkpoint_s": choice.choice((1, 60)),
-        "stall_timeout_ms": choice.choice((400, 3_000, 3_000)),
+        "segment_bytes": rng.choice((8_000, 30_000, 1 << 20)),
+        "segment_blocks": rng.choice((20, 100, 100_000)),
+        "block_bytes": rng.choice((500, 4_000, 1 << 20)),
+        "recent_bytes": rng.choice((1_000, 20_000, 1 << 20)),
+        "reader_buffer_bytes": rng.choice((2_000, 20_000, 1 << 20)),
+        "unsettled_tail_bytes": rng.choice((4_000, 1 << 20)),
+        "prompt_sync_bytes": rng.choice((1, 1_000, 65_536)),
+        "unsettled_numbers": rng.choice((20, 100, 10_000)),
+        "checkpoint_records": rng.choice((10, 50, 300)),
+        "checkpoint_s": rng.choice((1, 60)),
+        "stall_timeout_ms": rng.choice((400, 3_000, 3_000)),
         "cpus_awake_ms": 1,
     }

@@ -1,8 +1,8 @@
-"""Simulated time: one heap of everything that will happen, and an asyncio loop for each simulated process.
+"""Simulated time: one global event heap, and an asyncio loop for each simulated process.
 
-The product's drivers run on these loops as they are. A process has turns, as a real loop does: whatever becomes due
-while one lasts waits for the next, so that arrivals gather into batches. Everything that could go either way is drawn
-from the world's one random number generator: the same seed gives the same run, step for step.
+The product's drivers run unmodified on these loops. As in a real loop, events that become due during one iteration wait
+for the next, so arrivals are batched. All randomness comes from one seeded generator: the same seed gives the same run,
+step for step.
 """
 
 import asyncio
@@ -15,20 +15,20 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
-    from tests.simulation.network import End, Network
+    from tests.simulation.network import Endpoint, Network
 
 MILLISECOND = 1_000_000
 SECOND = 1_000_000_000
 _LATER = 1 << 60
-"""Added to the serial number of what comes from outside a loop: what the loop has put off itself goes first."""
+"""Added to the serial number of timers and external events, so that `call_soon` callbacks run first."""
 
 
 class KilledError(BaseException):
-    """The process that runs has just been killed, or its machine has crashed: nothing of it runs any further."""
+    """Unwinds the running process after it is killed or its machine crashes."""
 
 
 class Call:
-    """Something that is going to run; what a loop gives for a Handle."""
+    """A scheduled callback. Replaces asyncio's Handle."""
 
     __slots__ = ("arguments", "callback", "context", "is_cancelled", "when_ns")
 
@@ -56,7 +56,7 @@ class WallClock(Protocol):
 
 
 class SimulatedProcess:
-    """One life of a simulated process: a restart is another one of the same name."""
+    """One instance of a simulated process. A restart creates another with the same name."""
 
     def __init__(self, world: "World", name: str, clock: WallClock) -> None:
         self.world = world
@@ -67,68 +67,68 @@ class SimulatedProcess:
         self.turn_at = -1
         self.free_at = world.now
         self.loop = Loop(self)
-        self.ends: dict[End, None] = {}
+        self.endpoints: dict[Endpoint, None] = {}
         self.signals: dict[int, Callable[..., object]] = {}
         self.tasks: list[asyncio.Task[Any]] = []
         self.status: Callable[[], dict[str, Any]] | None = None
-        """What it would answer on its facts socket."""
+        """Returns the status that the process would serve on its status socket."""
         self.drivers: list[Any] = []
-        """The decoders' drivers that it made."""
+        """The decoder drivers that the process created."""
         self.gateway: Any = None
-        """The product's gateway, if it is one."""
-        self.salt = world.choice.getrandbits(32)
-        """What PYTHONHASHSEED is to a real process."""
+        """The Gateway object, in a gateway process."""
+        self.salt = world.rng.getrandbits(32)
+        """The equivalent of PYTHONHASHSEED."""
 
-    def is_busy_for(self, duration_ns: int) -> None:
-        """The process does nothing else for so long: a disk it waits for, a freeze."""
+    def block_for(self, duration_ns: int) -> None:
+        """Block the process for `duration_ns`, to simulate a disk wait or a freeze."""
         self.free_at = max(self.free_at, self.world.now) + duration_ns
 
     def die(self) -> None:
-        """Nothing of this process runs any more; the kernel closes its connections."""
+        """Kill the process and close its connections, as the kernel would."""
         if self.alive:
             self.alive = False
-            for end in tuple(self.ends):
-                end.vanish()
+            for end in tuple(self.endpoints):
+                end.close_on_exit()
 
     def stop(self) -> None:
-        """SIGTERM."""
+        """Send SIGTERM."""
         self.world.call_at(self.world.now, self, self.signals[signal.SIGTERM])
 
 
 class World:
-    """Simulated time. `escaped` is the first exception that reached a loop, which no part of the product may let do."""
+    """The event scheduler. `escaped` is the first exception to reach an event loop, which is always a failure."""
 
     network: "Network"
 
     def __init__(self, seed: int) -> None:
-        self.choice = Random(seed)
+        self.rng = Random(seed)
         self.now = 0
         self.steps = 0
         self.running: SimulatedProcess | None = None
         self.escaped: BaseException | None = None
         self._serial = 0
         self._heap: list[tuple[int, int, SimulatedProcess, Call]] = []
-        self.fate = SimulatedProcess(self, "fate", _NoClock())
-        """In its name happens what no process does."""
+        self.environment = SimulatedProcess(self, "environment", _NoClock())
+        """The pseudo-process that runs events outside any real process, such as faults."""
 
     def push(self, at: int, process: SimulatedProcess, call: Call, rank: int = _LATER) -> None:
-        """Have `call` run in `process` at `at` or when it is free again."""
+        """Schedule `call` in `process` at time `at`, or as soon afterwards as the process is free."""
         self._serial += 1
         heappush(self._heap, (at, rank + self._serial, process, call))
 
     def call_at(self, at: int, process: SimulatedProcess, callback: Callable[..., object], *arguments: Any) -> Call:
-        """Something that comes to a process from outside, at `at`."""
+        """Schedule an external event for a process at time `at`."""
         call = Call(callback, arguments, None)
         self.push(at, process, call)
         return call
 
     def later(self, delay_ns: int, callback: Callable[..., object], *arguments: Any) -> None:
-        """Something that happens to the world, whoever lives."""
-        self.call_at(self.now + delay_ns, self.fate, callback, *arguments)
+        """Schedule a callback that does not depend on any process being alive."""
+        self.call_at(self.now + delay_ns, self.environment, callback, *arguments)
 
     def run(self, until: int) -> None:
-        """Let everything happen that is due before `until`, or up to the first exception that escapes."""
-        heap, random = self._heap, self.choice.random
+        """Run all events due before `until`, stopping at the first unhandled exception."""
+        heap, random = self._heap, self.rng.random
         try:
             while heap and heap[0][0] < until and self.escaped is None:
                 at, serial, process, call = heappop(heap)
@@ -166,11 +166,11 @@ class World:
 
 class _NoClock:
     def time_ns(self) -> int:
-        raise AssertionError("fate looks at no clock")
+        raise AssertionError("the environment has no wall clock")
 
 
 class Loop(asyncio.AbstractEventLoop):
-    """What asyncio and the product's drivers ask of a loop, in simulated time."""
+    """The part of the event loop API that asyncio and the product use, in simulated time."""
 
     def __init__(self, process: SimulatedProcess) -> None:
         self.process = process
@@ -225,16 +225,14 @@ class Loop(asyncio.AbstractEventLoop):
         return False
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """asyncio tells here of exceptions that nobody has looked at; of a dead process nobody will."""
+        """Record an unretrieved exception as a failure, unless the process is dead."""
         error = context.get("exception")
         if self.process.alive and self._world.escaped is None:
             self._world.escaped = error or AssertionError(context["message"])
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
         future = self.create_future()
-        self.call_later(
-            0.001 + self._world.choice.random() / 50, lambda: future.done() or future.set_result(func(*args))
-        )
+        self.call_later(0.001 + self._world.rng.random() / 50, lambda: future.done() or future.set_result(func(*args)))
         return future
 
     async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
@@ -253,7 +251,7 @@ class Loop(asyncio.AbstractEventLoop):
 def start(
     process: SimulatedProcess, body: Callable[[], Coroutine[Any, Any, Any]], ended: Callable[[Any], object]
 ) -> None:
-    """Run a coroutine as the whole of a process; `ended` is called with its task."""
+    """Run a coroutine as a process's main task, and call `ended` with the task when it finishes."""
 
     def begin() -> None:
         process.loop.create_task(body()).add_done_callback(ended)

@@ -10,7 +10,7 @@ PACKAGES = ("exchange", "gateway", "operations")
 
 @cache
 def modules() -> dict[str, Path]:
-    """Module name to file, for every module of the packages."""
+    """Map the name of every product module to its file."""
     return {
         ".".join(path.relative_to(ROOT).with_suffix("").parts): path
         for package in PACKAGES
@@ -21,13 +21,13 @@ def modules() -> dict[str, Path]:
 
 @cache
 def tree(path: Path) -> ast.Module:
-    """The syntax tree of a file."""
+    """Parse a file into a syntax tree."""
     return ast.parse(path.read_text(), str(path))
 
 
 @cache
 def imports(path: Path) -> frozenset[str]:
-    """Every module that a file imports, `from a import b` as both `a` and `a.b`."""
+    """Return the modules that a file imports. `from a import b` gives both `a` and `a.b`."""
     found: set[str] = set()
     for node in ast.walk(tree(path)):
         if isinstance(node, ast.Import):
@@ -41,12 +41,12 @@ def imports(path: Path) -> frozenset[str]:
 
 
 def within(module: str, *packages: str) -> bool:
-    """Whether a module is one of the packages or lies in one."""
+    """Return whether a module is one of the packages or is inside one."""
     return any(module == package or module.startswith(f"{package}.") for package in packages)
 
 
 def text_files() -> list[Path]:
-    """Every file of the repository that people write."""
+    """Return the repository's hand-written text files."""
     suffixes = {".py", ".md", ".toml", ".yml", ".cfg", ".json", ".fix", ""}
     skipped = {".git", ".venv", "data", "build", "out", "__pycache__"}
     return [

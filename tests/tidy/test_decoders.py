@@ -1,7 +1,7 @@
-"""A decoder is a function of its input partition: what could make it anything else is not written in it.
+"""Static checks that decoder code contains no source of non-determinism.
 
-What this cannot see is a dictionary filled in an order that differs between runs; the law of equal bytes under
-different PYTHONHASHSEED sees that.
+They cannot detect a dictionary whose insertion order varies between runs. The decoder law of equal bytes under
+different PYTHONHASHSEED values covers that.
 """
 
 import ast
@@ -23,23 +23,23 @@ def decoder_files() -> list[Path]:
     return [path for name, path in modules().items() if within(name, "exchange.symbol_partition", "exchange.records")]
 
 
-def test_there_are_decoders_to_look_at() -> None:
+def test_decoder_files_are_found() -> None:
     names = {path.relative_to(ROOT).as_posix() for path in decoder_files()}
     assert {"exchange/symbol_partition/matching/matcher.py", "exchange/symbol_partition/user_partitioner.py"} <= names
 
 
 @pytest.mark.parametrize("path", decoder_files(), ids=lambda path: path.stem)
-def test_a_decoder_reaches_no_clock_chance_file_or_network(path: Path) -> None:
+def test_decoder_imports_no_clock_randomness_or_io(path: Path) -> None:
     assert [name for name in sorted(imports(path)) if within(name, *BANNED_MODULES)] == []
 
 
 @pytest.mark.parametrize("path", decoder_files(), ids=lambda path: path.stem)
-def test_a_decoder_calls_and_writes_nothing_that_varies(path: Path) -> None:
-    assert [f"{path.relative_to(ROOT)}:{line}: {what}" for line, what in varying(tree(path))] == []
+def test_decoder_has_no_nondeterministic_constructs(path: Path) -> None:
+    assert [f"{path.relative_to(ROOT)}:{line}: {what}" for line, what in find_nondeterminism(tree(path))] == []
 
 
-def varying(module: ast.Module) -> Iterator[tuple[int, str]]:
-    """(line, what) of floats, true division, banned calls and iteration over sets."""
+def find_nondeterminism(module: ast.Module) -> Iterator[tuple[int, str]]:
+    """Yield (line, description) for floats, true division, banned calls and iteration over sets."""
     for node in ast.walk(module):
         match node:
             case ast.Constant(value=float()):
@@ -63,9 +63,9 @@ def is_set(node: ast.expr) -> bool:
     return False
 
 
-def test_the_test_sees_what_it_bans() -> None:
+def test_banned_constructs_are_detected() -> None:
     source = "x = 0.5\ny = a / b\nopen('f')\nfor v in {1, 2}:\n    pass\nz = list(set(a))\nw = [v for v in set(a)]\n"
-    assert sorted(varying(ast.parse(source))) == [
+    assert sorted(find_nondeterminism(ast.parse(source))) == [
         (1, "float 0.5"), (2, "true division"), (3, "call of open"), (4, "iteration over a set"),
         (6, "a set made into a sequence"), (7, "iteration over a set"),
     ]  # fmt: skip

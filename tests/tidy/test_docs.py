@@ -1,4 +1,4 @@
-"""Documents are true: they name only what exists, and what they list is what the code has."""
+"""The documentation matches the code: commands, links, limits, config keys and packages."""
 
 import re
 from dataclasses import fields
@@ -21,7 +21,7 @@ from operations.config.tables import (
 )
 from tests.tidy.sources import PACKAGES, ROOT
 
-DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
+DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 _COMMAND = re.compile(r"\bordinal ([a-z][a-z-]*)")
 _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
@@ -92,17 +92,21 @@ def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
     assert {re.sub(r"\s+", " ", chapter) for chapter in chapters} <= headings
 
 
-def test_limits_of_two_pieces_never_share_a_key() -> None:
+def test_stream_and_fix_limits_have_distinct_keys() -> None:
     from exchange.streams.limits import StreamLimits
     from gateway.fix.limits import Limits
 
     assert not {field.name for field in fields(StreamLimits)} & {field.name for field in fields(Limits)}
 
 
-def test_the_architecture_says_where_things_are() -> None:
+def test_architecture_lists_every_package() -> None:
     text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     rows = re.findall(r"^\| `([a-z_/]+/)` \| .* \| (.*) \|$", text, re.MULTILINE)
-    files = [ROOT / room / name for room, begin in rows for name in ("", *re.findall(r"`([a-z_]+\.py)`", begin))]
+    files = [
+        ROOT / package / name
+        for package, entry_points in rows
+        for name in ("", *re.findall(r"`([a-z_]+\.py)`", entry_points))
+    ]
     assert [str(path) for path in files if not path.exists()] == []
     packages = {path.parent for path in ROOT.glob("*/**/__init__.py") if path.relative_to(ROOT).parts[0] in PACKAGES}
     assert packages - set(files) == {ROOT / "exchange"}

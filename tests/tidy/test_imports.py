@@ -7,7 +7,7 @@ import pytest
 
 from tests.tidy.sources import imports, modules, within
 
-CORES = (
+SANS_IO_MODULES = (
     "exchange.records",
     "exchange.symbol_partition",
     "exchange.decoding.decoder",
@@ -25,11 +25,12 @@ CORES = (
 )
 
 
-def test_asyncio_lives_in_drivers_not_in_cores() -> None:
+def test_sans_io_modules_import_no_event_loop_or_socket() -> None:
     wrong = [
         name
         for name, path in modules().items()
-        if within(name, *CORES) and any(within(imported, "asyncio", "uvloop", "socket") for imported in imports(path))
+        if within(name, *SANS_IO_MODULES)
+        and any(within(imported, "asyncio", "uvloop", "socket") for imported in imports(path))
     ]
     assert wrong == []
 
@@ -40,23 +41,23 @@ def packages_loaded_by(entry: str) -> set[str]:
     return set(loaded.split())
 
 
-WHAT_READS_A_CONFIG = {"typer", "click", "rich", "pydantic", "tomllib"}
+CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 
 @pytest.mark.parametrize("entry", [f"exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")])
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
-    banned = WHAT_READS_A_CONFIG | {"aiohttp", "prometheus_client", "argon2", "gateway", "operations"}
+    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2", "gateway", "operations"}
     assert banned & packages_loaded_by(entry) == set()
 
 
 @pytest.mark.parametrize(
     "entry", ["gateway.run_gateway", "operations.monitoring.run_monitor", "operations.audit.run_auditor"]
 )
-def test_no_process_imports_what_reads_a_config(entry: str) -> None:
-    assert WHAT_READS_A_CONFIG & packages_loaded_by(entry) == set()
+def test_process_imports_no_cli_or_config_library(entry: str) -> None:
+    assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
 
 
-def test_structlog_comes_through_the_one_module_that_keeps_rich_out() -> None:
+def test_only_the_log_module_imports_structlog() -> None:
     users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
     assert users == ["exchange.telemetry.log"]
 
@@ -71,6 +72,6 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
 }
 
 
-def test_no_module_is_dead() -> None:
+def test_every_module_is_used() -> None:
     used = {imported for path in modules().values() for imported in imports(path)}
     assert [name for name in modules() if name not in used | ENTRY_MODULES] == []

@@ -1,4 +1,4 @@
-"""The simulator runs the product, and nothing that only looks like it."""
+"""The simulator runs the product's code and reimplements none of it."""
 
 import ast
 
@@ -6,9 +6,9 @@ from tests.tidy.sources import ROOT, imports, modules, tree, within
 
 SIMULATION = ROOT / "tests" / "simulation"
 WORLD = ("world", "network", "disk", "machines")
-"""Time, connections, disks and clocks: all that is simulated."""
-READ_A_CLOCK = {
-    # Given the simulated time in place of the module, by tests/simulation/hosting.py.
+"""The modules that simulate the environment: time, connections, disks and clocks."""
+CLOCK_READERS = {
+    # tests/simulation/hosting.py replaces `time` in these modules.
     "exchange.decoding.driver",
     "exchange.hosting.clock_driver",
     "gateway.clock",
@@ -30,7 +30,7 @@ def classes(text: ast.Module) -> set[str]:
     return {node.name for node in ast.walk(text) if isinstance(node, ast.ClassDef)}
 
 
-def test_what_is_simulated_knows_no_record_block_or_frame() -> None:
+def test_simulated_environment_imports_no_data_format() -> None:
     formats = (
         "msgpack",
         "struct",
@@ -48,7 +48,7 @@ def test_what_is_simulated_knows_no_record_block_or_frame() -> None:
     assert wrong == []
 
 
-def test_no_class_of_the_simulator_stands_in_for_one_of_the_product() -> None:
+def test_simulator_and_product_share_no_class_name() -> None:
     product = {name for path in modules().values() for name in classes(tree(path))}
     own = {name for path in sorted(SIMULATION.rglob("*.py")) for name in classes(tree(path))}
     assert own & product == set()
@@ -58,4 +58,4 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
     found = {
         name for name, path in modules().items() if within(name, "exchange", "gateway") and "time" in imports(path)
     }
-    assert found == READ_A_CLOCK
+    assert found == CLOCK_READERS

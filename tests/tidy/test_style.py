@@ -1,4 +1,4 @@
-"""Style that matters is a failing test, not a review remark."""
+"""Style rules that ruff does not enforce."""
 
 import ast
 import builtins
@@ -10,8 +10,8 @@ import pytest
 
 from tests.tidy.sources import ROOT, modules, text_files, tree
 
-LONGEST_FUNCTION = 70
-EMPTY_PROMISES = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
+MAX_FUNCTION_LINES = 70
+UNFINISHED_MARKERS = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
 VAGUE_NAMES = ("utils", "util", "common", "helpers", "manager", "misc")
 
 
@@ -24,17 +24,17 @@ def test_every_function_fits_a_screen() -> None:
         f"{name}.{function.name}: {function.end_lineno - function.lineno + 1} lines"
         for name, path in modules().items()
         for function in functions(path)
-        if function.end_lineno is not None and function.end_lineno - function.lineno + 1 > LONGEST_FUNCTION
+        if function.end_lineno is not None and function.end_lineno - function.lineno + 1 > MAX_FUNCTION_LINES
     ]
     assert long == []
 
 
-def test_every_module_says_what_it_is() -> None:
+def test_every_module_has_a_docstring() -> None:
     assert [name for name, path in modules().items() if not ast.get_docstring(tree(path))] == []
 
 
-def test_what_is_public_says_what_it_does() -> None:
-    silent = [
+def test_public_definitions_have_docstrings() -> None:
+    violations = [
         f"{name}.{node.name}"
         for name, path in modules().items()
         for node in tree(path).body
@@ -42,12 +42,12 @@ def test_what_is_public_says_what_it_does() -> None:
         and not node.name.startswith("_")
         and not ast.get_docstring(node)
     ]
-    assert silent == []
+    assert violations == []
 
 
-def test_a_reason_never_ends_in_nothing() -> None:
-    """Exceptions of Python and of libraries may have no text: `reason_of` says what they are then."""
-    silent = [
+def test_error_reasons_are_never_empty() -> None:
+    """Built-in and library exceptions may have an empty message, so handlers must use `reason_of`."""
+    violations = [
         f"{name}: {ast.unparse(node)}"
         for name, path in modules().items()
         for handler in ast.walk(tree(path))
@@ -55,17 +55,17 @@ def test_a_reason_never_ends_in_nothing() -> None:
         for node in ast.walk(handler)
         if _text_of(node) == handler.name
     ]
-    assert silent == ["exchange.records.codec: str(error)"]  # which says the kind itself: records depend on nothing
+    assert violations == ["exchange.records.codec: str(error)"]  # cannot import the helper; adds the type itself
 
 
 def _is_foreign(caught: ast.expr) -> bool:
-    """Whether any of the exceptions caught is none of ours."""
+    """Return whether a handler catches a built-in or library exception."""
     names = [node for node in ast.walk(caught) if isinstance(node, ast.Name | ast.Attribute)]
     return any(isinstance(node, ast.Attribute) or hasattr(builtins, node.id) for node in names)
 
 
 def _text_of(node: ast.AST) -> str:
-    """The variable whose text an expression takes."""
+    """Return the name of the variable that an expression converts to a string."""
     if isinstance(node, ast.Call) and ast.unparse(node.func) == "str" and node.args:
         return ast.unparse(node.args[0])
     if isinstance(node, ast.FormattedValue) and node.conversion == -1:
@@ -73,14 +73,14 @@ def _text_of(node: ast.AST) -> str:
     return ""
 
 
-def test_no_module_has_a_name_that_says_nothing() -> None:
+def test_no_module_has_a_vague_name() -> None:
     assert [name for name in modules() if name.rpartition(".")[2] in VAGUE_NAMES] == []
 
 
 @pytest.mark.parametrize("path", text_files(), ids=lambda path: path.relative_to(ROOT).as_posix())
-def test_a_file_names_no_machine_and_promises_nothing(path: Path) -> None:
+def test_file_has_no_local_path_or_unfinished_marker(path: Path) -> None:
     text = path.read_text()
-    here = [str(ROOT), str(Path.home()), sys.prefix]
-    assert [place for place in here if place in text] == []
+    local_paths = [str(ROOT), str(Path.home()), sys.prefix]
+    assert [local_path for local_path in local_paths if local_path in text] == []
     if path != Path(__file__):
-        assert EMPTY_PROMISES.findall(text) == []
+        assert UNFINISHED_MARKERS.findall(text) == []

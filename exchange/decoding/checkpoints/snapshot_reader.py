@@ -1,4 +1,4 @@
-"""Reads the snapshots of one copy back from its stream in the state partition."""
+"""Reads one replica's snapshots from its stream in the state partition."""
 
 from collections.abc import Mapping
 
@@ -10,8 +10,8 @@ from exchange.streams.local.client import StreamClient
 from exchange.streams.log_error import LogError
 
 
-class SnapshotReading:
-    """Parts that were published together stand together, so what one request brings serves several of them."""
+class SnapshotReader:
+    """A buffered reader. Parts published together are adjacent, so one read often covers several."""
 
     def __init__(self, client: StreamClient, stream: str) -> None:
         self._client = client
@@ -19,25 +19,29 @@ class SnapshotReading:
         self._first = 0
         self._payloads: list[bytes] = []
 
-    async def parts_of(self, named: Checkpoint) -> tuple[list[StoredPart], Mapping[str, bytes]]:
-        """Where the parts of a checkpoint's snapshot stand, and their compressed bytes, verified.
+    async def read_parts(self, checkpoint: Checkpoint) -> tuple[list[StoredPart], Mapping[str, bytes]]:
+        """Return a checkpoint's table of contents and its verified, compressed parts.
 
-        Raises UnusableSnapshotError, and as `read_stream` does.
+        Raises UnusableSnapshotError and the errors of `read_stream`.
         """
-        contents = read_contents(named, await self._records(StreamPosition(named.contents_at), named.contents_pieces))
-        return contents, {part.name: read_part(part, await self._records(part.at, part.pieces)) for part in contents}
+        contents = read_contents(
+            checkpoint, await self._read_records(StreamPosition(checkpoint.contents_at), checkpoint.contents_pieces)
+        )
+        return contents, {
+            part.name: read_part(part, await self._read_records(part.at, part.pieces)) for part in contents
+        }
 
-    async def _records(self, at: StreamPosition, count: int) -> list[bytes]:
+    async def _read_records(self, at: StreamPosition, count: int) -> list[bytes]:
         if not self._first <= at < self._first + len(self._payloads):
             self._first, self._payloads = at, []
         while self._first + len(self._payloads) < at + count:
-            following = StreamPosition(self._first + len(self._payloads))
+            next_position = StreamPosition(self._first + len(self._payloads))
             try:
-                runs, _ = await self._client.read_stream(STATE, self._stream, following)
+                runs, _ = await self._client.read_stream(STATE, self._stream, next_position)
             except LogError as error:
                 raise UnusableSnapshotError(str(error)) from error
-            if not runs or runs[0][0] != following:
-                raise UnusableSnapshotError(f"{STATE} {self._stream} has no position {following}")
+            if not runs or runs[0][0] != next_position:
+                raise UnusableSnapshotError(f"{STATE} {self._stream} has no position {next_position}")
             for _, payloads in runs:
                 self._payloads += payloads
         start = at - self._first

@@ -1,7 +1,7 @@
-"""How a snapshot lies in a stream of the state partition: its parts in pieces, then its contents. Pure.
+"""The layout of a snapshot in the state partition: its parts, split into pieces, then a table of contents. Sans-I/O.
 
-The contents name every part and where it stands, so that a part which has not changed is written once and referred to
-by many snapshots. Whatever is read back is held to its digest before a decoder sees it.
+The table of contents lists each part and its position, so an unchanged part is written once and shared by many
+snapshots. Everything read back is verified against its digest before a decoder sees it.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -17,16 +17,16 @@ from exchange.records.positions import StreamPosition
 from exchange.telemetry.reasons import reason_of
 
 PIECE_BYTES = 128 * 1024
-"""A part is cut into records of this size, so that a large one fits wherever records fit."""
+"""Parts are split into pieces of this size to stay within the record size limit."""
 _CONTENTS = "contents"
 _COMPRESSOR = zstandard.ZstdCompressor(level=1)
-"""The quickest level: a snapshot must cost little, and most of it is alike anyway."""
+"""A fast level: snapshots must be cheap, and their data is repetitive enough to compress well."""
 
 
 class EncodedPart(NamedTuple):
-    """A part as it is published: compressed, and the SHA-256 of the bytes before that.
+    """A part ready to publish: its compressed data and the SHA-256 of the uncompressed bytes.
 
-    `data` None: the part lasts and stands in the stream already.
+    `data` is None for an immutable part that is already in the stream.
     """
 
     name: str
@@ -35,7 +35,7 @@ class EncodedPart(NamedTuple):
 
 
 class StoredPart(NamedTuple):
-    """Where the pieces of a part stand in the copy's snapshot stream."""
+    """The location of a part's pieces in the replica's snapshot stream."""
 
     name: str
     digest: bytes
@@ -44,19 +44,19 @@ class StoredPart(NamedTuple):
 
 
 class UnusableSnapshotError(ValueError):
-    """What a checkpoint names is not there, or is not what it was: the one before it is to be used."""
+    """A checkpoint's snapshot is missing or corrupt. The caller should try the previous checkpoint."""
 
 
 def encode_part(part: Part, known: Container[str]) -> EncodedPart:
-    """A part ready to be published; `known` are the parts that stand in the stream."""
-    if part.lasting and part.name in known:
+    """Encode a part for publishing. `known` names the parts that are already in the stream."""
+    if part.immutable and part.name in known:
         return EncodedPart(part.name, b"", None)
     raw = part.encode()
     return EncodedPart(part.name, sha256(raw).digest(), _COMPRESSOR.compress(raw))
 
 
-def records_of(name: str, data: bytes) -> list[bytes]:
-    """The records that carry a part, or the contents, in order."""
+def split_into_records(name: str, data: bytes) -> list[bytes]:
+    """Split a part, or the table of contents, into records."""
     pieces = range(0, max(1, len(data)), PIECE_BYTES)
     return [
         encode(snapshot_part(name, number, len(pieces), data[start : start + PIECE_BYTES]))
@@ -65,61 +65,61 @@ def records_of(name: str, data: bytes) -> list[bytes]:
 
 
 def contents_records(parts: Iterable[StoredPart]) -> list[bytes]:
-    """The records of a snapshot's contents."""
-    return records_of(_CONTENTS, encode(tuple(parts)))
+    """Return the records of a snapshot's table of contents."""
+    return split_into_records(_CONTENTS, encode(tuple(parts)))
 
 
 def digest_of(parts: Iterable[StoredPart]) -> bytes:
-    """What equal states have in common: names and digests, not where the parts stand."""
+    """Return the state digest. It covers the parts' names and digests but not their positions."""
     return sha256(encode([(part.name, part.digest) for part in parts])).digest()
 
 
-def digest_of_state(parts: Iterable[Part], lasting: dict[str, bytes]) -> bytes:
-    """The digest that a checkpoint of this snapshot has. `lasting` keeps digests of lasting parts from call to call."""
+def digest_of_state(parts: Iterable[Part], cache: dict[str, bytes]) -> bytes:
+    """Return the digest that a checkpoint of this snapshot would have. `cache` keeps the digests of immutable parts."""
     stored = []
     for part in parts:
-        digest = lasting.get(part.name) or sha256(part.encode()).digest()
-        if part.lasting:
-            lasting[part.name] = digest
+        digest = cache.get(part.name) or sha256(part.encode()).digest()
+        if part.immutable:
+            cache[part.name] = digest
         stored.append(StoredPart(part.name, digest, StreamPosition(0), 0))
     return digest_of(stored)
 
 
 def read_contents(checkpoint: Checkpoint, payloads: Sequence[bytes]) -> list[StoredPart]:
-    """The parts that a checkpoint's contents name. Raises UnusableSnapshotError."""
-    data = _joined(_CONTENTS, checkpoint.contents_pieces, payloads)
+    """Decode and verify a checkpoint's table of contents. Raises UnusableSnapshotError."""
+    data = _join_pieces(_CONTENTS, checkpoint.contents_pieces, payloads)
     try:
         parts = [StoredPart(*fields) for fields in decode(data)]
         digest = digest_of(parts)
     except (ValueError, TypeError) as error:
-        raise UnusableSnapshotError("its contents are malformed") from error
+        raise UnusableSnapshotError("the snapshot's table of contents is malformed") from error
     if digest != checkpoint.digest:
-        raise UnusableSnapshotError("its contents have another digest")
+        raise UnusableSnapshotError("digest mismatch in the snapshot's table of contents")
     return parts
 
 
 def read_part(part: StoredPart, payloads: Sequence[bytes]) -> bytes:
-    """The compressed bytes of a part, verified. Raises UnusableSnapshotError."""
-    data = _joined(part.name, part.pieces, payloads)
+    """Verify a part and return its compressed bytes. Raises UnusableSnapshotError."""
+    data = _join_pieces(part.name, part.pieces, payloads)
     if sha256(decompress(data)).digest() != part.digest:
-        raise UnusableSnapshotError(f"part {part.name!r} has another digest")
+        raise UnusableSnapshotError(f"digest mismatch in snapshot part {part.name!r}")
     return data
 
 
 def decompress(data: bytes) -> bytes:
-    """The bytes of a part. Raises UnusableSnapshotError."""
+    """Decompress a part. Raises UnusableSnapshotError."""
     try:
         return zstandard.decompress(data)
     except zstandard.ZstdError as error:
-        raise UnusableSnapshotError(f"a part does not decompress: {reason_of(error)}") from error
+        raise UnusableSnapshotError(f"cannot decompress a snapshot part: {reason_of(error)}") from error
 
 
-def decompressed(parts: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The parts as `Decoder.restore` takes them."""
+def decompress_parts(parts: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Decompress all parts for `Decoder.restore`."""
     return {name: decompress(data) for name, data in parts.items()}
 
 
-def _joined(name: str, pieces: int, payloads: Sequence[bytes]) -> bytes:
+def _join_pieces(name: str, pieces: int, payloads: Sequence[bytes]) -> bytes:
     found: list[Any] = []
     for payload in payloads:
         try:
@@ -127,5 +127,5 @@ def _joined(name: str, pieces: int, payloads: Sequence[bytes]) -> bytes:
         except (ValueError, TypeError) as error:
             raise UnusableSnapshotError(f"a piece of {name!r} is malformed") from error
     if [(part.name, part.piece, part.pieces) for part in found] != [(name, piece, pieces) for piece in range(pieces)]:
-        raise UnusableSnapshotError(f"{name!r} is not where it should be")
+        raise UnusableSnapshotError(f"snapshot part {name!r} is not at its recorded position")
     return b"".join(part.data for part in found)

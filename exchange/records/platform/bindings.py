@@ -1,6 +1,6 @@
-"""Records of every partition's `streams` stream: what its stream numbers stand for, and whose a stream is.
+"""Records of each partition's `streams` stream: stream numbers and stream ownership.
 
-The appender writes them itself.
+The appender writes these records.
 """
 
 from typing import NamedTuple
@@ -11,7 +11,7 @@ from exchange.records.kinds import Kind
 
 
 class StreamBound(NamedTuple):
-    """From here on a number stands for the stream of this name."""
+    """Binds a stream number to a stream name, from this position on."""
 
     kind: int
     number: int
@@ -19,9 +19,9 @@ class StreamBound(NamedTuple):
 
 
 class StreamOwned(NamedTuple):
-    """From here on a stream has one writer: whoever opened it with this incarnation. Lower ones are rejected for ever.
+    """Makes the holder of `fencing_token` the stream's only writer. Lower tokens are rejected permanently.
 
-    `owner` is the process.
+    `owner` is the process name.
     """
 
     kind: int
@@ -31,18 +31,18 @@ class StreamOwned(NamedTuple):
 
 
 def binding_payload(number: int, name: str) -> bytes:
-    """The record that binds a stream number to a name."""
+    """Encode a StreamBound record."""
     payload: bytes = msgpack.packb(StreamBound(Kind.STREAM_BOUND, number, name))
     return payload
 
 
 def owner_payload(number: int, fencing_token: int, owner: str) -> bytes:
-    """The record that gives a stream to an owner."""
+    """Encode a StreamOwned record."""
     payload: bytes = msgpack.packb(StreamOwned(Kind.STREAM_OWNED, number, fencing_token, owner))
     return payload
 
 
-def binding_of(payload: bytes) -> StreamBound | StreamOwned:
-    """A record of the binding stream."""
+def decode_binding(payload: bytes) -> StreamBound | StreamOwned:
+    """Decode a record of the `streams` stream."""
     fields = msgpack.unpackb(payload)
     return StreamBound(*fields) if fields[0] == Kind.STREAM_BOUND else StreamOwned(*fields)

@@ -1,7 +1,7 @@
-"""Checkpoints of decoders: a cut, and where in the state partition the state lies that accounts for it.
+"""Decoder checkpoints: a cut, and the location of its snapshot in the state partition.
 
-Each copy of a decoder has a stream of checkpoints in the command partition: the durable name that a start asks, whose
-last record is the latest. Its snapshots stand in a stream of the same name in the state partition.
+Each replica has a checkpoint stream in the command partition. At start-up it reads that stream, whose last record is
+the latest checkpoint. Its snapshots are in a corresponding stream of the state partition.
 """
 
 from collections.abc import Sequence
@@ -10,17 +10,17 @@ from typing import NamedTuple
 from exchange.records.kinds import Kind
 
 STREAMS = "checkpoints/"
-"""Begins the names of checkpoint streams."""
+"""The name prefix of checkpoint streams."""
 
 CHECKPOINTS_KEPT = 3
-"""Of each copy so many of the latest checkpoints stay usable: a start tries as many, from the latest back."""
+"""The number of checkpoints that stay usable per replica. Start-up tries them newest first."""
 
 
-class Place(NamedTuple):
-    """One stream of a cut on both axes, as ends: the stream's, where a consumer resumes, and its partition's.
+class CutEntry(NamedTuple):
+    """One stream of a cut: the stream end, where a consumer resumes, and the corresponding partition end.
 
-    Below the partition's `end` stands everything below `stream_end`. `stream` None means the partition itself, as a
-    decoder reads it: then the two are one.
+    Every record below `stream_end` has a partition position below `end`. If `stream` is None, the entry describes the
+    whole partition as a decoder's input, and the two ends are equal.
     """
 
     partition: str
@@ -30,10 +30,10 @@ class Place(NamedTuple):
 
 
 class Checkpoint(NamedTuple):
-    """Everything that `cut` names is settled. Its first place is the decoder's input, the others are its outputs.
+    """A settled cut with its snapshot. The first entry of `cut` is the decoder's input; the rest are its outputs.
 
-    The snapshot's contents are the `contents_pieces` records of the state stream from `contents_at` on, its parts stand
-    before them, from `parts_from` on. `digest` is the SHA-256 of the names and digests of the parts, so that equal
+    The snapshot's table of contents occupies `contents_pieces` records of the state stream, starting at `contents_at`.
+    Its parts precede it, starting at `parts_from`. `digest` is the SHA-256 of the parts' names and digests, so equal
     states have equal digests.
     """
 
@@ -44,7 +44,7 @@ class Checkpoint(NamedTuple):
     version: str
     source_digest: str
     """Provenance only: identifies the code of the process that took the checkpoint."""
-    cut: Sequence[Place]
+    cut: Sequence[CutEntry]
     parts_from: int
     contents_at: int
     contents_pieces: int
@@ -52,7 +52,7 @@ class Checkpoint(NamedTuple):
 
 
 class SnapshotPart(NamedTuple):
-    """One piece of a named part of a snapshot, `piece` from 0 to `pieces` - 1, compressed as a whole."""
+    """One piece (0 to `pieces` - 1) of a named snapshot part. The part is compressed before it is split."""
 
     kind: int
     name: str
@@ -62,12 +62,12 @@ class SnapshotPart(NamedTuple):
 
 
 def checkpoint_stream(decoder: str, partition: str, tag: str) -> str:
-    """The stream of a copy's checkpoints, in the command partition."""
+    """Return the name of a replica's checkpoint stream in the command partition."""
     return f"{STREAMS}{snapshot_stream(decoder, partition, tag)}"
 
 
 def snapshot_stream(decoder: str, partition: str, tag: str) -> str:
-    """The stream of a copy's snapshots, in the state partition."""
+    """Return the name of a replica's snapshot stream in the state partition."""
     return f"{decoder}/{partition}/{tag}"
 
 
@@ -77,13 +77,13 @@ def checkpoint(
     tag: str,
     version: str,
     source_digest: str,
-    cut: Sequence[Place],
+    cut: Sequence[CutEntry],
     parts_from: int,
     contents_at: int,
     contents_pieces: int,
     digest: bytes,
 ) -> Checkpoint:
-    """A Checkpoint with its kind filled in."""
+    """Build a Checkpoint record."""
     return Checkpoint(
         Kind.CHECKPOINT,
         decoder,
@@ -100,5 +100,5 @@ def checkpoint(
 
 
 def snapshot_part(name: str, piece: int, pieces: int, data: bytes) -> SnapshotPart:
-    """A SnapshotPart with its kind filled in."""
+    """Build a SnapshotPart record."""
     return SnapshotPart(Kind.SNAPSHOT_PART, name, piece, pieces, data)

@@ -1,6 +1,6 @@
-"""Records of the command partition's `operator` stream: what the operator decided about decoders.
+"""Records of the command partition's `operator` stream: operator commands for decoders.
 
-Every copy, every auditor and every tool that derives anything honours them alike (architecture, decoders).
+Replicas, auditors and replay tools all apply them identically (architecture, decoders).
 """
 
 from typing import NamedTuple
@@ -11,7 +11,7 @@ STREAM = "operator"
 
 
 class PositionQuarantined(NamedTuple):
-    """The record at `position` of `partition` crashes decoders of kind `decoder`: they reject it unread."""
+    """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it unprocessed."""
 
     kind: int
     decoder: str
@@ -36,7 +36,7 @@ class DecoderActivated(NamedTuple):
 
 
 class DecoderSuspended(NamedTuple):
-    """Copies of kind `decoder` end where they stand, and none goes on in `partition` until a version is activated."""
+    """Stops the replicas of `decoder` in `partition` at their current positions until a version is activated."""
 
     kind: int
     decoder: str
@@ -46,17 +46,17 @@ class DecoderSuspended(NamedTuple):
 
 
 def position_quarantined(decoder: str, partition: str, position: int, who: str, why: str) -> PositionQuarantined:
-    """A PositionQuarantined with its kind filled in."""
+    """Build a PositionQuarantined record."""
     return PositionQuarantined(Kind.POSITION_QUARANTINED, decoder, partition, position, who, why)
 
 
 def decoder_activated(
     decoder: str, partition: str, position: int, version: str, source_digest: str, who: str, why: str
 ) -> DecoderActivated:
-    """A DecoderActivated with its kind filled in."""
+    """Build a DecoderActivated record."""
     return DecoderActivated(Kind.DECODER_ACTIVATED, decoder, partition, position, version, source_digest, who, why)
 
 
 def decoder_suspended(decoder: str, partition: str, who: str, why: str) -> DecoderSuspended:
-    """A DecoderSuspended with its kind filled in."""
+    """Build a DecoderSuspended record."""
     return DecoderSuspended(Kind.DECODER_SUSPENDED, decoder, partition, who, why)

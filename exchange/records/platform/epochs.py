@@ -1,6 +1,6 @@
-"""Records of the command partition's `epochs` stream: where each stretch between two appenders begins.
+"""Records of the command partition's `epochs` stream: the start of each epoch.
 
-The sequencer writes them itself at its start.
+The sequencer writes them at start-up.
 """
 
 from collections.abc import Sequence
@@ -12,9 +12,9 @@ STREAM = "epochs"
 
 
 class EpochBegan(NamedTuple):
-    """Of what the epochs before it held in `partition`, all below `end` survived; `ends` says so of its streams.
+    """A new epoch of `partition`. The records of earlier epochs survived up to `end`, exclusive.
 
-    `ends` are (stream, end). When a partition has more streams than one record holds, several records say the rest.
+    `ends` lists the surviving (stream, end) pairs. If they do not fit in one record, further records carry the rest.
     """
 
     kind: int
@@ -25,7 +25,7 @@ class EpochBegan(NamedTuple):
 
 
 class LossAccepted(NamedTuple):
-    """The venue goes on although records that were promised may be lost: who answers for it, and why."""
+    """The operator's decision to continue although settled records may have been lost."""
 
     kind: int
     who: str
@@ -33,10 +33,10 @@ class LossAccepted(NamedTuple):
 
 
 def epoch_began(partition: str, epoch: int, end: int, ends: Sequence[tuple[str, int]]) -> EpochBegan:
-    """An EpochBegan with its kind filled in."""
+    """Build an EpochBegan record."""
     return EpochBegan(Kind.EPOCH_BEGAN, partition, epoch, end, ends)
 
 
 def loss_accepted(who: str, why: str) -> LossAccepted:
-    """A LossAccepted with its kind filled in."""
+    """Build a LossAccepted record."""
     return LossAccepted(Kind.LOSS_ACCEPTED, who, why)

@@ -1,6 +1,6 @@
-"""Records of the session partition's streams `passwords/SESSION`: the last one holds over the config.
+"""Records of the session partition's `passwords/SESSION` streams. The latest record overrides the config.
 
-Whoever checks a Logon reads it there, so a new password counts at every gateway from the moment it is sequenced.
+Gateways read the stream at each Logon, so a new password takes effect everywhere as soon as it is sequenced.
 """
 
 from typing import NamedTuple
@@ -8,14 +8,14 @@ from typing import NamedTuple
 from exchange.records.kinds import Kind
 
 STREAMS = "passwords/"
-"""What the names begin with; a session's journal is named by its CompID, which has no slash."""
+"""The name prefix of password streams. It cannot clash with a journal, whose name is a CompID and has no slash."""
 
 
 class PasswordSet(NamedTuple):
-    """A FIX session has another password from here on. `password_hash` is an argon2 hash.
+    """Changes a FIX session's password. `password_hash` is an argon2 hash.
 
-    `first_password` names the one that it began with, in the config or in `refdata`: once that is another one, this
-    record counts no more. `who` is the operator, or the session itself, which has changed it at a Logon.
+    `first_password` identifies the session's initial password, from the config or `refdata`. If that password changes,
+    this record no longer applies. `who` is the operator, or the session if it changed its password at Logon.
     """
 
     kind: int
@@ -27,10 +27,10 @@ class PasswordSet(NamedTuple):
 
 
 def password_set(session: str, password_hash: str, first_password: str, who: str, why: str) -> PasswordSet:
-    """A PasswordSet with its kind filled in."""
+    """Build a PasswordSet record."""
     return PasswordSet(Kind.PASSWORD_SET, session, password_hash, first_password, who, why)
 
 
 def password_stream(session: str) -> str:
-    """The name of a session's stream."""
+    """Return the name of a session's password stream."""
     return f"{STREAMS}{session}"

@@ -1,7 +1,7 @@
-"""Records of the session partition: one stream per FIX session, named by its CompID.
+"""Records of the session partition, which has one journal stream per FIX session, named by its CompID.
 
-They say what each outbound number was used for, and how much of what came in is settled: all that a gateway needs to go
-on with a session which another one has served (architecture, sessions: journal).
+The journal records the use of each outbound sequence number and how much inbound traffic is settled. That is enough for
+any gateway to resume the session (architecture, sessions: journal).
 """
 
 from collections.abc import Sequence
@@ -11,109 +11,113 @@ from typing import Any, NamedTuple
 from exchange.records.kinds import Kind
 
 STATE_EVERY = 256
-"""At every such stream position stands a SessionState, so that any number is found in a few reads."""
+"""Every multiple of this stream position holds a SessionState, so any sequence number is found in a few reads."""
 
-Places = Sequence[tuple[str, int]]
-"""(stream or partition, position or end) each."""
+Positions = Sequence[tuple[str, int]]
+"""Pairs of (stream or partition, position or end)."""
 
 
 class StateChangeReason(IntEnum):
     """Why a SessionState was written."""
 
     OPENED = 1
-    """A gateway has taken the session over."""
+    """A gateway acquired the session."""
     RESET = 2
-    """Both numberings have begun again at 1."""
+    """Both sequence numbers were reset to 1."""
     RESUMED = 3
-    """A new epoch of the session partition has begun, and the gateway has published again what it lacked."""
+    """The session partition started a new epoch, and the gateway republished the lost records."""
     YIELDED = 4
-    """The gateway uses no more numbers: if this is the last record, nothing after it was ever sent."""
-    KEPT = 5
-    """Nothing has happened."""
+    """The gateway released the session. If this is the last record, no later message was sent."""
+    UPDATED = 5
+    """A periodic or routine update, with no change of owner and no reset."""
     JUMPED = 6
-    """Taken over from an owner whose last numbers were lost: the next numbers are ones that it cannot have used."""
+    """The previous owner's last records may be lost, so the new owner skipped every number it could have used."""
 
 
 class SessionState(NamedTuple):
-    """Where a session stands, whole.
+    """The complete state of a session.
 
-    `partition_epoch` is the epoch of the session partition in which the numbers were right. All inbound messages up to
-    `mark` are settled in their partitions. `proven` is the last outbound number that the member has proven to have.
-    `read` says for each stream of a user partition from where on its records have not been looked at;
-    `proven_read` says the same of the moment when `proven` was used, and `proven_place` from which position of this
-    stream on there are numbers behind it. What lies below `repeated` may have been sent before, and so may what was
-    caused below `doubtful` in a symbol partition: it is sent with PossResend(97)=Y. `made` are the positions of this
-    stream from the first to behind the last between which messages lie that are owed under new numbers.
-    `obeyed` says which resets have been carried out: those below a number, by cause (gateway.sessions.journal.Resets).
-    `due` are those that the member was logged out for: whoever has the session next carries them out, whatever its
-    clock says.
-    `cancels` says that the last presence was one with cancel on disconnect. `mass_requests` are those that have not
-    been answered in full, as gateway.sessions.mass_requests gives them, of those that came up to the member's number `asked`.
-    `wire_format` is (BeginString, dialect, decimals of a second) of what is sent from here on. `copies` is what a drop
-    copy has been sent (gateway.drop_copy.feed_state), empty for others.
+    `partition_epoch`: the epoch of the session partition in which the sequence numbers were valid.
+    `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are settled in their partitions.
+    `acked_seq_num`: the last outbound MsgSeqNum that the member has acknowledged.
+    `read`: the first unread position of each user stream.
+    `acked_read`: the value of `read` when `acked_seq_num` was sent.
+    `acked_position`: the journal position at which the unacknowledged messages start.
+    `poss_resend_below_position`: by user stream. Earlier reports may be duplicates and carry PossResend(97)=Y.
+    `poss_resend_below_cause`: the same, by symbol partition and position of the report's cause.
+    `requeued_range`: the journal range [first, end) whose stored messages must be sent under new sequence numbers.
+    `applied_resets`: by cause (gateway.sessions.journal.Resets), the value below which resets have been applied.
+    `announced_resets`: resets for which the member was logged out. The next owner applies them regardless of its clock.
+    `cancel_on_disconnect`: whether the last connection had cancel on disconnect enabled.
+    `mass_requests`: the open requests (gateway.sessions.mass_requests), up to inbound MsgSeqNum
+    `mass_requests_seq_num`.
+    `wire_format`: (BeginString, dialect, timestamp decimals) of subsequent messages.
+    `drop_copy_state`: the state of a drop copy feed (gateway.drop_copy.feed_state); empty for other sessions.
     """
 
     kind: int
-    occasion: int
+    reason: int
     partition_epoch: int
-    session_epoch: int
+    sequence_index: int
     next_out: int
     last_application: int
-    mark: int
-    proven: int
-    read: Places
-    proven_read: Places
-    proven_place: int
-    repeated: Places
-    doubtful: Places
-    made: tuple[int, int] | None
-    obeyed: Places
-    cancels: bool
+    settled_inbound_seq_num: int
+    acked_seq_num: int
+    read: Positions
+    acked_read: Positions
+    acked_position: int
+    poss_resend_below_position: Positions
+    poss_resend_below_cause: Positions
+    requeued_range: tuple[int, int] | None
+    applied_resets: Positions
+    cancel_on_disconnect: bool
     mass_requests: Sequence[Any]
     wire_format: tuple[str, str, int]
-    copies: tuple[Any, ...] = ()
-    asked: int = 0
-    due: Places = ()
+    drop_copy_state: tuple[Any, ...] = ()
+    mass_requests_seq_num: int = 0
+    announced_resets: Positions = ()
 
 
-class Use(IntEnum):
-    """What a run of outbound numbers was used for: the first field of each of NumbersUsed.runs."""
+class RunType(IntEnum):
+    """The type of a run of outbound sequence numbers: the first field of each entry in NumbersUsed.runs."""
 
     ADMINISTRATIVE = 0
-    """(use, count): never sent again."""
+    """(type, count): messages that are never resent."""
     REPORTS = 1
-    """(use, user stream, stream positions, whether with PossResend): one number for each position."""
-    MADE = 2
-    """(use, MsgType, body): one number for a message that stands in no other record."""
+    """(type, user stream, stream positions, PossResend flag): one sequence number per position."""
+    STORED = 2
+    """(type, MsgType, body): one message that cannot be rendered from any other record."""
     REPLAYED = 3
-    """As REPORTS, for what a drop copy has asked for again: beside its reports, and owed to nobody."""
+    """Like REPORTS, for a replay requested by a drop copy. It does not move read positions and is never requeued."""
 
 
 class NumbersUsed(NamedTuple):
-    """What numbers from `first` on were used for, without a gap, at `sending_time` (nanoseconds UTC).
+    """The use of consecutive outbound sequence numbers from `first`, sent at `sending_time` (nanoseconds UTC).
 
-    `mark` as in SessionState.
+    See SessionState for `settled_inbound_seq_num`.
     """
 
     kind: int
     first: int
     sending_time: int
-    mark: int
+    settled_inbound_seq_num: int
     runs: Sequence[tuple[Any, ...]]
 
 
 def session_state(*fields: Any) -> SessionState:
-    """A SessionState with its kind filled in."""
+    """Create a SessionState record."""
     return SessionState(Kind.SESSION_STATE, *fields)
 
 
-def numbers_used(first: int, sending_time: int, mark: int, runs: Sequence[tuple[Any, ...]]) -> NumbersUsed:
-    """A NumbersUsed with its kind filled in."""
-    return NumbersUsed(Kind.NUMBERS_USED, first, sending_time, mark, runs)
+def numbers_used(
+    first: int, sending_time: int, settled_inbound_seq_num: int, runs: Sequence[tuple[Any, ...]]
+) -> NumbersUsed:
+    """Create a NumbersUsed record."""
+    return NumbersUsed(Kind.NUMBERS_USED, first, sending_time, settled_inbound_seq_num, runs)
 
 
-def numbers_of(run: Sequence[Any]) -> int:
-    """How many numbers a run stands for."""
-    if run[0] == Use.ADMINISTRATIVE:
+def run_length(run: Sequence[Any]) -> int:
+    """Return how many sequence numbers a run covers."""
+    if run[0] == RunType.ADMINISTRATIVE:
         return int(run[1])
-    return 1 if run[0] == Use.MADE else len(run[2])
+    return 1 if run[0] == RunType.STORED else len(run[2])

@@ -1,4 +1,4 @@
-"""Why an order ended without a fill: a closed list."""
+"""The reasons for which an order is canceled."""
 
 from enum import IntEnum
 
@@ -9,14 +9,14 @@ class CancelReason(IntEnum):
     REQUESTED = 1
     """A member's cancel request."""
     IMMEDIATE_REMAINDER = 2
-    """What an immediate-or-cancel order could not trade at once."""
+    """The unfilled remainder of an immediate-or-cancel order."""
     MARKET_REMAINDER = 3
-    """What a market order could not trade at once: market orders never rest."""
+    """The unfilled remainder of a market order. Market orders never rest."""
     FILL_OR_KILL = 4
-    """A fill-or-kill order that could not trade in full at once; it has not traded at all."""
+    """A fill-or-kill order that could not be filled completely. It has no fills."""
     OPERATOR = 5
-    """A command of the venue's operator, on behalf of the member."""
+    """The operator canceled the order on behalf of the member."""
     MASS_CANCEL = 6
     """A member's mass cancel."""
     CANCEL_ON_DISCONNECT = 7
-    """The session that entered the order was disconnected, and did not come back within its grace."""
+    """The session that entered the order disconnected and did not log on again within its grace period."""

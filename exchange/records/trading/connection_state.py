@@ -1,7 +1,7 @@
-"""Who is connected: what gateways write into symbol partitions, so that matchers can cancel on disconnect.
+"""Connection state records, which gateways write to symbol partitions so that matchers can cancel on disconnect.
 
-A session's own records stand in its order stream and carry the last client number, which they never raise. A gateway's
-stand in a stream of its own and cover all sessions present at it. docs/members/rules.md says what a matcher does about them.
+A session's records go to its order stream. They carry the client's last MsgSeqNum and never advance it. A gateway's
+heartbeats go to a separate stream and cover all its sessions. See docs/members/rules.md for the matcher's rules.
 """
 
 from typing import NamedTuple
@@ -9,97 +9,97 @@ from typing import NamedTuple
 from exchange.records.kinds import Kind
 
 GATEWAY_STREAMS = "gateways/"
-"""Begins the names of the gateways' own streams."""
+"""The name prefix of gateway heartbeat streams."""
 
-GATEWAY_LAPSE_TICKS = 30
-"""Ticks without a GatewayAlive after which a gateway counts as dead, and its sessions as disconnected: 3 seconds."""
+GATEWAY_TIMEOUT_TICKS = 30
+"""Clock ticks without a GatewayAlive (3 seconds) after which a gateway's sessions count as disconnected."""
 
 
 class SessionConnected(NamedTuple):
-    """A session has logged on at `gateway`: what was to be canceled for an earlier presence is not, if it still lives.
+    """A session logged on at `gateway`. This voids any pending cancel on disconnect for an earlier connection.
 
-    `fencing_token` counts from 1 and grows with each presence of the session, `life` with each start of the gateway.
-    `cancels`: if the presence ends, and no SessionDisconnected says that it should, the session's orders are canceled
-    `grace_ticks` later, those good till cancel only with `good_till_cancel`.
+    `fencing_token` starts at 1 and increases with each connection of the session. `instance_id` increases with each
+    start of the gateway. If `cancels` is set, the session's orders are canceled `grace_ticks` after the connection
+    ends, unless a SessionDisconnected says to keep them. GTC orders are included only with `good_till_cancel`.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     fencing_token: int
     gateway: str
-    life: int
+    instance_id: int
     cancels: bool
     grace_ticks: int
     good_till_cancel: bool
 
 
 class SessionDisconnected(NamedTuple):
-    """The presence `fencing_token` has ended. `cancels` False: as it should, so that its orders stay."""
+    """The connection with `fencing_token` ended. If `cancels` is False, it ended cleanly and its orders stay live."""
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     fencing_token: int
     cancels: bool
 
 
 class GatewayAlive(NamedTuple):
-    """The gateway runs. Another `life` than before has none of the sessions that were present in the former."""
+    """A gateway heartbeat. A higher `instance_id` means a restart, which disconnected the gateway's sessions."""
 
     kind: int
-    life: int
+    instance_id: int
 
 
 class DisconnectCompleted(NamedTuple):
-    """Another partition has canceled for the disconnect of the presence `fencing_token`: so must this one.
+    """Another partition ran cancel on disconnect for the connection with `fencing_token`, so this one must too.
 
-    What the session entered under later presences is not touched.
+    Orders that the session entered on later connections are not affected.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     fencing_token: int
     good_till_cancel: bool
 
 
 def session_connected(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     fencing_token: int,
     gateway: str,
-    life: int,
+    instance_id: int,
     cancels: bool,
     grace_ticks: int,
     good_till_cancel: bool = False,
 ) -> SessionConnected:
-    """A SessionConnected with its kind filled in."""
+    """Build a SessionConnected record."""
     return SessionConnected(
-        Kind.SESSION_CONNECTED, session_epoch, msg_seq_num, fencing_token, gateway, life, cancels, grace_ticks,
+        Kind.SESSION_CONNECTED, sequence_index, msg_seq_num, fencing_token, gateway, instance_id, cancels, grace_ticks,
         good_till_cancel,
     )  # fmt: skip
 
 
 def session_disconnected(
-    session_epoch: int, msg_seq_num: int, fencing_token: int, cancels: bool
+    sequence_index: int, msg_seq_num: int, fencing_token: int, cancels: bool
 ) -> SessionDisconnected:
-    """A SessionDisconnected with its kind filled in."""
-    return SessionDisconnected(Kind.SESSION_DISCONNECTED, session_epoch, msg_seq_num, fencing_token, cancels)
+    """Build a SessionDisconnected record."""
+    return SessionDisconnected(Kind.SESSION_DISCONNECTED, sequence_index, msg_seq_num, fencing_token, cancels)
 
 
-def gateway_alive(life: int) -> GatewayAlive:
-    """A GatewayAlive with its kind filled in."""
-    return GatewayAlive(Kind.GATEWAY_ALIVE, life)
+def gateway_alive(instance_id: int) -> GatewayAlive:
+    """Build a GatewayAlive record."""
+    return GatewayAlive(Kind.GATEWAY_ALIVE, instance_id)
 
 
 def disconnect_completed(
-    session_epoch: int, msg_seq_num: int, fencing_token: int, good_till_cancel: bool
+    sequence_index: int, msg_seq_num: int, fencing_token: int, good_till_cancel: bool
 ) -> DisconnectCompleted:
-    """A DisconnectCompleted with its kind filled in."""
-    return DisconnectCompleted(Kind.DISCONNECT_COMPLETED, session_epoch, msg_seq_num, fencing_token, good_till_cancel)
+    """Build a DisconnectCompleted record."""
+    return DisconnectCompleted(Kind.DISCONNECT_COMPLETED, sequence_index, msg_seq_num, fencing_token, good_till_cancel)
 
 
 def gateway_stream(gateway: str) -> str:
-    """The stream in which a gateway says that it runs."""
+    """Return the name of a gateway's heartbeat stream."""
     return f"{GATEWAY_STREAMS}{gateway}"

@@ -1,6 +1,7 @@
-"""Records of a symbol partition's `operator` stream: what the venue's operator asks of a running market.
+"""Records of a symbol partition's `operator` stream: operator commands for a running market.
 
-Each says who asked and why; when is its sequencing time. What a matcher does about it stands on the tape.
+Each records the operator (`who`) and the reason (`why`); its sequencing time is the timestamp. The matcher writes the
+outcome to the tape.
 """
 
 from typing import NamedTuple
@@ -11,7 +12,7 @@ STREAM = "operator"
 
 
 class InstrumentHalted(NamedTuple):
-    """Nothing may enter the instrument's book, until it is resumed; orders in it may be canceled."""
+    """Halts an instrument. No order may enter its book until it is resumed; resting orders may be canceled."""
 
     kind: int
     symbol: str
@@ -20,7 +21,7 @@ class InstrumentHalted(NamedTuple):
 
 
 class InstrumentResumed(NamedTuple):
-    """The instrument trades again."""
+    """Resumes trading in a halted instrument."""
 
     kind: int
     symbol: str
@@ -29,7 +30,7 @@ class InstrumentResumed(NamedTuple):
 
 
 class CancelOnBehalf(NamedTuple):
-    """The order of this position ends, as its member could have asked."""
+    """Cancels the order at `order_position` on behalf of its member."""
 
     kind: int
     order_position: int
@@ -38,7 +39,7 @@ class CancelOnBehalf(NamedTuple):
 
 
 class SessionReset(NamedTuple):
-    """The FIX session begins again at 1 in both directions: to its gateway, in the session's home partition."""
+    """Instructs the gateway to reset both sequence numbers to 1. Written to the session's home partition."""
 
     kind: int
     session: str
@@ -47,20 +48,20 @@ class SessionReset(NamedTuple):
 
 
 def instrument_halted(symbol: str, who: str, why: str) -> InstrumentHalted:
-    """An InstrumentHalted with its kind filled in."""
+    """Build an InstrumentHalted record."""
     return InstrumentHalted(Kind.INSTRUMENT_HALTED, symbol, who, why)
 
 
 def instrument_resumed(symbol: str, who: str, why: str) -> InstrumentResumed:
-    """An InstrumentResumed with its kind filled in."""
+    """Build an InstrumentResumed record."""
     return InstrumentResumed(Kind.INSTRUMENT_RESUMED, symbol, who, why)
 
 
 def cancel_on_behalf(order_position: int, who: str, why: str) -> CancelOnBehalf:
-    """A CancelOnBehalf with its kind filled in."""
+    """Build a CancelOnBehalf record."""
     return CancelOnBehalf(Kind.CANCEL_ON_BEHALF, order_position, who, why)
 
 
 def session_reset(session: str, who: str, why: str) -> SessionReset:
-    """A SessionReset with its kind filled in."""
+    """Build a SessionReset record."""
     return SessionReset(Kind.SESSION_RESET, session, who, why)

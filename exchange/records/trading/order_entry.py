@@ -1,7 +1,7 @@
-"""Records of the streams `orders/<participant>/<session>`: what members ask for.
+"""Records of the `orders/<participant>/<session>` streams: member requests.
 
-The stream's name says which participant and session ask; each record carries the session epoch and MsgSeqNum of the
-FIX message it came from, which together name it for ever (architecture, sessions).
+The stream name identifies the participant and session. Each record carries the sequence index and MsgSeqNum of its FIX
+message, which together identify the message permanently (architecture, sessions).
 """
 
 from collections.abc import Mapping
@@ -12,11 +12,11 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.reject_reasons import RejectReason
 
 NO_ORDER = -1
-"""An order position that no order has: of an id that never named one, or of an OrderID(37) of no known form."""
+"""The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""
 
 
 def is_request(fields: tuple[Any, ...]) -> bool:
-    """Whether a record of an order stream is a member's message, and not one that the gateway has written by itself."""
+    """Return whether an order stream record came from a member's message rather than from the gateway itself."""
     if fields[0] == Kind.MASS_STATUS_REQUEST and fields[4] == MassScope.AT_LOGON:
         return False
     return Kind.POSS_DUP_REQUEST <= int(fields[0]) < Kind.INSTRUMENT_ADDED
@@ -39,18 +39,18 @@ SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F
 
 
 class OrdStatus(IntEnum):
-    """FIX OrdStatus(39), whose characters are hexadecimal digits here."""
+    """FIX OrdStatus(39). Each value is the FIX character read as a hexadecimal digit."""
 
     NEW = 0
-    """Lives and has not traded."""
+    """Live, with no fills."""
     PARTLY_FILLED = 1
-    """Lives and has traded."""
+    """Live, with at least one fill."""
     FILLED = 2
-    """Traded in full."""
+    """Completely filled."""
     CANCELED = 4
-    """Ended before."""
+    """Canceled before it was completely filled."""
     EXPIRED = 12
-    """Ended with its day: the character C."""
+    """Expired at the end of the trading day (39=C)."""
 
 
 class OrderType(IntEnum):
@@ -70,10 +70,10 @@ class TimeInForce(IntEnum):
 
 
 class MassScope(IntEnum):
-    """FIX MassCancelRequestType(530) and MassStatusReqType(585), as far as the venue offers them."""
+    """The supported values of FIX MassCancelRequestType(530) and MassStatusReqType(585)."""
 
     AT_LOGON = 0
-    """All orders of a session that has logged on. No member can ask for it: the gateway does."""
+    """All orders of a session that has just logged on. Only the gateway can request this scope."""
     SYMBOL = 1
     ALL = 7
 
@@ -82,7 +82,7 @@ class NewOrder(NamedTuple):
     """NewOrderSingle(D), converted. `quantity` in lots, `price` in ticks (None for a market order)."""
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     account: str | None
@@ -95,14 +95,13 @@ class NewOrder(NamedTuple):
 
 
 class CancelOrder(NamedTuple):
-    """OrderCancelRequest(F). Names its order by `order_position` (from OrderID(37)) or by `orig_cl_ord_id`.
+    """OrderCancelRequest(F). Identifies the order by `order_position` (from OrderID(37)) or by `orig_cl_ord_id`.
 
-    `order_position` is None when OrderID(37) was absent; an OrderID of another partition or of no known form is
-    NO_ORDER.
+    `order_position` is None if OrderID(37) was absent, and NO_ORDER if it is malformed or from another partition.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
@@ -112,14 +111,14 @@ class CancelOrder(NamedTuple):
 
 
 class ReplaceOrder(NamedTuple):
-    """OrderCancelReplaceRequest(G), converted. Names its order as a CancelOrder does.
+    """OrderCancelReplaceRequest(G), converted. Identifies the order like a CancelOrder.
 
-    `quantity` is the order's new total in lots, what has traded included; `price` in ticks. `account`, `time_in_force`,
+    `quantity` is the order's new total in lots, including fills; `price` in ticks. `account`, `time_in_force`,
     `quantity` and `price` are None if the message omits them: the order keeps its current value.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
@@ -134,14 +133,14 @@ class ReplaceOrder(NamedTuple):
 
 
 class StatusRequest(NamedTuple):
-    """OrderStatusRequest(H). Names its order by `order_position` (from OrderID(37)) or by `cl_ord_id`.
+    """OrderStatusRequest(H). Identifies the order by `order_position` (from OrderID(37)) or by `cl_ord_id`.
 
-    `request_id` is OrdStatusReqID(790), to be given back. A symbol that the gateway cannot route is asked for in the
-    session's home partition, which does not know it either.
+    `request_id` is OrdStatusReqID(790), echoed in the response. A request with an unroutable symbol goes to the
+    session's home partition, where the symbol is also unknown.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     request_id: str | None
     cl_ord_id: str
@@ -151,14 +150,14 @@ class StatusRequest(NamedTuple):
 
 
 class InvalidOrder(NamedTuple):
-    """A NewOrderSingle(D) that the gateway could not route or convert; the matcher rejects it with `reject_reason`.
+    """A NewOrderSingle(D) that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
-    Written to the session's home symbol partition, so that the rejection has ids, a copy and an audit.
-    `symbol` and `detail` are the message's own text.
+    Written to the session's home symbol partition, so that the reject has IDs, a drop copy and an audit trail. `symbol`
+    and `detail` hold text from the message.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     account: str | None
@@ -169,14 +168,14 @@ class InvalidOrder(NamedTuple):
 
 
 class InvalidRequest(NamedTuple):
-    """A request on an order that could not be routed or converted; the matcher rejects it with `reject_reason`.
+    """A cancel or replace that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
-    Written to its symbol's partition if there is one, so that the answer has the order's state, else to the home one.
-    Names its order as a CancelOrder does; `symbol` and `detail` are the message's own text.
+    Written to the symbol's partition, so that the reject carries the order's status, or to the home partition if the
+    symbol is unknown. Identifies the order like a CancelOrder. `symbol` and `detail` hold text from the message.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
@@ -188,27 +187,27 @@ class InvalidRequest(NamedTuple):
 
 
 class InvalidCancel(InvalidRequest):
-    """An OrderCancelRequest(F)."""
+    """An invalid OrderCancelRequest(F)."""
 
     __slots__ = ()
 
 
 class InvalidReplace(InvalidRequest):
-    """An OrderCancelReplaceRequest(G)."""
+    """An invalid OrderCancelReplaceRequest(G)."""
 
     __slots__ = ()
 
 
 class MassRequest(NamedTuple):
-    """A request on many orders: the same record in each of `targets`, the symbol partitions that are to answer it.
+    """A mass cancel or mass status request. The same record is written to each symbol partition in `targets`.
 
-    `request_id` is given back. `scope` is what 530 or 585 said: a MassScope, or what is rejected. `symbol` and `side`
-    narrow it. `whole_participant` says that the orders of all the participant's sessions are meant, not only those that
-    this session entered. With a `reject_reason` the gateway has found what is wrong, and the home partition rejects it.
+    `request_id` is echoed in the response. `scope` is the value of tag 530 or 585: a MassScope, or an unsupported
+    value. `symbol` and `side` are filters. `whole_participant` selects the orders of all the participant's sessions
+    instead of this session's only. If the gateway set `reject_reason`, the home partition rejects the request.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     request_id: str
     scope: int
@@ -233,44 +232,44 @@ class MassStatusRequest(MassRequest):
 
 
 class ScopedStatusRequest(NamedTuple):
-    """What a drop copy asks that does not have the whole participant: answered as if it had no other orders than these.
+    """A status request from a drop-copy session whose scope covers only some of a participant's orders.
 
-    They name one of `accounts`, or one of `sessions` entered them. `question` is the payload of a StatusRequest or of
-    a MassStatusRequest.
+    Only orders for one of `accounts`, or entered by one of `sessions`, are visible to it. `request_payload` is an
+    encoded StatusRequest or MassStatusRequest.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     accounts: tuple[str, ...]
     sessions: tuple[str, ...]
-    question: bytes
+    request_payload: bytes
 
 
 class PossDupRequest(NamedTuple):
-    """A new order or a replacement of which the member says that it has sent it before, or may have.
+    """A new order or replace that the member flagged with PossDupFlag(43) or PossResend(97).
 
-    `request` are the fields of the record that it would be otherwise; its ClOrdID, account and symbol stand here too.
-    By the member's clock it was `first_sent` and now `sent_again`, in nanoseconds UTC; `first_sent` is None for what it
-    does not know to have sent. A request first sent longer than `stale_after` nanoseconds before is rejected; 0: none
-    is. `may_be_known` is PossResend(97)=Y.
+    `request` holds the fields of the wrapped record, whose ClOrdID, account and symbol are repeated here.
+    `orig_sending_time` and `sending_time` are in nanoseconds UTC by the member's clock; `orig_sending_time` is None
+    without PossDupFlag. The request is rejected if it was first sent more than `stale_after` nanoseconds earlier; 0
+    disables this check. `poss_resend` is PossResend(97)=Y.
     """
 
     kind: int
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     account: str | None
     symbol: str
-    first_sent: int | None
-    sent_again: int
+    orig_sending_time: int | None
+    sending_time: int
     stale_after: int
-    may_be_known: bool
+    poss_resend: bool
     request: tuple[Any, ...]
 
 
 def new_order(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     account: str | None,
@@ -281,15 +280,15 @@ def new_order(
     quantity: int,
     price: int | None,
 ) -> NewOrder:
-    """A NewOrder with its kind filled in."""
+    """Build a NewOrder record."""
     return NewOrder(
-        Kind.NEW_ORDER, session_epoch, msg_seq_num, cl_ord_id, account, symbol, side, order_type, time_in_force,
+        Kind.NEW_ORDER, sequence_index, msg_seq_num, cl_ord_id, account, symbol, side, order_type, time_in_force,
         quantity, price,
     )  # fmt: skip
 
 
 def cancel_order(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     orig_cl_ord_id: str,
@@ -297,14 +296,14 @@ def cancel_order(
     symbol: str,
     side: int,
 ) -> CancelOrder:
-    """A CancelOrder with its kind filled in."""
+    """Build a CancelOrder record."""
     return CancelOrder(
-        Kind.CANCEL_ORDER, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side
+        Kind.CANCEL_ORDER, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side
     )
 
 
 def replace_order(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     orig_cl_ord_id: str,
@@ -317,15 +316,15 @@ def replace_order(
     quantity: int | None,
     price: int | None,
 ) -> ReplaceOrder:
-    """A ReplaceOrder with its kind filled in."""
+    """Build a ReplaceOrder record."""
     return ReplaceOrder(
-        Kind.REPLACE_ORDER, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, account, symbol,
+        Kind.REPLACE_ORDER, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, account, symbol,
         side, order_type, time_in_force, quantity, price,
     )  # fmt: skip
 
 
 def status_request(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     request_id: str | None,
     cl_ord_id: str,
@@ -333,14 +332,14 @@ def status_request(
     symbol: str,
     side: int,
 ) -> StatusRequest:
-    """A StatusRequest with its kind filled in."""
+    """Build a StatusRequest record."""
     return StatusRequest(
-        Kind.STATUS_REQUEST, session_epoch, msg_seq_num, request_id, cl_ord_id, order_position, symbol, side
+        Kind.STATUS_REQUEST, sequence_index, msg_seq_num, request_id, cl_ord_id, order_position, symbol, side
     )
 
 
 def invalid_order(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     account: str | None,
@@ -349,14 +348,14 @@ def invalid_order(
     reject_reason: RejectReason,
     detail: str,
 ) -> InvalidOrder:
-    """An InvalidOrder with its kind filled in."""
+    """Build an InvalidOrder record."""
     return InvalidOrder(
-        Kind.INVALID_ORDER, session_epoch, msg_seq_num, cl_ord_id, account, symbol, side, int(reject_reason), detail
+        Kind.INVALID_ORDER, sequence_index, msg_seq_num, cl_ord_id, account, symbol, side, int(reject_reason), detail
     )
 
 
 def invalid_cancel(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     orig_cl_ord_id: str,
@@ -366,15 +365,15 @@ def invalid_cancel(
     reject_reason: RejectReason,
     detail: str,
 ) -> InvalidCancel:
-    """An InvalidCancel with its kind filled in."""
+    """Build an InvalidCancel record."""
     return InvalidCancel(
-        Kind.INVALID_CANCEL, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
+        Kind.INVALID_CANCEL, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
         int(reject_reason), detail,
     )  # fmt: skip
 
 
 def invalid_replace(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     orig_cl_ord_id: str,
@@ -384,15 +383,15 @@ def invalid_replace(
     reject_reason: RejectReason,
     detail: str,
 ) -> InvalidReplace:
-    """An InvalidReplace with its kind filled in."""
+    """Build an InvalidReplace record."""
     return InvalidReplace(
-        Kind.INVALID_REPLACE, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
+        Kind.INVALID_REPLACE, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
         int(reject_reason), detail,
     )  # fmt: skip
 
 
 def mass_cancel(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     cl_ord_id: str,
     scope: int,
@@ -403,15 +402,15 @@ def mass_cancel(
     reject_reason: RejectReason | None = None,
     detail: str = "",
 ) -> MassCancel:
-    """A MassCancel with its kind filled in."""
+    """Build a MassCancel record."""
     return MassCancel(
-        Kind.MASS_CANCEL, session_epoch, msg_seq_num, cl_ord_id, scope, symbol, side, whole_participant, targets,
+        Kind.MASS_CANCEL, sequence_index, msg_seq_num, cl_ord_id, scope, symbol, side, whole_participant, targets,
         reject_reason, detail,
     )  # fmt: skip
 
 
 def mass_status_request(
-    session_epoch: int,
+    sequence_index: int,
     msg_seq_num: int,
     request_id: str,
     scope: int,
@@ -422,37 +421,39 @@ def mass_status_request(
     reject_reason: RejectReason | None = None,
     detail: str = "",
 ) -> MassStatusRequest:
-    """A MassStatusRequest with its kind filled in."""
+    """Build a MassStatusRequest record."""
     return MassStatusRequest(
-        Kind.MASS_STATUS_REQUEST, session_epoch, msg_seq_num, request_id, scope, symbol, side, whole_participant,
+        Kind.MASS_STATUS_REQUEST, sequence_index, msg_seq_num, request_id, scope, symbol, side, whole_participant,
         targets, reject_reason, detail,
     )  # fmt: skip
 
 
 def scoped_status_request(
-    session_epoch: int, msg_seq_num: int, accounts: tuple[str, ...], sessions: tuple[str, ...], question: bytes
+    sequence_index: int, msg_seq_num: int, accounts: tuple[str, ...], sessions: tuple[str, ...], request_payload: bytes
 ) -> ScopedStatusRequest:
-    """A ScopedStatusRequest with its kind filled in."""
-    return ScopedStatusRequest(Kind.SCOPED_STATUS_REQUEST, session_epoch, msg_seq_num, accounts, sessions, question)
+    """Build a ScopedStatusRequest record."""
+    return ScopedStatusRequest(
+        Kind.SCOPED_STATUS_REQUEST, sequence_index, msg_seq_num, accounts, sessions, request_payload
+    )
 
 
-def sent_again(
+def poss_dup_request(
     account: str | None,
     symbol: str,
-    first_sent: int | None,
-    sent_again: int,
+    orig_sending_time: int | None,
+    sending_time: int,
     stale_after: int,
-    may_be_known: bool,
+    poss_resend: bool,
     request: tuple[Any, ...],
 ) -> PossDupRequest:
-    """A PossDupRequest with its kind and the head of its request filled in."""
-    _, session_epoch, msg_seq_num, cl_ord_id = request[:4]
+    """Build a PossDupRequest record, with the sequence index, MsgSeqNum and ClOrdID of `request`."""
+    _, sequence_index, msg_seq_num, cl_ord_id = request[:4]
     return PossDupRequest(
-        Kind.POSS_DUP_REQUEST, session_epoch, msg_seq_num, cl_ord_id, account, symbol, first_sent, sent_again, stale_after,
-        may_be_known, request,
+        Kind.POSS_DUP_REQUEST, sequence_index, msg_seq_num, cl_ord_id, account, symbol, orig_sending_time,
+        sending_time, stale_after, poss_resend, request,
     )  # fmt: skip
 
 
 def order_stream(participant: str, session: str) -> str:
-    """The order-entry stream of one FIX session."""
+    """Return the name of a FIX session's order stream."""
     return f"orders/{participant}/{session}"

@@ -1,7 +1,7 @@
 """Records of a symbol partition's `refdata` stream.
 
-An instrument's identity is its creation order (architecture, time and reference data). Each record says who published
-it (`who`, the operator's name) and `why`; when is its sequencing time.
+An instrument is identified by its creation order (architecture, time and reference data). Each record has the
+operator's name (`who`) and a reason (`why`); its sequencing time is the timestamp.
 """
 
 from typing import NamedTuple
@@ -17,14 +17,14 @@ STALL_TIMEOUT_MS = "stall_timeout_ms"
 """The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
 
 CONFIG = "config"
-"""`who` of what was published because the config has it."""
+"""The `who` of records published from the config file."""
 
 
 class InstrumentAdded(NamedTuple):
-    """An instrument begins to trade in this partition.
+    """Lists an instrument in this partition.
 
-    `largest_order` in lots. `price_band` is how far a limit price may lie from the last trade's, in hundredths of a
-    percent of it (1,000 is 10 %); None for no band.
+    `largest_order` is in lots. `price_band` is the maximum distance of a limit price from the last trade price, in
+    basis points (1,000 is 10%), or None for no band.
     """
 
     kind: int
@@ -47,7 +47,7 @@ class ParticipantAdded(NamedTuple):
 
 
 class LimitSet(NamedTuple):
-    """A limit of the matcher takes a value from this position on. `name` is the key in `[limits]` of the config."""
+    """Sets a matcher limit from this position on. `name` is its key in the config's `[limits]` table."""
 
     kind: int
     name: str
@@ -57,7 +57,7 @@ class LimitSet(NamedTuple):
 
 
 class DayEndSet(NamedTuple):
-    """When Day orders end: `time_of_day` in seconds after midnight UTC, 0 to 86,399."""
+    """Sets when Day orders expire. `time_of_day` is in seconds after midnight UTC, 0 to 86,399."""
 
     kind: int
     time_of_day: int
@@ -66,18 +66,22 @@ class DayEndSet(NamedTuple):
 
 
 class SessionOptions(NamedTuple):
-    """What a session is served with: the optional keys of its table in the config, by the same names.
+    """The optional keys of a session's config table, under the same names.
 
-    `committed` is the level that a report waits for; None: the level at which the venue settles. Of a drop copy
-    `copies_participants`, `copies_accounts` and `copies_sessions` are what it is sent, all three together, or
-    `copies_projections`. Orders that name no account have the `default_account`, if there is one. `dialect` is a
-    gateway.fix.dictionary.dialect.Dialect. Its client comes from one of `addresses`, networks such as `10.1.0.0/16`; none: from
-    anywhere. It speaks one of `versions`, each a gateway.fix.dictionary.version.Version; none: any. `time_decimals` are those of a
-    second in what it is sent; None: as many as the version has. `ignored_tags` may stand where FIX does not have them.
-    `sequence_reset`: the client may set its numbers by SequenceReset in reset mode. It is told of a scheduled reset
-    `reset_notice_s` seconds before; 0: not at all. With `password_change` a Logon may bring a NewPassword(925). Orders
-    and replacements that come again more than `stale_after_s` seconds after they were first sent are rejected; 0: none
-    are. `orders_at_logon`: each Logon is followed by the state of the session's live orders.
+    - `committed`: the level that a report waits for. None means the venue's settle level.
+    - `copies_participants`, `copies_accounts`, `copies_sessions`: their union is a drop-copy session's scope.
+      `copies_projections` is the alternative to these three.
+    - `default_account`: applied to orders that have no account.
+    - `dialect`: a gateway.fix.dictionary.dialect.Dialect.
+    - `addresses`: the allowed client networks, such as `10.1.0.0/16`. Empty allows any.
+    - `versions`: the allowed gateway.fix.dictionary.version.Version values. Empty allows any.
+    - `time_decimals`: fractional-second digits in outbound timestamps. None means the FIX version's precision.
+    - `ignored_tags`: tags that are tolerated in messages for which FIX does not define them.
+    - `sequence_reset`: whether the client may send SequenceReset in reset mode.
+    - `reset_notice_s`: seconds of notice before a scheduled reset. 0 disables the notice.
+    - `password_change`: whether a Logon may carry NewPassword(925).
+    - `stale_after_s`: resent orders and replaces that are older than this are rejected. 0 disables the check.
+    - `orders_at_logon`: whether the status of the session's live orders is reported after each Logon.
     """
 
     committed: int | None = None
@@ -126,9 +130,9 @@ class SessionAdded(NamedTuple):
 
 
 class SessionRemoved(NamedTuple):
-    """A FIX session that was added may log on no more, until it is added again.
+    """Prevents a previously added FIX session from logging on, until it is added again.
 
-    Written to the session's home partition. It says nothing of a session that the gateway has from the config.
+    Written to the session's home partition. It does not affect sessions that the gateway loads from the config.
     """
 
     kind: int
@@ -138,10 +142,9 @@ class SessionRemoved(NamedTuple):
 
 
 class AccountAdded(NamedTuple):
-    """An account of one participant: nobody else's orders may name it.
+    """Registers an account to one participant. Other participants' orders may not use it.
 
-    From its first account on, a participant's orders may name no account that was not added; without any, all but those
-    of others.
+    A participant with registered accounts may use only those. A participant with none may use any unregistered account.
     """
 
     kind: int
@@ -151,32 +154,33 @@ class AccountAdded(NamedTuple):
     why: str
 
 
-Owned = tuple[str, str]
-"""An account, a session or a projection, and the participant that it belongs to, or whose streams it reads."""
+OwnedName = tuple[str, str]
+"""(name, participant): an account or session with its owner, or a projection with the participant that it reads."""
 
 
 class DropCopyScopeSet(NamedTuple):
-    """What the drop-copy session `session` is sent from here on: what concerns any of those named.
+    """Sets the scope of a drop-copy session: the union of the listed participants, accounts and sessions.
 
-    It is read where `projections` have it, each of one participant's streams; without any, in the user streams.
+    The session reads from `projections`, each covering one participant's streams, or from the user streams if there are
+    none.
 
-    Written to the session's home partition. A copy that was sent before stays what it was, also when it is sent again.
+    Written to the session's home partition. Drop copies that were already sent are unaffected, even when resent.
     """
 
     kind: int
     session: str
     participants: tuple[str, ...]
-    accounts: tuple[Owned, ...]
-    sessions: tuple[Owned, ...]
+    accounts: tuple[OwnedName, ...]
+    sessions: tuple[OwnedName, ...]
     who: str
     why: str
-    projections: tuple[Owned, ...] = ()
+    projections: tuple[OwnedName, ...] = ()
 
 
 class ResetScheduleSet(NamedTuple):
-    """When the numbers of FIX sessions begin again by themselves, from this record's time on.
+    """Sets the schedule of automatic sequence number resets, from this record's sequencing time on.
 
-    Instants of the schedule before it stay as they were. `schedule` is as in the config, empty for never
+    Earlier scheduled resets are unaffected. `schedule` uses the config syntax; empty means never
     (gateway.sessions.reset_schedule).
     """
 
@@ -189,22 +193,22 @@ class ResetScheduleSet(NamedTuple):
 def instrument_added(
     symbol: str, units: Units, largest_order: int, price_band: int | None = None, who: str = CONFIG, why: str = ""
 ) -> InstrumentAdded:
-    """An InstrumentAdded with its kind filled in."""
+    """Build an InstrumentAdded record."""
     return InstrumentAdded(Kind.INSTRUMENT_ADDED, symbol, units, largest_order, price_band, who, why)
 
 
 def participant_added(participant: str, user_partition: str, who: str = CONFIG, why: str = "") -> ParticipantAdded:
-    """A ParticipantAdded with its kind filled in."""
+    """Build a ParticipantAdded record."""
     return ParticipantAdded(Kind.PARTICIPANT_ADDED, participant, user_partition, who, why)
 
 
 def limit_set(name: str, value: int, who: str = CONFIG, why: str = "") -> LimitSet:
-    """A LimitSet with its kind filled in."""
+    """Build a LimitSet record."""
     return LimitSet(Kind.LIMIT_SET, name, value, who, why)
 
 
 def day_end_set(time_of_day: int, who: str = CONFIG, why: str = "") -> DayEndSet:
-    """A DayEndSet with its kind filled in."""
+    """Build a DayEndSet record."""
     return DayEndSet(Kind.DAY_END_SET, time_of_day, who, why)
 
 
@@ -217,33 +221,33 @@ def session_added(
     why: str,
     options: SessionOptions = NO_OPTIONS,
 ) -> SessionAdded:
-    """A SessionAdded with its kind filled in."""
+    """Build a SessionAdded record."""
     return SessionAdded(Kind.SESSION_ADDED, session, participant, purpose, options, password_hash, who, why)
 
 
 def session_removed(session: str, who: str, why: str) -> SessionRemoved:
-    """A SessionRemoved with its kind filled in."""
+    """Build a SessionRemoved record."""
     return SessionRemoved(Kind.SESSION_REMOVED, session, who, why)
 
 
 def account_added(account: str, participant: str, who: str = CONFIG, why: str = "") -> AccountAdded:
-    """An AccountAdded with its kind filled in."""
+    """Build an AccountAdded record."""
     return AccountAdded(Kind.ACCOUNT_ADDED, account, participant, who, why)
 
 
 def drop_copy_scope_set(
     session: str,
     participants: tuple[str, ...],
-    accounts: tuple[Owned, ...],
-    sessions: tuple[Owned, ...],
+    accounts: tuple[OwnedName, ...],
+    sessions: tuple[OwnedName, ...],
     who: str,
     why: str,
-    projections: tuple[Owned, ...] = (),
+    projections: tuple[OwnedName, ...] = (),
 ) -> DropCopyScopeSet:
-    """A DropCopyScopeSet with its kind filled in."""
+    """Build a DropCopyScopeSet record."""
     return DropCopyScopeSet(Kind.DROP_COPY_SCOPE_SET, session, participants, accounts, sessions, who, why, projections)
 
 
 def reset_schedule_set(schedule: str, who: str = CONFIG, why: str = "") -> ResetScheduleSet:
-    """A ResetScheduleSet with its kind filled in."""
+    """Build a ResetScheduleSet record."""
     return ResetScheduleSet(Kind.RESET_SCHEDULE_SET, schedule, who, why)

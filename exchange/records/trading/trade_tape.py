@@ -1,9 +1,9 @@
-"""Records of the `tape` stream: everything a symbol partition's matcher decided.
+"""Records of the `tape` stream: the output of a symbol partition's matcher.
 
-Each names its cause (the partition position of the input record) and an ordinal among the reports of that cause, which
-together make the ExecID; `transact_time` is the cause's sequencing time. OrderPosition is the position of the order's
-own input record, which makes the OrderID. Records that answer a request carry the request's session, epoch and
-MsgSeqNum. All but Trade travel to the participant unchanged.
+Each record has a `cause` (the partition position of the input record) and an `ordinal` among that cause's reports;
+together they form the ExecID. `transact_time` is the cause's sequencing time. `order_position` is the position of the
+record that entered the order, and forms the OrderID. A response carries the request's session, sequence index and
+MsgSeqNum. A participant's records are forwarded to it unchanged, except for Trade.
 """
 
 from typing import NamedTuple
@@ -15,9 +15,9 @@ STREAM = "tape"
 
 
 class OrderAccepted(NamedTuple):
-    """An order was taken. Nothing is filled yet: it trades at once, rests or ends in the records that follow.
+    """An order was accepted. Any immediate fills, and the cancel of a remainder, follow in later records.
 
-    The first FIX fields of a report on the order follow; `quantity` in lots, `price` in ticks or None.
+    Carries the fields of the order's first ExecutionReport. `quantity` is in lots; `price` is in ticks, or None.
     """
 
     kind: int
@@ -26,7 +26,7 @@ class OrderAccepted(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     order_position: int
     cl_ord_id: str
@@ -41,10 +41,10 @@ class OrderAccepted(NamedTuple):
 
 
 class OrderRejected(NamedTuple):
-    """An order was not taken. Its position is the cause's own: a rejected order has an id too.
+    """An order was rejected. It still has an OrderID, derived from `cause`.
 
-    `units` and the terms that need them, from `order_type` to `price`, are None where the gateway could not convert the
-    order, or the partition does not have the symbol.
+    `units` and the fields from `order_type` to `price` are None if the gateway could not convert the order or the
+    symbol is unknown to the partition.
     """
 
     kind: int
@@ -53,7 +53,7 @@ class OrderRejected(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     account: str | None
@@ -110,11 +110,11 @@ class Trade(NamedTuple):
 
 
 class OrderCanceled(NamedTuple):
-    """An order ended before it was filled.
+    """An order was canceled before it was completely filled.
 
-    `requester` is the session that asked, with the epoch and MsgSeqNum of its request and the request's ClOrdID in
-    `cl_ord_id`; all four are None when nobody asked (`reason` says why it ended). `session` entered the order. With the
-    reason MASS_CANCEL the request has further orders, and a MassCanceled answers it.
+    `session` entered the order. `requester`, `sequence_index`, `msg_seq_num` and `cl_ord_id` identify the cancel
+    request, and are all None for an unsolicited cancel (see `reason`). If the reason is MASS_CANCEL, the request may
+    cover more orders, and its response is a MassCanceled.
     """
 
     kind: int
@@ -124,7 +124,7 @@ class OrderCanceled(NamedTuple):
     participant: str
     session: str
     requester: str | None
-    session_epoch: int | None
+    sequence_index: int | None
     msg_seq_num: int | None
     cl_ord_id: str | None
     order_position: int
@@ -143,9 +143,9 @@ class OrderCanceled(NamedTuple):
 
 
 class RequestRejected(NamedTuple):
-    """A request on an order changed nothing.
+    """A cancel or replace was rejected.
 
-    `order_position`, `ord_status`, an OrdStatus, and `account` are the order's, and None when it is not known.
+    `order_position`, `ord_status` (an OrdStatus) and `account` describe the order, and are None if it is unknown.
     """
 
     kind: int
@@ -154,7 +154,7 @@ class RequestRejected(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
@@ -166,23 +166,23 @@ class RequestRejected(NamedTuple):
 
 
 class CancelRejected(RequestRejected):
-    """A cancel changed nothing."""
+    """A cancel was rejected."""
 
     __slots__ = ()
 
 
 class ReplaceRejected(RequestRejected):
-    """A replacement changed nothing."""
+    """A replace was rejected."""
 
     __slots__ = ()
 
 
 class OrderReplaced(NamedTuple):
-    """An order took new terms, which the fields give, and a new ClOrdID; what it trades with them follows.
+    """An order was replaced. The fields hold its new attributes and ClOrdID; any resulting trades follow.
 
-    `requester`, `session_epoch` and `msg_seq_num` are of the request, `session` entered the order. `orig_cl_ord_id` is
-    the id that the order had. `quantity` is the new total, or what had traded if that is more: then `leaves` is 0 and
-    the order has ended, filled. `keeps_priority` says that it kept its place in the book.
+    `session` entered the order. `requester`, `sequence_index` and `msg_seq_num` identify the request. `orig_cl_ord_id`
+    is the previous ClOrdID. `quantity` is the new total, or the cumulative quantity if that is greater, in which case
+    `leaves` is 0 and the order is filled. `keeps_priority` is whether the order kept its time priority.
     """
 
     kind: int
@@ -192,7 +192,7 @@ class OrderReplaced(NamedTuple):
     participant: str
     session: str
     requester: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
@@ -212,7 +212,7 @@ class OrderReplaced(NamedTuple):
 
 
 class OrderExpired(NamedTuple):
-    """A Day order ended with its trading day: the cause is the first tick at or after the day's end."""
+    """A Day order expired. The cause is the first clock tick at or after the end of the trading day."""
 
     kind: int
     cause: int
@@ -235,9 +235,9 @@ class OrderExpired(NamedTuple):
 
 
 class OrderRestated(NamedTuple):
-    """A good-till-cancel order lives on into the next trading day, unchanged: the cause is the tick that ended the day.
+    """A GTC order carries over unchanged to the next trading day. The cause is the clock tick that ended the day.
 
-    It comes behind all that ended with the day.
+    Restatements follow all of that day's expiries.
     """
 
     kind: int
@@ -262,9 +262,9 @@ class OrderRestated(NamedTuple):
 
 
 class OrderStatus(NamedTuple):
-    """What a member asked about an order; nothing has changed. `session` asked.
+    """The response to a status request from `session`. The order is unchanged.
 
-    `ord_status` is an OrdStatus; `cl_ord_id` is the latest that the order has. `request_id` is the request's own
+    `ord_status` is an OrdStatus, `cl_ord_id` the order's latest ClOrdID, and `request_id` the request's
     OrdStatusReqID(790).
     """
 
@@ -274,7 +274,7 @@ class OrderStatus(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     request_id: str | None
     order_position: int
@@ -294,7 +294,7 @@ class OrderStatus(NamedTuple):
 
 
 class StatusUnknown(NamedTuple):
-    """A status request named no order that is remembered for the participant; the fields are the request's own."""
+    """A status request matched none of the participant's live or remembered orders. The fields echo the request."""
 
     kind: int
     cause: int
@@ -302,7 +302,7 @@ class StatusUnknown(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     request_id: str | None
     cl_ord_id: str
@@ -312,16 +312,16 @@ class StatusUnknown(NamedTuple):
 
 
 class OrderListed(OrderStatus):
-    """One live order among those that a MassStatusRequest asked about; `request_id` is its MassStatusReqID(584)."""
+    """One live order that matches a MassStatusRequest. `request_id` is the MassStatusReqID(584)."""
 
     __slots__ = ()
 
 
-class MassAnswer(NamedTuple):
-    """This partition has answered a request on many orders: all that it has to say of it stands before this record.
+class MassResponse(NamedTuple):
+    """Ends this partition's response to a mass request. The per-order reports precede it.
 
-    The fields from `session_epoch` to `targets` are the request's own, so that whoever reads one answer knows what was
-    asked, and whose answers are to come. `orders` counts those that were canceled or told of here.
+    The fields from `sequence_index` to `targets` echo the request, so any one response identifies the request and the
+    other partitions that will respond. `orders` is the number of orders that this partition canceled or listed.
     """
 
     kind: int
@@ -330,7 +330,7 @@ class MassAnswer(NamedTuple):
     transact_time: int
     participant: str
     session: str
-    session_epoch: int
+    sequence_index: int
     msg_seq_num: int
     request_id: str
     scope: int
@@ -343,23 +343,23 @@ class MassAnswer(NamedTuple):
     detail: str
 
 
-class MassCanceled(MassAnswer):
-    """The answer to a MassCancel."""
+class MassCanceled(MassResponse):
+    """The response to a MassCancel."""
 
     __slots__ = ()
 
 
-class MassStatusReported(MassAnswer):
-    """The answer to a MassStatusRequest."""
+class MassStatusReported(MassResponse):
+    """The response to a MassStatusRequest."""
 
     __slots__ = ()
 
 
 class ConnectionStateReported(NamedTuple):
-    """What this partition makes of a session's presence: the answer to each record about it, and said when it cancels.
+    """This partition's view of a session's connection. Follows each connection record and cancel on disconnect.
 
-    `fencing_token` is the latest presence that the session has had here. `canceled_for` is the latest for whose
-    disconnect its orders were canceled here, 0 for none; `good_till_cancel` says whether such orders went, too.
+    `fencing_token` identifies the session's latest known connection. `canceled_for` is the token of the latest
+    connection for which cancel on disconnect ran here, or 0. `good_till_cancel` is whether that included GTC orders.
     """
 
     kind: int
@@ -385,7 +385,7 @@ class InstrumentStateChanged(NamedTuple):
 
 
 class CommandRejected(NamedTuple):
-    """A command of the operator changed nothing; `reject_reason` says why."""
+    """An operator command was rejected with `reject_reason`."""
 
     kind: int
     cause: int
@@ -396,7 +396,7 @@ class CommandRejected(NamedTuple):
 
 
 class InputRejected(NamedTuple):
-    """A record in an order stream was none that a gateway writes. Nobody is told but the tape's readers."""
+    """An input record was malformed. This appears on the tape only; no member is notified."""
 
     kind: int
     cause: int

@@ -1,7 +1,7 @@
-"""Records of the streams `<symbol partition>/<participant>` in a user partition: what a participant is told.
+"""Records of the `<symbol partition>/<participant>` streams in a user partition: each participant's reports.
 
-What the tape says of a participant's orders and requests arrives as it stands there, but for a Trade: that arrives as
-one Fill per own half, without the counterparty. What tells of the symbol partition itself stands once, in
+Tape records about a participant's orders and requests arrive unchanged, except that a Trade becomes one Fill per side
+that the participant owns, without the counterparty. Records about the symbol partition itself are written once, to
 `<symbol partition>/*`.
 """
 
@@ -12,11 +12,11 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import Units
 
 ALL_PARTICIPANTS = "*"
-"""In the place of a participant, whose name it cannot be: the stream of what concerns all of a user partition."""
+"""Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""
 
 
 class Liquidity:
-    """FIX LastLiquidityInd(851): which side of a trade an order was."""
+    """FIX LastLiquidityInd(851): whether the order was the maker or the taker."""
 
     ADDED = 1
     REMOVED = 2
@@ -55,8 +55,8 @@ class FeedHeartbeat(NamedTuple):
 
     `sequencing_time` is that of the clock tick which the matcher acknowledged.
 
-    In a stream of its own: a member's history must not be as long as the venue has stood, nor what every tick costs
-    grow with the members.
+    Heartbeats have a shared stream, so that a member's history does not grow with uptime and the cost of a clock tick
+    does not grow with the number of members.
     """
 
     kind: int
@@ -66,32 +66,32 @@ class FeedHeartbeat(NamedTuple):
 
 
 class NotDelivered(NamedTuple):
-    """The record at `symbol_position` was quarantined: whoever it concerned was not told of it.
+    """The record at `symbol_position` was quarantined and not delivered.
 
-    Every participant of the symbol partition gets this, for whom it concerned cannot be said without reading it.
+    Every participant of the symbol partition receives this, because the recipient of an unread record is unknown.
     """
 
     kind: int
     symbol_position: int
 
 
-def beacon(tick: int, symbol_position: int, sequencing_time: int) -> FeedHeartbeat:
-    """A Beacon with its kind filled in."""
+def feed_heartbeat(tick: int, symbol_position: int, sequencing_time: int) -> FeedHeartbeat:
+    """Build a FeedHeartbeat record."""
     return FeedHeartbeat(Kind.FEED_HEARTBEAT, tick, symbol_position, sequencing_time)
 
 
 def not_delivered(symbol_position: int) -> NotDelivered:
-    """A NotDelivered with its kind filled in."""
+    """Build a NotDelivered record."""
     return NotDelivered(Kind.NOT_DELIVERED, symbol_position)
 
 
 def user_stream(symbol_partition: str, participant: str) -> str:
-    """The stream that carries one symbol partition's records to one participant (and its ApplID), or to EVERYBODY."""
+    """Return the name (and ApplID) of the stream from a symbol partition to a participant or to ALL_PARTICIPANTS."""
     return f"{symbol_partition}/{participant}"
 
 
-def tick_stream(stream: str) -> str:
-    """Where the ticks stand that belong to a participant's stream: `sym-1/*/desk` for `sym-1/ACME/desk`."""
+def feed_heartbeat_stream(stream: str) -> str:
+    """Return the feed heartbeat stream for a user stream: `sym-1/*/desk` for `sym-1/ACME/desk`."""
     symbol_partition, _, rest = stream.partition("/")
     _, slash, projection = rest.partition("/")
     return user_stream(symbol_partition, f"{ALL_PARTICIPANTS}{slash}{projection}")

@@ -1,7 +1,7 @@
-"""The appender of one partition: assigns positions, builds blocks. Pure: time comes in, bytes go out.
+"""The appender of one partition: assigns positions and builds blocks. Sans-I/O.
 
-It touches block headers and runs, never a payload (architecture, streams). It is the only reader of a clock on the path
-from order to fill: the sequencing time handed to `seal` is the instant of every record in the block.
+It handles block headers and runs and never decodes a payload (architecture, streams). The sequencing time passed to
+`seal` applies to every record in the block and is the only clock reading on the path from order to fill.
 """
 
 import zlib
@@ -29,21 +29,21 @@ from exchange.streams.positional_rule import absorbed_count
 
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024
-_LEVEL_OF_ONE = (COMMITTED_1,)
+_LEVEL_1_ONLY = (COMMITTED_1,)
 
 Writer = object
-"""Whoever holds a stream open: compared by identity only."""
+"""An opaque handle for the writer of a stream, compared by identity."""
 
 
 @dataclass(slots=True, eq=False)
 class Stream:
-    """A stream of a live partition. `writers` maps each replica tag (None: untagged) to who writes under it.
+    """A stream of a live partition. `writers` maps each replica tag (None if untagged) to its writer.
 
-    `fencing_token` is that of its owner (0: it never had one), whose claim stands once everything below `owned_from` is
-    settled; an owner that has `yielded` writes on until somebody else claims the stream.
+    `fencing_token` is the owner's, or 0 if the stream was never owned. The owner's claim is confirmed once everything
+    below `owned_from` is settled. An owner that has `yielded` may keep writing until the stream is claimed again.
 
-    `checksums` are those of the newest runs that filled it, (record count, CRC) by first position; `differing_at` is
-    the first position of the first run that a replica published with other bytes.
+    `checksums` holds (record count, CRC) of the latest appended runs, by first position. `differing_at` is the start of
+    the first run for which two replicas published different bytes.
     """
 
     name: str
@@ -54,7 +54,7 @@ class Stream:
     owned_from: End = End(0)
     yielded: bool = False
     writers: dict[str | None, Writer] = field(default_factory=dict)
-    filled: dict[str, int] = field(default_factory=dict)
+    appended: dict[str, int] = field(default_factory=dict)
     absorbed: dict[str, int] = field(default_factory=dict)
     checksums: dict[int, tuple[int, int]] = field(default_factory=dict)
     differing_at: StreamPosition | None = None
@@ -68,65 +68,65 @@ class Gap(NamedTuple):
 
 
 class SealedBlock(NamedTuple):
-    """A finished block: its bytes, its header, its runs as placed, and the end of each stream in it."""
+    """A finished block: its bytes, its header and its runs with their offsets assigned."""
 
     block: bytes
     header: BlockHeader
     runs: list[Run]
 
 
-class NearBlock(NamedTuple):
-    """A block as readers get it: its bytes, its end, and the streams it has records of; None: not looked into."""
+class DeliveryBlock(NamedTuple):
+    """A block ready for delivery: its bytes, its end and the streams it contains (None if not parsed)."""
 
     data: bytes
     end: End
     streams: frozenset[int] | None
 
 
-_LET_GO = NearBlock(b"", End(0), None)
+_EVICTED = DeliveryBlock(b"", End(0), None)
 
 
 class RecentBlocks:
-    """The newest blocks of a partition, so that readers near the edge are served from memory.
+    """An in-memory cache of a partition's latest blocks, for readers near the live edge.
 
-    Settled blocks are let go at `limit` bytes; unsettled ones never, since the log does not hold them yet. Blocks are
-    found by partition position and by stream position without looking at the others (architecture, rule 14).
+    Settled blocks are evicted above `limit` bytes. Unsettled blocks never are, because they may not be on disk yet.
+    Blocks are indexed by partition position and by stream position (architecture, rule 14).
     """
 
     def __init__(self, limit: int, end: End) -> None:
         self._limit = limit
         self._size = 0
         self._firsts: list[int] = []
-        self._blocks: list[NearBlock] = []
+        self._blocks: list[DeliveryBlock] = []
         self._head = 0
         self._dropped = 0
-        self._places: dict[int, tuple[list[int], list[int]]] = {}
+        self._stream_index: dict[int, tuple[list[int], list[int]]] = {}
         self.first = Position(end)
-        """Everything from this position on is here."""
+        """The first cached position."""
 
     def add(self, header: BlockHeader, block: bytes, runs: Sequence[Run]) -> None:
-        """Take the next block; `runs` are its own, in order."""
+        """Cache the next block. `runs` are the block's runs, in order."""
         serial = self._dropped + len(self._firsts)
         self._firsts.append(header.first)
-        self._blocks.append(NearBlock(block, header.end, frozenset([run.stream for run in runs])))
+        self._blocks.append(DeliveryBlock(block, header.end, frozenset([run.stream for run in runs])))
         self._size += len(block)
         for run in runs:
-            places = self._places.get(run.stream)
-            if places is None:
-                places = self._places[run.stream] = ([], [])
-            stream_firsts, serials = places
+            entries = self._stream_index.get(run.stream)
+            if entries is None:
+                entries = self._stream_index[run.stream] = ([], [])
+            stream_firsts, serials = entries
             if not serials or serials[-1] < serial:
                 stream_firsts.append(run.first)
                 serials.append(serial)
 
     def release(self, settled: End) -> None:
-        """Let the oldest settled blocks go while there are more than the limit."""
+        """Evict the oldest settled blocks while the cache is over its limit."""
         while self._size > self._limit and self._head + 1 < len(self._firsts):
             following = self._firsts[self._head + 1]
             if following > settled:
                 break
             self._size -= len(self._blocks[self._head].data)
-            self._blocks[self._head] = _LET_GO
+            self._blocks[self._head] = _EVICTED
             self._head += 1
             self.first = Position(following)
         if self._head > _COMPACT_FROM and self._head * 2 > len(self._firsts):
@@ -136,35 +136,35 @@ class RecentBlocks:
         del self._firsts[: self._head], self._blocks[: self._head]
         self._dropped += self._head
         self._head = 0
-        for stream, (stream_firsts, serials) in list(self._places.items()):
-            gone = bisect_left(serials, self._dropped)
-            del stream_firsts[:gone], serials[:gone]
+        for stream, (stream_firsts, serials) in list(self._stream_index.items()):
+            evicted = bisect_left(serials, self._dropped)
+            del stream_firsts[:evicted], serials[:evicted]
             if not serials:
-                del self._places[stream]
+                del self._stream_index[stream]
 
-    def holding(self, position: Position) -> list[NearBlock]:
-        """The blocks from the one that holds `position` on; `position` must not lie below `first`."""
+    def blocks_from(self, position: Position) -> list[DeliveryBlock]:
+        """Return the blocks starting with the one that contains `position`, which must not be below `first`."""
         if self._firsts and self._firsts[-1] <= position:
             return self._blocks[-1:]
         return self._blocks[max(self._head, bisect_right(self._firsts, position, self._head) - 1) :]
 
     def of_stream(self, stream: int, position: StreamPosition) -> Iterator[bytes] | None:
-        """The blocks with records of a stream, from the one that holds `position`; None when that lies further back."""
-        stream_firsts, serials = self._places.get(stream, ((), ()))
-        place = bisect_right(stream_firsts, position) - 1
-        if place < 0 or serials[place] < self._dropped + self._head:
+        """Return a stream's blocks starting with the one that contains `position`, or None if it is not cached."""
+        stream_firsts, serials = self._stream_index.get(stream, ((), ()))
+        index = bisect_right(stream_firsts, position) - 1
+        if index < 0 or serials[index] < self._dropped + self._head:
             return None
-        return (self._blocks[serial - self._dropped].data for serial in serials[place:])
+        return (self._blocks[serial - self._dropped].data for serial in serials[index:])
 
     def all_of_stream(self, stream: int) -> list[bytes]:
-        """Every block here that has records of a stream."""
-        _, serials = self._places.get(stream, ((), ()))
+        """Return all cached blocks that contain records of a stream."""
+        _, serials = self._stream_index.get(stream, ((), ()))
         start = self._dropped + self._head
         return [self._blocks[serial - self._dropped].data for serial in serials if serial >= start]
 
 
 class Appender:
-    """One partition's sequence in one epoch."""
+    """Sequences one partition for one epoch."""
 
     def __init__(self, table: PartitionTable, recent_bytes: int, streams_limit: int, committers: int = 1) -> None:
         self.name = table.name
@@ -173,7 +173,7 @@ class Appender:
         self.end = table.end
         self.settled = table.end
         self.committed = [table.end, *[End(0)] * (committers - 1)]
-        """How far one committer has synced, how far two have, and so on."""
+        """Element k - 1 is the end synced by k committers."""
         self.recent = RecentBlocks(recent_bytes, table.end)
         self._streams_limit = streams_limit
         self.streams = [
@@ -188,54 +188,54 @@ class Appender:
 
     @property
     def sequenced(self) -> End:
-        """The end of the last sealed block: what readers at the live edge may have."""
+        """The end of the last sealed block: the live edge for readers."""
         return End(self._open_first)
 
     def stream(self, name: str) -> Stream | None:
-        """The stream of that name, if it is bound."""
+        """Return the named stream, or None if it is not bound."""
         return self._by_name.get(name)
 
-    def bind(self, name: str, now: Nanoseconds, always: bool = False) -> Stream | None:
-        """The stream of that name, bound now if it was not; None when the partition has no room for another name.
+    def bind(self, name: str, now: Nanoseconds, ignore_limit: bool = False) -> Stream | None:
+        """Return the named stream, binding it if necessary, or None if the partition is at its stream limit.
 
-        For what the venue itself must say there is `always` room.
+        `ignore_limit` bypasses the limit, for the sequencer's own streams.
         """
         stream = self._by_name.get(name)
         if stream is not None:
             return stream
         number = len(self.streams)
-        if number > self._streams_limit and not always:
+        if number > self._streams_limit and not ignore_limit:
             return None
         bindings = self.streams[BINDING_NUMBER]
         first = StreamPosition(bindings.end)
-        self._fill(bindings, make_run(BINDING_NUMBER, first, now, [binding_payload(number, name)]))
+        self._append(bindings, make_run(BINDING_NUMBER, first, now, [binding_payload(number, name)]))
         stream = Stream(name, number, StreamEnd(0), StreamEnd(0))
         self.streams.append(stream)
         self._by_name[name] = stream
         return stream
 
     def record_owner(self, stream: Stream, fencing_token: int, owner: str, now: Nanoseconds) -> None:
-        """Write down who has a stream from here on."""
+        """Append a record of a stream's new owner."""
         bindings = self.streams[BINDING_NUMBER]
         payload = owner_payload(stream.number, fencing_token, owner)
-        self._fill(bindings, make_run(BINDING_NUMBER, StreamPosition(bindings.end), now, [payload]))
+        self._append(bindings, make_run(BINDING_NUMBER, StreamPosition(bindings.end), now, [payload]))
         stream.fencing_token, stream.owned_from = fencing_token, self.end
 
     def publish(self, stream: Stream, tag: str | None, run: Run) -> Gap | None:
-        """Apply the positional rule to a run and append what fills."""
+        """Apply the positional rule to a run and append its new records."""
         absorbed = absorbed_count(stream.end, run.first, run.record_count)
         if absorbed is None:
             return Gap(stream, run.first)
-        filled = run.record_count - absorbed
-        if filled:
-            self._fill(stream, tail_of_run(run, absorbed) if absorbed else run)
+        appended = run.record_count - absorbed
+        if appended:
+            self._append(stream, tail_of_run(run, absorbed) if absorbed else run)
         if tag is not None:
             _compare(stream, run, absorbed)
-            stream.filled[tag] = stream.filled.get(tag, 0) + filled
+            stream.appended[tag] = stream.appended.get(tag, 0) + appended
             stream.absorbed[tag] = stream.absorbed.get(tag, 0) + absorbed
         return None
 
-    def _fill(self, stream: Stream, unplaced: Run) -> None:
+    def _append(self, stream: Stream, unplaced: Run) -> None:
         run = place_run(unplaced, stream.number, self.end - self._open_first)
         self._runs.append(run)
         self.open_size += len(run.data)
@@ -243,7 +243,7 @@ class Appender:
         stream.end = run.end
 
     def seal(self, sequencing_time: Nanoseconds, synced: int) -> SealedBlock | None:
-        """Close the open block; None when nothing was appended since the last."""
+        """Seal the open block. Return None if it is empty."""
         if not self._runs:
             return None
         runs, first = self._runs, self._open_first
@@ -260,35 +260,35 @@ class Appender:
         return SealedBlock(block, header, runs)
 
     def commit(self, own: End, others: Sequence[End]) -> Sequence[int]:
-        """Take in how far the sequencer's own committer and the others have synced; the levels that moved by it.
+        """Update the commit levels from the synced ends of all committers. Return the levels that advanced.
 
-        What was held stays committed when a disk is lost later: levels never go back.
+        Levels never move backwards, even if a disk is later lost.
         """
         if not others:
             self.committed[0] = own
-            return _LEVEL_OF_ONE
+            return _LEVEL_1_ONLY
         moved = []
-        for place, end in enumerate((own, *sorted(others, reverse=True))):
-            if min(own, end) > self.committed[place]:
-                self.committed[place] = min(own, end)
-                moved.append(place + 1)
+        for index, end in enumerate((own, *sorted(others, reverse=True))):
+            if min(own, end) > self.committed[index]:
+                self.committed[index] = min(own, end)
+                moved.append(index + 1)
         return moved
 
     def settle(self, sealed: SealedBlock) -> None:
-        """A block has reached the settle level: so far is settled, stream by stream."""
+        """Advance the settled ends of the partition and its streams past a block that has reached the settle level."""
         self.settled = sealed.header.end
         for run in sealed.runs:
             self.streams[run.stream].settled = run.end
 
     def release(self) -> None:
-        """Free memory below what is settled."""
+        """Evict settled blocks that exceed the cache limit."""
         self.recent.release(self.settled)
 
 
 def _compare(stream: Stream, run: Run, absorbed: int) -> None:
-    """The cheap alarm of a pair: a run absorbed whole must have the bytes of the run that filled its place.
+    """Detect diverging replicas cheaply: a fully absorbed run must have the checksum of the run that was appended.
 
-    Replicas publish once per input block, so their runs have the same bounds; a run with other bounds is not compared.
+    Replicas publish once per input block, so their runs have the same bounds. Runs with other bounds are not compared.
     """
     if not absorbed:
         stream.checksums[run.first] = (run.record_count, zlib.crc32(memoryview(run.data)[RUN_HEADER_SIZE:]))

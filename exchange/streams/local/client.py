@@ -1,8 +1,9 @@
-"""The connection of a process to a sequencer: publishes from its writers, reads for its readers, and comes back.
+"""A process's connection to a sequencer: publishes, subscribes and reconnects automatically.
 
-After every (re)connection the order is: greeting and hello; every reader subscribes from where it stands and learns
-whether it has read past the end of its epoch; only then are writers opened, told the surviving end, and what is not
-settled published again (architecture, sessions: epochs). One write per loop turn, one publish frame per partition.
+Every connection starts with GREETING and HELLO. Each reader then subscribes from its current position and learns
+whether it has read past the end of its epoch. Only then do writers open their streams, receive the surviving ends and
+republish unsettled records (architecture, sessions: epochs). Records are batched into one write per event loop
+iteration and one PUBLISH frame per partition.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ from exchange.streams.local.protocol.wire import (
     HISTORY_DAMAGED,
     HISTORY_LOST,
     HISTORY_REMOVED,
-    ISSUE,
+    NEXT_TOKEN,
     PROTOCOL_VERSION,
     RECORDS_BODY,
     ClaimRejectReason,
@@ -40,23 +41,23 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, reason_of
 from exchange.unix_sockets import unix_address
 
-_ANY_NUMBER = 2**32
+_NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02
-_LAST_RETRY_S = 0.1
+_MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
-_LAST_WORDS_S = 2.0
-_Answer = TypeVar("_Answer")
-_Claimed = asyncio.Future[tuple[ClaimRejectReason, str] | None]
+_LINGER_S = 2.0
+_Result = TypeVar("_Result")
+_ClaimReply = asyncio.Future[tuple[ClaimRejectReason, str] | None]
 _CLAIM_REJECTIONS = frozenset(map(str, ClaimRejectReason))
 log = logger()
 
 
 class StreamClientError(Exception):
-    """The sequencer rejected what this process cannot do without, in one line."""
+    """The sequencer rejected a request that this process depends on. The message is one line."""
 
 
 class ClaimRejectedError(Exception):
-    """A stream could not be taken over; `reject_reason` says why."""
+    """A claim to a stream was rejected for `reject_reason`."""
 
     def __init__(self, reject_reason: ClaimRejectReason, reason: str) -> None:
         super().__init__(reason)
@@ -64,27 +65,27 @@ class ClaimRejectedError(Exception):
 
 
 class Reader(Protocol):
-    """What reads a partition through a client. `block_reader` says where it stands."""
+    """A subscriber to a partition. `block_reader` tracks its position."""
 
     level: int
     streams: tuple[str, ...] | None
     block_reader: BlockReader
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Reading begins (again); `ends` are the streams' ends as the sequencer has them now."""
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Handle a new or renewed subscription. `ends` are the current stream ends at the sequencer."""
 
-    def cut(self, cut: Position) -> None:
-        """The epoch read in ended at `cut`, below what was read: set `block_reader` to where to go on from."""
+    def on_truncated(self, cut: Position) -> None:
+        """Reset `block_reader` to a resume position: its epoch ended at `cut`, below the position already read."""
 
-    def received(self, run: ReadRun) -> None:
-        """Records, in order."""
+    def on_records(self, run: ReadRun) -> None:
+        """Handle the next records, in order."""
 
-    def level_passed(self, end: End) -> None:
-        """The level this reader waits for has reached `end`."""
+    def on_level(self, end: End) -> None:
+        """Handle the subscribed level reaching `end`."""
 
 
 class StreamClient(asyncio.Protocol):
-    """One per process and sequencer. `failed` ends with the error that this process must die of."""
+    """Connects one process to one sequencer. `failed` completes with any error that is fatal to the process."""
 
     def __init__(
         self,
@@ -110,52 +111,52 @@ class StreamClient(asyncio.Protocol):
         self._open_writers: dict[tuple[int, int], StreamWriter] = {}
         self._readers: dict[int, Reader] = {}
         self._subscribing: set[int] = set()
-        self._passing_over: dict[int, int] = {}
+        self._ignored_sent: dict[int, int] = {}
         self._waiting: dict[int, Callable[[FrameType, Any], None]] = {}
         self._opening: dict[tuple[str, str], asyncio.Future[None]] = {}
-        self._progress_told: asyncio.Future[None] | None = None
+        self._progress_waiter: asyncio.Future[None] | None = None
         self._requests = 0
         self._flush_due = False
         self._dirty: dict[str, list[StreamWriter]] = {}
         self._task: asyncio.Task[None] | None = None
         self._handlers: dict[int, Callable[[bytes], None]] = {
-            FrameType.BLOCK: self._block,
-            FrameType.PROGRESS: self._progress,
-            FrameType.LEVELS: self._levels,
-            FrameType.RECORDS: self._records,
-            FrameType.GREETING: self._greeting,
-            FrameType.WELCOME: self._welcome,
-            FrameType.BEGUN: self._begun,
-            FrameType.OPENED: lambda body: self._answer(FrameType.OPENED, body),
-            FrameType.SUBSCRIBED: lambda body: self._answer(FrameType.SUBSCRIBED, body),
-            FrameType.STATE_IS: lambda body: self._answer(FrameType.STATE_IS, body),
-            FrameType.FAILED: lambda body: self._answer(FrameType.FAILED, body),
-            FrameType.OWNED: lambda body: self._answer(FrameType.OWNED, body),
-            FrameType.APPENDED: self._appended,
-            FrameType.DISPOSSESSED: self._dispossessed,
-            FrameType.WANTED: self._wanted,
-            FrameType.GAP: self._gap,
-            FrameType.REJECTED: self._rejected,
+            FrameType.BLOCK: self._on_block,
+            FrameType.PROGRESS: self._on_progress,
+            FrameType.LEVELS: self._on_levels,
+            FrameType.RECORDS: self._on_records,
+            FrameType.GREETING: self._on_greeting,
+            FrameType.WELCOME: self._on_welcome,
+            FrameType.PARTITIONS_ADDED: self._on_partitions_added,
+            FrameType.OPENED: lambda body: self._on_reply(FrameType.OPENED, body),
+            FrameType.SUBSCRIBED: lambda body: self._on_reply(FrameType.SUBSCRIBED, body),
+            FrameType.STATE_REPLY: lambda body: self._on_reply(FrameType.STATE_REPLY, body),
+            FrameType.FAILED: lambda body: self._on_reply(FrameType.FAILED, body),
+            FrameType.OWNED: lambda body: self._on_reply(FrameType.OWNED, body),
+            FrameType.APPENDED: self._on_appended,
+            FrameType.FENCED_OUT: self._on_fenced,
+            FrameType.WANTED: self._on_wanted,
+            FrameType.GAP: self._on_gap,
+            FrameType.REJECTED: self._on_rejected,
         }
 
-    # --- what the process asks for
+    # --- public interface
 
     @property
     def connected(self) -> bool:
-        """Whether the sequencer has welcomed this process and every reader is subscribed."""
+        """Whether the handshake is complete and every reader is subscribed."""
         return bool(self._partitions) and not self._subscribing
 
     @property
     def reason(self) -> str:
-        """Why it is not connected; empty when it is."""
-        return "" if self.connected else self._reason or "the sequencer has yet to say where streams end"
+        """The reason the client is disconnected, or "" if it is connected."""
+        return "" if self.connected else self._reason or "waiting for the sequencer to confirm subscriptions"
 
     def start(self) -> None:
-        """Connect, and connect again whenever the connection is lost."""
+        """Connect, and reconnect whenever the connection is lost."""
         self._task = self._loop.create_task(self._stay_connected())
 
     async def close(self) -> None:
-        """Send what is staged, disconnect, stay away."""
+        """Send staged records, then disconnect permanently."""
         self._closing = True
         if self._task is not None:
             self._task.cancel()
@@ -163,19 +164,19 @@ class StreamClient(asyncio.Protocol):
                 await self._task
         if self._transport is not None:
             self._flush()
-            # Only half: the sequencer, writing to a socket that is gone, would not read our last words.
-            with contextlib.suppress(RuntimeError):  # it may be gone itself, and uvloop not have told us yet
+            # Half-close: a write to a fully closed socket would make the sequencer drop our last frames unread.
+            with contextlib.suppress(RuntimeError):  # the peer may have closed before uvloop reports it
                 if self._transport.can_write_eof():
                     self._transport.write_eof()
-                else:  # TLS ends both ways at once, behind what was written
+                else:  # TLS has no half-close, but sends buffered data first
                     self._transport.close()
             if self._lost is not None:
-                await asyncio.wait((self._lost,), timeout=_LAST_WORDS_S)
+                await asyncio.wait((self._lost,), timeout=_LINGER_S)
             if self._transport is not None:
                 self._transport.abort()
 
     def writer(self, partition: str, stream: str, tag: str | None, from_end: bool = False) -> StreamWriter:
-        """The writer of a stream, opened now or with the next connection, and again with every later one."""
+        """Return a stream's writer. The stream is opened once connected and reopened after every reconnect."""
         writer = self._writers.get((partition, stream))
         if writer is None:
             writer = self._writers[partition, stream] = StreamWriter(partition, stream, tag, from_end)
@@ -184,7 +185,7 @@ class StreamClient(asyncio.Protocol):
         return writer
 
     async def opened(self, writer: StreamWriter) -> None:
-        """Wait until the stream is open: its writer knows where to number on from, and the sequencer answers."""
+        """Wait until the sequencer has opened the stream and the writer knows its next position."""
         if writer.number is None:
             waiting = self._opening.setdefault((writer.partition, writer.name), self._loop.create_future())
             await asyncio.shield(waiting)
@@ -193,15 +194,16 @@ class StreamClient(asyncio.Protocol):
         self,
         partition: str,
         stream: str,
-        fencing_token: int = ISSUE,
+        fencing_token: int = NEXT_TOKEN,
         acknowledged: bool = False,
         is_wanted: bool = False,
     ) -> OwnedWriter:
-        """Take a stream over, and write on from its end: everything before is settled by then.
+        """Claim a stream and return a writer positioned at its end. All earlier records are settled on return.
 
-        One that somebody else has is told so if it `is_wanted`, and may find that it has no use for the stream.
-        Outlives a sequencer. Raises ClaimRejectedError when somebody else has the stream. What is rejected for another
-        reason ends the process, as with `writer`.
+        With `is_wanted`, the current owner is notified of a rejected claim so that it can yield an unused stream.
+
+        Retries across sequencer restarts. Raises ClaimRejectedError if another process owns the stream. Any other
+        rejection is fatal to the process, as with `writer`.
         """
         former = self._writers.get((partition, stream))
         if isinstance(former, OwnedWriter):
@@ -211,81 +213,81 @@ class StreamClient(asyncio.Protocol):
             if not self.connected:
                 await asyncio.sleep(_FIRST_RETRY_S)
                 continue
-            answer: _Claimed = self._loop.create_future()
-            self._claim(writer, fencing_token, answer, is_wanted)
+            reply: _ClaimReply = self._loop.create_future()
+            self._claim(writer, fencing_token, reply, is_wanted)
             assert self._lost is not None
             try:
-                await asyncio.wait((answer, self._lost), return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait((reply, self._lost), return_when=asyncio.FIRST_COMPLETED)
             except asyncio.CancelledError:
-                answer.cancel()  # whoever abandons a claim gives it up
+                reply.cancel()  # the stream is yielded when the reply arrives
                 raise
-            if answer.done():
-                rejected = answer.result()
+            if reply.done():
+                rejected = reply.result()
                 if rejected is not None:
                     raise ClaimRejectedError(*rejected)
                 return writer
 
     async def finished(self, writer: OwnedWriter) -> None:
-        """Wait until all that an owner has staged is settled, or the stream is lost.
+        """Wait until all of an owner's staged records are settled, or the stream is lost.
 
-        Until then it is published again if a sequencer dies: nobody may take the owner's place here before.
+        The writer must not be replaced earlier, because it republishes those records after a sequencer failure.
         """
         while writer.settled < writer.next and not writer.lost:
-            await self._progress_made()
+            await self._wait_for_progress()
 
     def yield_stream(self, writer: OwnedWriter) -> None:
-        """Let others claim a stream; what is staged is still written, unless somebody does."""
+        """Allow other processes to claim a stream. Staged records are still written until one does."""
         writer.yielded = True
         if writer.number is not None and not writer.lost:
             self._flush()
             self._write_yield(writer)
 
     def stage(self, writer: StreamWriter, payloads: list[bytes], event_time: Nanoseconds | None = None) -> None:
-        """Publish the next records of a stream at the end of this loop turn."""
+        """Queue a stream's next records for publication at the end of this event loop iteration."""
         writer.stage(payloads, Nanoseconds(self._wall_clock()) if event_time is None else event_time)
-        self._staged(writer)
+        self._schedule_flush(writer)
 
-    def _staged(self, writer: StreamWriter) -> None:
+    def _schedule_flush(self, writer: StreamWriter) -> None:
         self._dirty.setdefault(writer.partition, []).append(writer)
         if not self._flush_due:
             self._flush_due = True
             self._loop.call_soon(self._flush)
 
     async def settled(self, writer: StreamWriter) -> None:
-        """Wait until everything that this writer has staged by now is settled.
+        """Wait until all records staged so far are settled.
 
-        Raises ClaimRejectedError when the stream has another owner by now: then nobody here knows what became of it.
+        Raises ClaimRejectedError if the stream has a new owner, in which case the outcome is unknown.
         """
         end = writer.next
         while writer.settled < end and not _is_lost(writer):
-            await self._progress_made()
+            await self._wait_for_progress()
         if _is_lost(writer):
             raise ClaimRejectedError(
-                ClaimRejectReason.FENCED, f"{writer.partition} {writer.name} has another owner by now"
+                ClaimRejectReason.FENCED, f"{writer.partition} {writer.name} has been claimed by another owner"
             )
 
-    async def _progress_made(self) -> None:
-        if self._progress_told is None:
-            self._progress_told = self._loop.create_future()
-        await asyncio.shield(self._progress_told)
+    async def _wait_for_progress(self) -> None:
+        if self._progress_waiter is None:
+            self._progress_waiter = self._loop.create_future()
+        await asyncio.shield(self._progress_waiter)
 
     def subscribe(self, reader: Reader) -> None:
-        """Read a partition for ever, from where `reader.block_reader` stands."""
-        number = self._request()
+        """Subscribe to a partition indefinitely, from the position of `reader.block_reader`."""
+        number = self._next_request_id()
         self._readers[number] = reader
         if self._partitions:
             self._subscribe(number, reader)
 
     async def read_stream(
-        self, partition: str, stream: str, first: StreamPosition, most: int = _ANY_NUMBER
+        self, partition: str, stream: str, first: StreamPosition, max_records: int = _NO_LIMIT
     ) -> tuple[list[tuple[StreamPosition, list[bytes]]], bool]:
-        """Some records of one stream from `first` on, and whether they reach its present end; `most` will do.
+        """Return a batch of a stream's records starting at `first`, and whether it reaches the stream's current end.
 
-        ConnectionError when the sequencer is away; HistoryRemovedError when `first` was removed by retention, LogError
-        when it is damaged, RecordsLostError once the operator has accepted the loss;
-        StreamClientError when the sequencer rejects.
+        `max_records` is a soft limit on the number of records. Raises ConnectionError if the sequencer is unreachable,
+        HistoryRemovedError if retention has removed `first`, LogError if it is damaged, RecordsLostError if the
+        operator has accepted its loss, and StreamClientError for any other rejection.
         """
-        kind, body = await self._ask(FrameType.READ, partition, stream, first, most)
+        kind, body = await self._call(FrameType.READ, partition, stream, first, max_records)
         if kind == FrameType.FAILED and body[1] == HISTORY_REMOVED:
             raise HistoryRemovedError(body[2])
         if kind == FrameType.FAILED and body[1] == HISTORY_DAMAGED:
@@ -300,61 +302,61 @@ class StreamClient(asyncio.Protocol):
     async def state(
         self, partition: str, streams: tuple[str, ...] | None = None
     ) -> tuple[End, End, list[tuple[Epoch, Position]], list[tuple[int, str, int, int]]]:
-        """(sequenced end, committed end, epochs, streams as (number, name, end, settled)) of a partition.
+        """Return a partition's (sequenced end, settled end, epochs, streams as (number, name, end, settled)).
 
-        With `streams`, of the streams those that are bound and named.
+        `streams` restricts the result to those names. Unbound names are omitted.
         """
-        kind, fields = await self._ask(FrameType.STATE, partition, streams)
+        kind, fields = await self._call(FrameType.STATE, partition, streams)
         if kind == FrameType.FAILED:
             raise StreamClientError(fields[2])
-        _, sequenced, committed, epochs, rows = fields
-        return sequenced, committed, epochs, rows
+        _, sequenced, settled, epochs, rows = fields
+        return sequenced, settled, epochs, rows
 
-    async def _ask(self, kind: FrameType, *fields: Any) -> tuple[FrameType, Any]:
+    async def _call(self, kind: FrameType, *fields: Any) -> tuple[FrameType, Any]:
         if self._transport is None or not self._partitions:
             raise ConnectionError(self.reason)
-        request = self._request()
-        answer: asyncio.Future[tuple[FrameType, Any]] = self._loop.create_future()
+        request = self._next_request_id()
+        reply: asyncio.Future[tuple[FrameType, Any]] = self._loop.create_future()
 
-        def answered(kind: FrameType, body: Any) -> None:
-            if not answer.done():
-                answer.set_result((kind, body))
+        def on_reply(kind: FrameType, body: Any) -> None:
+            if not reply.done():
+                reply.set_result((kind, body))
 
-        self._waiting[request] = answered
+        self._waiting[request] = on_reply
         self._transport.write(control_frame(kind, request, *fields))
         lost = self._lost
         assert lost is not None
-        await asyncio.wait((answer, lost), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((reply, lost), return_when=asyncio.FIRST_COMPLETED)
         self._waiting.pop(request, None)
-        if not answer.done():
+        if not reply.done():
             raise ConnectionError(self.reason or "connection lost")
-        return answer.result()
+        return reply.result()
 
     def epoch(self, partition: str) -> Epoch | None:
-        """The present epoch of a partition; None while the sequencer is away."""
+        """Return a partition's current epoch, or None while disconnected."""
         return self._partitions[partition][1] if partition in self._partitions else None
 
-    def _request(self) -> int:
+    def _next_request_id(self) -> int:
         self._requests += 1
         return self._requests
 
     # --- the connection
 
     async def _stay_connected(self) -> None:
-        retry_s, told = _FIRST_RETRY_S, ""
+        retry_s, logged_reason = _FIRST_RETRY_S, ""
         while True:
             try:
                 self._lost = self._loop.create_future()
                 await self._connect()
                 await asyncio.shield(self._lost)
-                retry_s, told = _FIRST_RETRY_S, ""
+                retry_s, logged_reason = _FIRST_RETRY_S, ""
             except (OSError, TimeoutError) as error:
                 self._reason = kind_and_reason(error)
-                if self._reason != told:
-                    log.warning("sequencer not reached", reason=self._reason)
-                    told = self._reason
+                if self._reason != logged_reason:
+                    log.warning("sequencer unreachable", reason=self._reason)
+                    logged_reason = self._reason
             await asyncio.sleep(retry_s)
-            retry_s = min(retry_s * 2, _LAST_RETRY_S)
+            retry_s = min(retry_s * 2, _MAX_RETRY_S)
 
     async def _connect(self) -> None:
         address = self._address
@@ -364,7 +366,7 @@ class StreamClient(asyncio.Protocol):
         else:
             assert address.tcp_host is not None
             assert address.tcp_port is not None
-            # Made anew each time: the files may have a new certificate by now.
+            # Rebuilt for each connection, to pick up a renewed certificate.
             tls = None if address.tls is None else streams_context(address.tls, server_side=False)
             await self._loop.create_connection(lambda: self, address.tcp_host, address.tcp_port, ssl=tls)
 
@@ -377,7 +379,7 @@ class StreamClient(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._reason = f"connection lost: {reason_of(error)}" if error else "connection lost"
         if not self._closing:
-            log.warning("sequencer lost", reason=self._reason)
+            log.warning("sequencer disconnected", reason=self._reason)
         self._transport = None
         self._partitions = {}
         self._open_writers = {}
@@ -395,26 +397,26 @@ class StreamClient(asyncio.Protocol):
             for kind, body in self._splitter.feed(data):
                 self._handlers[kind](body)
         except Exception as error:
-            # A reader that cannot go on stops this process, loudly; its supervisor starts it afresh.
+            # A reader error is fatal. The supervisor restarts the process.
             self.fail(error)
 
     def fail(self, error: Exception) -> None:
-        """Something this process cannot survive."""
+        """Report a fatal error and abort the connection."""
         if not self.failed.done():
             self.failed.set_exception(error)
         if self._transport is not None:
             self._transport.abort()
 
-    def _greeting(self, body: bytes) -> None:
+    def _on_greeting(self, body: bytes) -> None:
         version, nonce = control_fields(body, 2)[:2]
         if version != PROTOCOL_VERSION:
-            raise ProtocolError(f"the sequencer speaks protocol version {version}, not {PROTOCOL_VERSION}")
+            raise ProtocolError(f"the sequencer uses protocol version {version}, not {PROTOCOL_VERSION}")
         secret = self._address.secret
         proof = None if secret is None else proof_of_secret(secret, nonce, self._process)
         assert self._transport is not None
         self._transport.write(control_frame(FrameType.HELLO, PROTOCOL_VERSION, self._process, proof))
 
-    def _welcome(self, body: bytes) -> None:
+    def _on_welcome(self, body: bytes) -> None:
         (rows,) = control_fields(body, 1)[:1]
         self._partitions = {name: (number, epoch) for name, number, epoch in rows}
         self._reason = ""
@@ -423,8 +425,8 @@ class StreamClient(asyncio.Protocol):
             self._subscribe(number, reader)
         self._open_when_subscribed()
 
-    def _begun(self, body: bytes) -> None:
-        """More partitions have begun since the welcome; writers in them may be waiting for that."""
+    def _on_partitions_added(self, body: bytes) -> None:
+        """Register partitions added since WELCOME and open the writers waiting for them."""
         (rows,) = control_fields(body, 1)[:1]
         before = self._partitions
         self._partitions = {name: (number, epoch) for name, number, epoch in rows}
@@ -433,74 +435,80 @@ class StreamClient(asyncio.Protocol):
                 if writer.partition not in before:
                     self._open(writer)
 
-    def _rejected(self, body: bytes) -> None:
+    def _on_rejected(self, body: bytes) -> None:
         raise StreamClientError(f"the sequencer rejected this process: {control_fields(body, 1)[0]}")
 
-    def _answer(self, kind: FrameType, body: bytes) -> None:
+    def _on_reply(self, kind: FrameType, body: bytes) -> None:
         fields = control_fields(body, 2)
-        answered = self._waiting.pop(fields[0], None)
-        if answered is not None:
-            answered(kind, fields)
+        on_reply = self._waiting.pop(fields[0], None)
+        if on_reply is not None:
+            on_reply(kind, fields)
 
     # --- reading
 
     def _subscribe(self, number: int, reader: Reader) -> None:
         assert self._transport is not None
         self._subscribing.add(number)
-        self._waiting[number] = lambda kind, fields: self._subscribed(number, reader, kind, fields)
-        place = reader.block_reader
+        self._waiting[number] = lambda kind, fields: self._on_subscribe_reply(number, reader, kind, fields)
+        block_reader = reader.block_reader
         self._transport.write(
             control_frame(
-                FrameType.SUBSCRIBE, number, place.partition, place.next, reader.level, reader.streams, place.epoch
+                FrameType.SUBSCRIBE,
+                number,
+                block_reader.partition,
+                block_reader.next,
+                reader.level,
+                reader.streams,
+                block_reader.epoch,
             )
         )
 
-    def _subscribed(self, number: int, reader: Reader, kind: FrameType, fields: Any) -> None:
+    def _on_subscribe_reply(self, number: int, reader: Reader, kind: FrameType, fields: Any) -> None:
         if kind == FrameType.FAILED:
             raise StreamClientError(fields[2])
         _, _, epoch, cut, start, streams = fields
         if cut is not None:
             log.warning("read past the end of an epoch", partition=reader.block_reader.partition, cut=cut)
-            reader.cut(cut)
+            reader.on_truncated(cut)
             reader.block_reader.epoch = epoch
             self._subscribe(number, reader)
             return
-        reader.block_reader.subscribed(epoch, start, streams)
-        reader.subscribed({name: end for _, name, end in streams})
+        reader.block_reader.on_subscribed(epoch, start, streams)
+        reader.on_subscribed({name: end for _, name, end in streams})
         self._subscribing.discard(number)
-        self._passing_over[number] = 0
-        self._pass_over(number, reader.block_reader)
+        self._ignored_sent[number] = 0
+        self._send_ignored(number, reader.block_reader)
         self._open_when_subscribed()
 
-    def _block(self, body: bytes) -> None:
+    def _on_block(self, body: bytes) -> None:
         number, since = BLOCK_BODY.unpack_from(body)
         reader = self._readers[number]
-        place = reader.block_reader
-        for run in place.read(body[BLOCK_BODY.size :], since):
-            reader.received(run)
-        reader.level_passed(place.end)
-        if len(place.unread) > self._passing_over[number]:
-            self._pass_over(number, place)
+        block_reader = reader.block_reader
+        for run in block_reader.read(body[BLOCK_BODY.size :], since):
+            reader.on_records(run)
+        reader.on_level(block_reader.end)
+        if len(block_reader.ignored) > self._ignored_sent[number]:
+            self._send_ignored(number, block_reader)
 
-    def _pass_over(self, number: int, place: BlockReader) -> None:
-        """Say which streams are not read, so that this process need not wake up for blocks of nothing else."""
-        unread = list(place.unread)[self._passing_over[number] :]
-        self._passing_over[number] += len(unread)
-        if unread and self._transport is not None:
-            self._transport.write(control_frame(FrameType.PASS_OVER, number, unread))
+    def _send_ignored(self, number: int, block_reader: BlockReader) -> None:
+        """Send the ignored streams to the sequencer, so that blocks containing only those do not wake this process."""
+        ignored = list(block_reader.ignored)[self._ignored_sent[number] :]
+        self._ignored_sent[number] += len(ignored)
+        if ignored and self._transport is not None:
+            self._transport.write(control_frame(FrameType.IGNORE, number, ignored))
 
-    def _levels(self, body: bytes) -> None:
+    def _on_levels(self, body: bytes) -> None:
         (rows,) = control_fields(body, 1)[:1]
-        for number, end, since, place in rows:
+        for number, end, since, position in rows:
             reader = self._readers[number]
-            reader.block_reader.passed_over(since, place)
-            reader.level_passed(end)
+            reader.block_reader.skip_range(since, position)
+            reader.on_level(end)
 
-    def _records(self, body: bytes) -> None:
+    def _on_records(self, body: bytes) -> None:
         request, last = RECORDS_BODY.unpack_from(body)
-        answered = self._waiting.pop(request, None)
-        if answered is not None:
-            answered(FrameType.RECORDS, (bool(last), body[RECORDS_BODY.size :]))
+        on_reply = self._waiting.pop(request, None)
+        if on_reply is not None:
+            on_reply(FrameType.RECORDS, (bool(last), body[RECORDS_BODY.size :]))
 
     # --- writing
 
@@ -510,56 +518,58 @@ class StreamClient(asyncio.Protocol):
                 if writer.number is None:
                     self._open(writer)
             assert self._transport is not None
-            self._transport.write(control_frame(FrameType.RETURNED))
+            self._transport.write(control_frame(FrameType.RECLAIMED))
 
-    def _claim(self, writer: OwnedWriter, fencing_token: int, answer: _Claimed | None, is_wanted: bool = False) -> None:
-        """Claim a stream; an answer that nobody waits for is that of an owner who comes back."""
+    def _claim(
+        self, writer: OwnedWriter, fencing_token: int, reply: _ClaimReply | None, is_wanted: bool = False
+    ) -> None:
+        """Send a claim. `reply` is None when an owner reclaims its stream after reconnecting."""
         assert self._transport is not None
-        request = self._request()
-        self._waiting[request] = lambda kind, fields: self._claimed(writer, answer, kind, fields)
+        request = self._next_request_id()
+        self._waiting[request] = lambda kind, fields: self._on_claim_reply(writer, reply, kind, fields)
         fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted
         self._transport.write(control_frame(FrameType.OWN, *fields))
 
-    def _claimed(self, writer: OwnedWriter, answer: _Claimed | None, kind: FrameType, fields: Any) -> None:
+    def _on_claim_reply(self, writer: OwnedWriter, reply: _ClaimReply | None, kind: FrameType, fields: Any) -> None:
         if kind == FrameType.FAILED:
             if fields[1] not in _CLAIM_REJECTIONS:
                 raise StreamClientError(fields[2])
-            if answer is None:
-                self._lose(writer)
-            elif not answer.done():
-                answer.set_result((ClaimRejectReason(fields[1]), fields[2]))
+            if reply is None:
+                self._mark_lost(writer)
+            elif not reply.done():
+                reply.set_result((ClaimRejectReason(fields[1]), fields[2]))
             return
         _, number, _, end, settled, writer.fencing_token = fields
         self._writers[writer.partition, writer.name] = writer
         self._open_writers[self._partitions[writer.partition][0], number] = writer
         writer.opened(number, end, settled)
-        if writer.yielded or (answer is not None and answer.cancelled()):
+        if writer.yielded or (reply is not None and reply.cancelled()):
             self.yield_stream(writer)
-        elif answer is not None:
-            answer.set_result(None)
-        self._staged(writer)
-        if answer is None and writer.on_resumed is not None:
+        elif reply is not None:
+            reply.set_result(None)
+        self._schedule_flush(writer)
+        if reply is None and writer.on_resumed is not None:
             writer.on_resumed(writer)
-        self._tell_progress()
+        self._wake_waiters()
 
-    def _lose(self, writer: OwnedWriter) -> None:
+    def _mark_lost(self, writer: OwnedWriter) -> None:
         log.warning("stream lost to another owner", partition=writer.partition, stream=writer.name)
-        writer.lose()
-        self._tell_progress()
+        writer.mark_lost()
+        self._wake_waiters()
 
-    def _dispossessed(self, body: bytes) -> None:
+    def _on_fenced(self, body: bytes) -> None:
         partition, number = control_fields(body, 2)[:2]
         writer = self._open_writers.get((partition, number))
         if isinstance(writer, OwnedWriter):
-            self._lose(writer)
+            self._mark_lost(writer)
 
-    def _wanted(self, body: bytes) -> None:
+    def _on_wanted(self, body: bytes) -> None:
         partition, number = control_fields(body, 2)[:2]
         writer = self._open_writers.get((partition, number))
         if isinstance(writer, OwnedWriter) and writer.on_wanted is not None:
             writer.on_wanted()
 
-    def _appended(self, body: bytes) -> None:
+    def _on_appended(self, body: bytes) -> None:
         partition, rows = control_fields(body, 2)[:2]
         for number, end in rows:
             writer = self._open_writers.get((partition, number))
@@ -580,11 +590,11 @@ class StreamClient(asyncio.Protocol):
             if not writer.lost:
                 self._claim(writer, writer.fencing_token, None)
             return
-        request = self._request()
-        self._waiting[request] = lambda kind, fields: self._opened(writer, kind, fields)
+        request = self._next_request_id()
+        self._waiting[request] = lambda kind, fields: self._on_open_reply(writer, kind, fields)
         self._transport.write(control_frame(FrameType.OPEN, request, writer.partition, writer.name, writer.tag))
 
-    def _opened(self, writer: StreamWriter, kind: FrameType, fields: Any) -> None:
+    def _on_open_reply(self, writer: StreamWriter, kind: FrameType, fields: Any) -> None:
         if kind == FrameType.FAILED and fields[1] == "writer_alive":
             log.warning("stream not opened yet", partition=writer.partition, stream=writer.name, reason=fields[2])
             self._loop.call_later(_REOPEN_S, self._open, writer)
@@ -592,14 +602,14 @@ class StreamClient(asyncio.Protocol):
         if kind == FrameType.FAILED:
             raise StreamClientError(fields[2])
         _, number, _, end, settled = fields
-        if writer.numbers_on_from_end and settled < end:
-            # What an earlier writer left there may still be lost, and this one would number on behind the gap.
+        if writer.starts_at_end and settled < end:
+            # The previous writer's unsettled records may still be lost, which would leave a gap before ours.
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
         writer.opened(number, end, settled)
         self._open_writers[self._partitions[writer.partition][0], number] = writer
-        self._staged(writer)
-        self._tell_progress()
+        self._schedule_flush(writer)
+        self._wake_waiters()
         waiting = self._opening.pop((writer.partition, writer.name), None)
         if waiting is not None:
             waiting.set_result(None)
@@ -611,7 +621,7 @@ class StreamClient(asyncio.Protocol):
             return
         frames = []
         for partition, writers in self._dirty.items():
-            runs = [_numbered(run, writer) for writer in writers for run in writer.take_unsent()]
+            runs = [_with_stream_number(run, writer) for writer in writers for run in writer.take_unsent()]
             if runs:
                 number, epoch = self._partitions[partition]
                 frames += publish_frames(number, epoch, runs, self._limits.frame_bytes)
@@ -619,31 +629,31 @@ class StreamClient(asyncio.Protocol):
         if frames:
             self._transport.write(b"".join(frames))
 
-    def _progress(self, body: bytes) -> None:
+    def _on_progress(self, body: bytes) -> None:
         partition, _, rows = control_fields(body, 3)[:3]
         for number, end, settled in rows:
             writer = self._open_writers.get((partition, number))
             if writer is not None:
-                writer.progressed(end, settled)
-        self._tell_progress()
+                writer.update_ends(end, settled)
+        self._wake_waiters()
 
-    def _tell_progress(self) -> None:
-        told, self._progress_told = self._progress_told, None
-        if told is not None:
-            told.set_result(None)
+    def _wake_waiters(self) -> None:
+        waiter, self._progress_waiter = self._progress_waiter, None
+        if waiter is not None:
+            waiter.set_result(None)
 
-    def _gap(self, body: bytes) -> None:
+    def _on_gap(self, body: bytes) -> None:
         partition, number, first, end = control_fields(body, 4)[:4]
         raise StreamClientError(
             f"published at {first} beyond the end {end} of stream {number} of partition {partition}"
         )
 
 
-async def persistently(ask: Callable[[], Awaitable[_Answer]]) -> _Answer:
-    """The answer to a question that outlives a sequencer: it is asked again until somebody answers."""
+async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Result:
+    """Return the result of a request, retrying for as long as the sequencer is unreachable."""
     while True:
         try:
-            return await ask()
+            return await call()
         except ConnectionError:
             await asyncio.sleep(_FIRST_RETRY_S)
 
@@ -652,13 +662,13 @@ def _is_lost(writer: StreamWriter) -> bool:
     return isinstance(writer, OwnedWriter) and writer.lost
 
 
-def _numbered(run: Run, writer: StreamWriter) -> bytes:
+def _with_stream_number(run: Run, writer: StreamWriter) -> bytes:
     assert writer.number is not None
     return run.data if run.stream == writer.number else writer.number.to_bytes(4, "little") + run.data[4:]
 
 
 def publish_frames(partition: int, epoch: int, runs: list[bytes], frame_bytes: int) -> list[bytes]:
-    """As few PUBLISH frames as hold the runs, each below half the limit unless one run alone is longer."""
+    """Pack runs into as few PUBLISH frames as possible, each within half the limit unless a single run is longer."""
     frames: list[bytes] = []
     gathered: list[bytes] = []
     size = 0

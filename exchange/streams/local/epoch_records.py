@@ -1,4 +1,4 @@
-"""What a start of the sequencer writes down on the command partition: where each epoch begins, and accepted losses."""
+"""Builds the EpochBegan records that a starting sequencer appends to the command partition."""
 
 from collections.abc import Iterable, Iterator
 
@@ -7,24 +7,24 @@ from exchange.records.platform.epochs import epoch_began
 from exchange.streams.local.appender import Appender
 
 _ENTRY_BYTES = 16
-"""An end costs its name and at most so much more: two heads and a number."""
+"""Maximum encoded size of a stream's entry, excluding its name: two msgpack headers and an integer."""
 
 
 def epoch_payloads(appenders: Iterable[Appender], record_bytes: int) -> list[bytes]:
-    """The EpochBegan records of partitions that nothing has been appended to yet, none longer than `record_bytes`."""
+    """Encode EpochBegan records of at most `record_bytes` each. Call before anything is appended in the epoch."""
     return [
         encode(epoch_began(appender.name, appender.epoch, appender.end, ends))
         for appender in appenders
-        for ends in _parts(appender, record_bytes - len(appender.name.encode()) - 4 * _ENTRY_BYTES)
+        for ends in _split_ends(appender, record_bytes - len(appender.name.encode()) - 4 * _ENTRY_BYTES)
     ]
 
 
-def _parts(appender: Appender, room: int) -> Iterator[list[tuple[str, int]]]:
+def _split_ends(appender: Appender, max_bytes: int) -> Iterator[list[tuple[str, int]]]:
     part: list[tuple[str, int]] = []
     size = 0
     for stream in appender.streams:
         entry = len(stream.name.encode()) + _ENTRY_BYTES
-        if part and size + entry > room:
+        if part and size + entry > max_bytes:
             yield part
             part, size = [], 0
         part.append((stream.name, stream.end))

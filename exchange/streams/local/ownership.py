@@ -1,10 +1,10 @@
-"""Who may write a stream that changes hands: a FIX session's, which any gateway can take over. Pure.
+"""Ownership of streams that fail over between writers, such as a FIX session's between gateways. Sans-I/O.
 
-A claim carries an incarnation. The stream's record of the highest one lies in the partition itself, so that no restart
-forgets it; whoever comes with a lower one is rejected for ever (architecture, sessions: owners).
+A claim carries a fencing token. The highest token is recorded in the partition, so it survives restarts, and lower
+tokens are rejected permanently (architecture, sessions: owners).
 
-Who holds a stream at present is no record, but a connection (decision 20). After a start of the sequencer all are gone,
-those of living owners too: `Returns` says how long these are waited for.
+The current holder is identified by its connection, not by a record (decision 20). A sequencer restart drops all
+connections, including those of live owners, so `ReconnectTracker` gives them time to reconnect.
 """
 
 import math
@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from exchange.records.positions import End, Nanoseconds
 from exchange.streams.local.appender import Appender, Stream, Writer
-from exchange.streams.local.protocol.wire import ISSUE, ClaimRejectReason
+from exchange.streams.local.protocol.wire import NEXT_TOKEN, ClaimRejectReason
 
 
 def claim(
@@ -22,21 +22,22 @@ def claim(
     process: str,
     fencing_token: int,
     now: Nanoseconds,
-    others_return: bool,
+    owner_may_reconnect: bool,
 ) -> ClaimRejectReason | None:
-    """Make `claimant` the only writer of a stream. None: it is, once `stream.owned_from` is settled.
+    """Make `claimant` the stream's only writer. Return a reject reason, or None on success.
 
-    With ISSUE a stream that another live process holds is rejected, and so is one that nobody has claimed since the
-    start while `others_return`: one of them may be its owner. With an incarnation of its own, which a journal has
-    issued, the claimant takes it over from whoever has it. Coming back with the present one appends nothing.
+    The claim is confirmed once `stream.owned_from` is settled. A claim with ISSUE is rejected if another live process
+    holds the stream, or if the stream is unclaimed since the restart and its owner may still reconnect
+    (`owner_may_reconnect`). A claim with a fencing token issued for a journal preempts the holder. Reclaiming with the
+    current token appends nothing.
     """
     if stream.writers.keys() - {None}:
         return ClaimRejectReason.TAGGED
     holder = stream.writers.get(None)
-    if fencing_token == ISSUE:
+    if fencing_token == NEXT_TOKEN:
         if holder is not None and holder is not claimant and not stream.yielded:
             return ClaimRejectReason.HELD
-        if holder is None and others_return and stream.fencing_token and not stream.owned_from:
+        if holder is None and owner_may_reconnect and stream.fencing_token and not stream.owned_from:
             return ClaimRejectReason.RETURNING
         fencing_token = stream.fencing_token + 1
     elif fencing_token < stream.fencing_token:
@@ -49,26 +50,26 @@ def claim(
 
 
 def is_settled(appender: Appender, stream: Stream) -> bool:
-    """Whether the present owner's claim outlives every crash; only then is it told."""
+    """Return whether the current owner's claim is settled. It must not be confirmed earlier."""
     return appender.settled >= (stream.owned_from or End(0))
 
 
-class Returns:
-    """Which processes have come back since the sequencer has started, and claimed again whatever they still have.
+class ReconnectTracker:
+    """Tracks which processes have reconnected and reclaimed their streams since the sequencer started.
 
-    Those that have not are waited for, until `patience_s` after the first of all. Times are monotonic seconds.
+    The grace period for the others ends `grace_s` after the first one reconnects. Times are monotonic seconds.
     """
 
-    def __init__(self, patience_s: float) -> None:
-        self._patience_s = patience_s
-        self._until = math.inf
-        self._returned: set[str] = set()
+    def __init__(self, grace_s: float) -> None:
+        self._grace_s = grace_s
+        self._deadline = math.inf
+        self._reconnected: set[str] = set()
 
-    def returned(self, process: str, now: float) -> None:
-        """A process is here, and has claimed again what it has."""
-        self._until = min(self._until, now + self._patience_s)
-        self._returned.add(process)
+    def mark_reconnected(self, process: str, now: float) -> None:
+        """Record that a process has reconnected and reclaimed its streams."""
+        self._deadline = min(self._deadline, now + self._grace_s)
+        self._reconnected.add(process)
 
-    def awaits(self, processes: Iterable[str], now: float) -> bool:
-        """Whether one of these may still come."""
-        return now < self._until and not self._returned.issuperset(processes)
+    def is_waiting_for(self, processes: Iterable[str], now: float) -> bool:
+        """Return whether the grace period is still running for any of `processes`."""
+        return now < self._deadline and not self._reconnected.issuperset(processes)

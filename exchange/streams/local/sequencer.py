@@ -1,8 +1,8 @@
-"""The sequencer: the appenders of the partitions homed here, one shared log, and the peers that publish and read.
+"""The sequencer: the appenders of its partitions, their shared log, and the peers that publish and read.
 
-A turn of the loop takes what arrived from every peer, then seals at most a few blocks, sends them to the readers at the
-live edge and has them written and synced, on the spot or by the committer's thread (decision 10). When a group is on
-disk, what it holds is settled and goes to the readers of COMMITTED.
+Each event loop iteration processes input from all peers, seals a few blocks, sends them to readers at the live edge and
+has them written and synced, inline or on the committer thread (decision 10). Once a group is on enough disks, its
+records are settled and delivered to readers at COMMITTED levels.
 """
 
 import asyncio
@@ -21,28 +21,29 @@ from exchange.streams.levels import SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.appender import Appender, SealedBlock
 from exchange.streams.local.epoch_records import epoch_payloads
-from exchange.streams.local.ownership import Returns, is_settled
+from exchange.streams.local.ownership import ReconnectTracker, is_settled
 from exchange.streams.local.protocol.block import make_run
 from exchange.streams.local.protocol.wire import FrameType
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.sequencer_peer import Claim, Peer
 from exchange.streams.local.storage.committer import Committed
-from exchange.streams.local.storage.lineage import Held
+from exchange.streams.local.storage.lineage import LogState
 from exchange.streams.local.storage.log import Log
 from exchange.streams.local.subscription import Subscription
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
 
-_SYNCS_REMEMBERED = 1024
+_SYNC_SAMPLES = 1024
 log = logger()
 
 
 class Sequencer:
-    """Owns everything that assigns positions on this node, and the log, which has been repaired.
+    """Owns this node's appenders and its repaired log.
 
-    `committers` are the extra ones. Only they may be served before `begun`: until then an epoch could be begun again
-    under its number after the loss of this disk. `ticking` are the partitions in which decoders count ticks.
+    `committers` are the extra committers. No other peer may be served before `begun` completes, because until then the
+    loss of this disk could cause an epoch number to be reused. `ticking` lists the partitions whose decoders count
+    clock ticks.
     """
 
     def __init__(
@@ -65,8 +66,8 @@ class Sequencer:
         self._wall_clock = wall_clock
         self.log = repaired
         self.log.committed = self._on_committed
-        least_epoch = 1 if loss is None else loss.least_epoch
-        self.log.begin_epochs(partitions, Nanoseconds(wall_clock()), settle_level, least_epoch)
+        min_epoch = 1 if loss is None else loss.min_epoch
+        self.log.begin_epochs(partitions, Nanoseconds(wall_clock()), settle_level, min_epoch)
         self.settle_level = settle_level
         self._committers = committers
         self._levels = range(1, len(committers) + 2)
@@ -92,14 +93,14 @@ class Sequencer:
         self._awaited = False
         self._progress_due = False
         self._claims: list[Claim] = []
-        self._returns = Returns(limits.owner_return_ms / 1000)
+        self._reconnects = ReconnectTracker(limits.owner_return_ms / 1000)
         self._acknowledging: dict[Peer, None] = {}
         self._full = False
-        self._sync_ns: deque[int] = deque(maxlen=_SYNCS_REMEMBERED)
+        self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)
         self._report_start()
         self._record_start(loss, ticking)
         self._start = self.log.end
-        self._see_begun()
+        self._check_begun()
         for committer in committers:
             committer.follow(self)
 
@@ -113,19 +114,21 @@ class Sequencer:
 
     def _report_start(self) -> None:
         if self.log.torn is not None:
-            log.warning("torn tail cut", segment=str(self.log.torn.segment.path), log_offset=self.log.torn.offset)
+            log.warning("torn tail truncated", segment=str(self.log.torn.segment.path), log_offset=self.log.torn.offset)
         for appender in self.appenders.values():
-            log.info("epoch begins", partition=appender.name, epoch=appender.epoch, position=appender.end)
+            log.info("epoch started", partition=appender.name, epoch=appender.epoch, position=appender.end)
 
     def _record_start(self, loss: AcceptedLoss | None, ticking: Container[str]) -> None:
-        """Write down where the epochs begin, before anything of them in the log, so that no reader has one without."""
+        """Record the new epochs first, so that no reader sees an epoch's records without its EpochBegan."""
         command = self.appenders.get(COMMAND)
         if command is not None:
             self._record_epochs(command, loss)
         for name, appender in self.appenders.items():
             if name in ticking and appender.end:
-                # Whoever counts ticks there must know from where on: while nobody appended, none came.
-                self._say(appender, self.now(), encode(epochs.epoch_began(name, appender.epoch, appender.end, ())))
+                # Decoders that count clock ticks must know about the outage, during which none were appended.
+                self._append_epoch_record(
+                    appender, self.now(), encode(epochs.epoch_began(name, appender.epoch, appender.end, ()))
+                )
         self._awaited = True
         self.flush()
 
@@ -135,47 +138,44 @@ class Sequencer:
         if loss is not None:
             runs.append((loss.at, encode(epochs.loss_accepted(loss.who, loss.why))))
         for event_time, payload in runs:
-            self._say(command, event_time, payload)
+            self._append_epoch_record(command, event_time, payload)
 
-    def _say(self, appender: Appender, event_time: Nanoseconds, payload: bytes) -> None:
-        """A record of the sequencer's own."""
-        stream = appender.bind(epochs.STREAM, self.now(), always=True)
+    def _append_epoch_record(self, appender: Appender, event_time: Nanoseconds, payload: bytes) -> None:
+        """Append a record to the sequencer's own epochs stream."""
+        stream = appender.bind(epochs.STREAM, self.now(), ignore_limit=True)
         assert stream is not None
         appender.publish(stream, None, make_run(0, StreamPosition(stream.end), event_time, [payload]))
-        self.appended(appender)
+        self.schedule_flush(appender)
 
     async def begin(self, partitions: Iterable[str], access: AccessTable) -> None:
-        """Partitions begin while the others go on. Over once that is settled; from then on `access` holds.
-
-        Those that have begun already stay as they are.
-        """
+        """Add partitions at run time, wait until that is settled, then apply `access`. Existing ones are unaffected."""
         begun = [self._begin(name) for name in partitions if name not in self.appenders]
         if begun:
             command = self.appenders.get(COMMAND)
             if command is not None:
                 for payload in epoch_payloads(begun, self.limits.record_bytes):
-                    self._say(command, self.now(), payload)
+                    self._append_epoch_record(command, self.now(), payload)
             self.flush()
             self.begun, self._start = self._loop.create_future(), self.log.end
             self._awaited = True
             self._commit()
             if not self.begun.done():  # it may be on disk already
-                self._see_begun()
+                self._check_begun()
             await self.begun
         self.access = access
         for peer in self.peers:
-            peer.tell_partitions(FrameType.BEGUN)
+            peer.send_partitions(FrameType.PARTITIONS_ADDED)
 
     def _begin(self, name: str) -> Appender:
-        self.flush()  # what is open lies before it in the log
+        self.flush()  # open blocks must precede the new partition in the log
         block, header = self.log.begin_partition(name)
         appender = self._add_appender(name)
         self._unsynced.append((self.log.end, appender, SealedBlock(block, header, [])))
-        log.info("partition begins", partition=name, epoch=appender.epoch)
+        log.info("partition added", partition=name, epoch=appender.epoch)
         return appender
 
-    def _see_begun(self) -> None:
-        """The epochs have begun once as many committers as settle a record hold what this start has written."""
+    def _check_begun(self) -> None:
+        """Complete `begun` once `settle_level` committers have synced the start-up records."""
         start = self._start
         if start is None or self._settled < start:
             return
@@ -183,9 +183,9 @@ class Sequencer:
             self.begun.set_result(None)
 
     @property
-    def held(self) -> Held:
-        """This log as committers compare theirs with it."""
-        return Held(tuple(self.log.reader.table.starts), self.log.end)
+    def log_state(self) -> LogState:
+        """The state of this log, for comparison with a committer's."""
+        return LogState(tuple(self.log.reader.table.starts), self.log.end)
 
     @property
     def committed(self) -> int:
@@ -193,9 +193,9 @@ class Sequencer:
         return min([self.log.synced, *(committer.end for committer in self._committers)])
 
     def blocks_from(self, offset: int, size: int) -> list[bytes]:
-        """What a committer is to write next: blocks from that log offset on, `size` bytes or a little more."""
+        """Return about `size` bytes of whole blocks for replication, starting at a log offset."""
         if offset < self.log.synced:
-            return self.log.reader.copied(offset, size)
+            return self.log.reader.read_raw_blocks(offset, size)
         waiting = [block for _, _, (block, *_) in takewhile(lambda entry: entry[0] > offset, reversed(self._unsynced))]
         blocks: list[bytes] = []
         while waiting and size > 0:
@@ -204,12 +204,12 @@ class Sequencer:
         return blocks
 
     def now(self) -> Nanoseconds:
-        """The wall clock, which never goes backwards inside the log, whatever the machine's does."""
+        """Return the wall-clock time, clamped so that it never goes backwards within the log."""
         self._now = Nanoseconds(max(self._now, self._wall_clock()))
         return self._now
 
-    def appended(self, appender: Appender) -> None:
-        """Something was appended: it is sealed at the end of this turn, or at once when the block is full."""
+    def schedule_flush(self, appender: Appender) -> None:
+        """Schedule a flush at the end of this iteration, and seal the block now if it is full."""
         if appender.open_size >= self.limits.block_bytes:
             self._seal(appender)
         if not self._flush_due:
@@ -217,7 +217,7 @@ class Sequencer:
             self._loop.call_soon(self.flush)
 
     def flush(self) -> None:
-        """Seal what is open, start it on its way to disk, and send it to the readers at the live edge."""
+        """Seal the open blocks, write them and send them to readers at the live edge."""
         self._flush_due = False
         if self.failed is not None:
             return
@@ -225,37 +225,37 @@ class Sequencer:
             if appender.open_size:
                 self._seal(appender)
         sealed, self._sealed = self._sealed, {}
-        self.log.write()  # first of all: what a reader has then outlives this process, and nobody must go back
+        self.log.write()  # before delivery, so that killing this process never forces a reader to rewind
         if self.failed is not None:
             return
         if self._acknowledging:
             acknowledging, self._acknowledging = self._acknowledging, {}
             for peer in acknowledging:
-                peer.tell_appended()
-        if not self.log.prompt:
+                peer.send_appended()
+        if not self.log.can_commit_inline:
             self._feed_committers()
             self.log.submit()
         for appender in sealed:
             self._deliver(appender, SEQUENCED)
-        # Readers at the live edge have it by now, and work while the disk does.
+        # Sync after delivery, so that readers at the live edge work in parallel with the disk.
         if sealed:
             self._commit()
-        self._hold_publishers()
+        self._apply_backpressure()
 
     def _commit(self) -> None:
-        """To disk with what somebody waits for; what nobody waits for may go with it, or with the next progress.
+        """Sync now if a reader or claim is waiting. Otherwise defer to the next sync or progress update.
 
-        An order waits for its tape in that way: whom it concerns reads it at the live edge.
+        An order thus shares a sync with its trade tape records, because the matcher reads it at the live edge.
         """
-        if self._awaited or not self.log.prompt:
+        if self._awaited or not self.log.can_commit_inline:
             self._awaited = False
             self._feed_committers()
             self.log.commit()
         else:
-            self.progress_soon()
+            self.schedule_progress()
 
     def _feed_committers(self) -> None:
-        """They write and sync while the sequencer's own disk does."""
+        """Send new blocks to the extra committers, which sync in parallel with the local disk."""
         for committer in self._committers:
             committer.feed()
 
@@ -271,54 +271,54 @@ class Sequencer:
         streams = frozenset([run.stream for run in sealed.runs])
         for readers in self._committed_readers[appender.number]:
             for reader in readers:
-                if reader.concerned_by(streams):
+                if reader.wants_any(streams):
                     return True
         return False
 
-    def acknowledges(self, peer: Peer) -> None:
-        """A peer is to be told the ends of its acknowledged streams once this turn's blocks are written."""
+    def schedule_ack(self, peer: Peer) -> None:
+        """Schedule an APPENDED frame for a peer, to be sent once this iteration's blocks are written."""
         self._acknowledging[peer] = None
 
-    def returned(self, process: str) -> None:
-        """A process has claimed again all streams that it has."""
-        self._returns.returned(process, self._loop.time())
+    def mark_reconnected(self, process: str) -> None:
+        """Record that a process has reclaimed all its streams."""
+        self._reconnects.mark_reconnected(process, self._loop.time())
 
-    def others_return(self, process: str, partition: str, stream: str) -> bool:
-        """Whether the owner of a stream may be another process, which this start has yet to see."""
-        return self._returns.awaits(self.access.writers(partition, stream) - {process}, self._loop.time())
+    def owner_may_reconnect(self, process: str, partition: str, stream: str) -> bool:
+        """Return whether the stream may be owned by another process that has not reconnected since the start."""
+        return self._reconnects.is_waiting_for(self.access.writers(partition, stream) - {process}, self._loop.time())
 
-    def claimed(self, made: Claim) -> None:
-        """Somebody has claimed a stream, and is answered when that is settled: at once, if it was there before."""
-        self._claims.append(made)
+    def add_claim(self, claim: Claim) -> None:
+        """Queue a claim and reply once it is settled, which is immediately if it was already recorded."""
+        self._claims.append(claim)
         self._awaited = True
-        self._answer_claims()
+        self._reply_to_claims()
 
-    def _answer_claims(self) -> None:
+    def _reply_to_claims(self) -> None:
         claims, self._claims = self._claims, []
-        for made in claims:
-            if is_settled(made.appender, made.stream):
-                made.peer.answer_claim(made)
+        for claim in claims:
+            if is_settled(claim.appender, claim.stream):
+                claim.peer.reply_to_claim(claim)
             else:
-                self._claims.append(made)
+                self._claims.append(claim)
 
-    def subscribed(self, subscription: Subscription) -> None:
-        """A reader is to be sent what passes its level from now on."""
+    def add_subscription(self, subscription: Subscription) -> None:
+        """Start delivering to a subscription."""
         self._readers[subscription.appender.number, subscription.level].append(subscription)
 
-    def unsubscribed(self, subscription: Subscription) -> None:
-        """That reader is gone."""
+    def remove_subscription(self, subscription: Subscription) -> None:
+        """Stop delivering to a subscription."""
         self._readers[subscription.appender.number, subscription.level].remove(subscription)
 
     def _deliver(self, appender: Appender, level: int) -> None:
         readers = self._readers[appender.number, level]
-        # Whoever is served first answers first, so the order turns round each time and the replicas of a pair take turns.
+        # The replica served first publishes first, so alternate the order to let replicas take turns.
         readers.reverse()
         for subscription in tuple(readers):
             subscription.peer.deliver(subscription)
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, OSError):
-            if self.failed is None:  # the writes behind a failed sync may have told it before
+            if self.failed is None:  # a write after the failed sync may already have reported it
                 self._fail(outcome)
             return
         self._sync_ns.append(outcome.sync_ns)
@@ -327,15 +327,15 @@ class Sequencer:
             block = self._unsynced.popleft()
             self._unsettled.append(block)
             synced[block[1]] = block[2].header.end
-        self._raise_levels(synced)
+        self._advance_levels(synced)
 
-    def committer_moved(self, partitions: Iterable[int]) -> None:
-        """An extra committer has synced more of these partitions, by number."""
+    def on_committer_synced(self, partitions: Iterable[int]) -> None:
+        """Advance the commit levels of these partitions, by number, after an extra committer has synced."""
         appenders = [self.by_number[number] for number in partitions if number in self.by_number]
-        self._raise_levels({appender: appender.committed[0] for appender in appenders})
+        self._advance_levels({appender: appender.committed[0] for appender in appenders})
 
-    def _raise_levels(self, synced: dict[Appender, End]) -> None:
-        """The sequencer's own committer has come so far in these partitions, and the others as they have said."""
+    def _advance_levels(self, synced: dict[Appender, End]) -> None:
+        """Advance the commit levels from the locally `synced` ends and the extra committers' last reports."""
         moved: list[tuple[Appender, int]] = []
         others: list[End] = []
         for appender, own in synced.items():
@@ -344,96 +344,96 @@ class Sequencer:
             moved += [(appender, level) for level in appender.commit(own, others)]
         self._settle()
         if self._claims:
-            self._answer_claims()
+            self._reply_to_claims()
         if not self.begun.done():
-            self._see_begun()
+            self._check_begun()
         for appender, level in moved:
             self._deliver(appender, level)
             appender.release()
-        self.progress_soon()
-        self._hold_publishers()
+        self.schedule_progress()
+        self._apply_backpressure()
 
     def _settle(self) -> None:
-        """Blocks settle in the order of the log, since that is how every committer writes them."""
-        place = self.settle_level - 1
-        while self._unsettled and self._unsettled[0][2].header.end <= self._unsettled[0][1].committed[place]:
+        """Settle blocks in log order, the order in which every committer writes them."""
+        index = self.settle_level - 1
+        while self._unsettled and self._unsettled[0][2].header.end <= self._unsettled[0][1].committed[index]:
             self._settled, appender, sealed = self._unsettled.popleft()
             appender.settle(sealed)
             for run in sealed.runs:
                 for writer in appender.streams[run.stream].writers.values():
                     assert isinstance(writer, Peer)
-                    writer.progressed(appender, run.stream)
+                    writer.mark_progress(appender, run.stream)
 
     @property
     def _unsettled_bytes(self) -> int:
         return self.log.end - self._settled
 
-    def _hold_publishers(self) -> None:
-        """At the limit of the unsettled tail publishers are not read; from half of it on they are again."""
+    def _apply_backpressure(self) -> None:
+        """Pause publishers when the unsettled tail exceeds its limit, and resume them at half the limit."""
         if not self._full and self._unsettled_bytes > self.limits.unsettled_tail_bytes:
             self._full = True
-            log.warning("publishers held", limit="unsettled_tail_bytes", unsettled=self._unsettled_bytes)
+            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=self._unsettled_bytes)
         elif self._full and self._unsettled_bytes <= self.limits.unsettled_tail_bytes // 2:
             self._full = False
-            log.info("publishers released", unsettled=self._unsettled_bytes)
+            log.info("publishers resumed", unsettled=self._unsettled_bytes)
         else:
             return
         for peer in self.peers:
-            peer.hold(self._full)
+            peer.set_reading_paused(self._full)
 
     @property
-    def holding(self) -> bool:
-        """Whether publishers are not read at present."""
+    def publishers_paused(self) -> bool:
+        """Whether reading from publishers is paused."""
         return self._full or self.failed is not None
 
-    def progress_soon(self) -> None:
-        """Ends and levels are told at most every `level_interval_ms`, and what nobody waits for is committed before."""
+    def schedule_progress(self) -> None:
+        """Schedule a progress update, at most one per `level_interval_ms`. Deferred blocks are committed first."""
         if not self._progress_due:
             self._progress_due = True
-            self._loop.call_later(self.limits.level_interval_ms / 1000, self._tell_progress)
+            self._loop.call_later(self.limits.level_interval_ms / 1000, self._send_progress)
 
-    def _tell_progress(self) -> None:
+    def _send_progress(self) -> None:
         self._progress_due = False
         if self.failed is None:
             self._feed_committers()
             self.log.commit()
         for peer in self.peers:
-            peer.tell_progress()
+            peer.send_progress()
 
     def _fail(self, error: OSError) -> None:
-        """The log takes no more: stop appending, loudly, and stay to answer readers and facts until there is room."""
+        """Stop appending after a log failure. Keep serving readers and status until disk space is available."""
         self.failed = _reason(error)
         log.error("log failed, appending stopped", reason=self.failed, unsettled=self._unsettled_bytes)
         for peer in self.peers:
-            peer.hold(True)
-        self._wait_for_room()
+            peer.set_reading_paused(True)
+        self._exit_when_space_is_free()
 
-    def _wait_for_room(self) -> None:
-        """With room again the process ends, to be started afresh: only a repair from disk says what is durable.
+    def _exit_when_space_is_free(self) -> None:
+        """Exit for a restart once there is free space: only start-up repair can determine what is durable.
 
-        Where the directory itself is gone there is nothing to wait for.
+        Exits immediately if the log directory is missing.
         """
-        free_bytes, gone = self._room()
-        if gone is not None or free_bytes >= self.limits.log_free_bytes:
+        free_bytes, disk_error = self._check_free_space()
+        if disk_error is not None or free_bytes >= self.limits.log_free_bytes:
             if not self.stopped.done():
                 self.stopped.set_result(1)
         else:
-            self._loop.call_later(1.0, self._wait_for_room)
+            self._loop.call_later(1.0, self._exit_when_space_is_free)
 
-    def _room(self) -> tuple[int, str | None]:
-        """Free disk where the log lies, and why it cannot be told: somebody has taken the directory away."""
+    def _check_free_space(self) -> tuple[int, str | None]:
+        """Return (free bytes, None), or (0, reason) if the log directory is unavailable."""
         try:
             return self.log.reader.disk.free_bytes(self.log.directory), None
         except OSError as error:
             return 0, _reason(error)
 
     def peer_rejected(self, reason: str, process: str | None) -> None:
-        """A peer broke the protocol or its rights: counted and logged, nobody else notices."""
+        """Count and log a peer's protocol or access violation. Other peers are unaffected."""
         self.rejected_peers += 1
         log.warning("peer rejected", peer=process, reason=reason)
 
     def close(self) -> None:
-        """Tell the peers, write and sync what is left, release the directory."""
+        """Disconnect the peers, write and sync the remaining blocks, and unlock the directory."""
         self.flush()
         self._feed_committers()
         for peer in list(self.peers):
@@ -442,13 +442,13 @@ class Sequencer:
             self.log.close()
 
     def status(self) -> ProcessStatus:
-        """What the facts socket answers."""
+        """Return the document for the status socket."""
         syncs = sorted(self._sync_ns)
-        free_bytes, gone = self._room()
+        free_bytes, disk_error = self._check_free_space()
         return {
             "ready": True,
             "partitions": [_partition_status(appender) for appender in self.appenders.values()],
-            "fills": {name: _by_tag(appender, "filled") for name, appender in self.appenders.items()},
+            "appended": {name: _by_tag(appender, "appended") for name, appender in self.appenders.items()},
             "absorbed": {name: _by_tag(appender, "absorbed") for name, appender in self.appenders.items()},
             "replica_differences": [
                 {"partition": appender.name, "stream": stream.name, "stream_position": stream.differing_at}
@@ -461,9 +461,9 @@ class Sequencer:
                 "bytes": self.log.end,
                 "unsettled_bytes": self._unsettled_bytes,
                 "free_bytes": free_bytes,
-                "free_bytes_low": gone is None and free_bytes < self.limits.log_free_bytes,
+                "free_bytes_low": disk_error is None and free_bytes < self.limits.log_free_bytes,
                 "sync_us_p50": statistics.median(syncs) // 1000 if syncs else 0,
-                "failed": self.failed or gone,
+                "failed": self.failed or disk_error,
             },
             "damage": [str(damage) for damage in self.log.reader.damage.values()],
             "committers": {committer.name: committer.status(self.log.end) for committer in self._committers},
@@ -489,5 +489,5 @@ def _partition_status(appender: Appender) -> ProcessStatus:
     }
 
 
-def _by_tag(appender: Appender, what: str) -> dict[str, dict[str, int]]:
-    return {stream.name: dict(getattr(stream, what)) for stream in appender.streams if getattr(stream, what)}
+def _by_tag(appender: Appender, counter: str) -> dict[str, dict[str, int]]:
+    return {stream.name: dict(getattr(stream, counter)) for stream in appender.streams if getattr(stream, counter)}

@@ -1,7 +1,7 @@
-"""The writer's side of one stream: keeps what it has published until it is settled. Pure.
+"""The writer's side of a stream: retains published records until they are settled. Sans-I/O.
 
-On a new epoch it publishes again from the surviving end (architecture, rule 4), so that the death of an appender loses
-nothing while its writers live.
+In a new epoch it republishes from the surviving end (architecture, rule 4), so an appender failure loses nothing as
+long as the writers survive.
 """
 
 from collections import deque
@@ -11,30 +11,29 @@ from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from exchange.streams.local.protocol.block import Run, make_run, tail_of_run
 
 _RUN_RECORDS = 4096
-"""A run is cut here, so that no input, however much it causes, makes a run that no frame can carry."""
+"""Maximum records per run, so that an input with many outputs does not produce a run too large for a frame."""
 
 
 class LostRecordsError(AssertionError):
-    """A stream ends below what this writer was told is settled: the log lost what it had promised."""
+    """A stream ends below the settled end reported to this writer: the log has lost settled records."""
 
 
 class ForeignRecordsError(AssertionError):
-    """A stream with one writer ends beyond what that writer has published: somebody else has written to it."""
+    """A single-writer stream ends beyond its writer's position: another process has written to it."""
 
 
 class StreamWriter:
-    """Stages records at the next positions of one stream, and says which runs are to be sent.
+    """Stages records at the next positions of a stream and tracks the runs to send.
 
-    With `from_end` the writer numbers on from the end it finds when it first opens, and stages nothing before. Without
-    a tag it is from then on the only one that writes the stream.
-    A run made before the stream is open has no stream number yet; it is filled in when it is sent.
+    With `from_end`, the writer starts at the end found on first open and cannot stage before then. If it is untagged,
+    it must be the only writer from that point. Runs staged before the stream is open get their stream number when sent.
     """
 
     __slots__ = (
-        "_alike",
         "_from_end",
-        "_numbers_on",
+        "_identical_records",
         "_retained",
+        "_sole_writer",
         "_unsent",
         "end",
         "name",
@@ -47,9 +46,9 @@ class StreamWriter:
     )
 
     def __init__(self, partition: str, name: str, tag: str | None, from_end: bool = False) -> None:
-        self._alike = False
+        self._identical_records = False
         self._from_end = from_end
-        self._numbers_on = False
+        self._sole_writer = False
         self.partition = partition
         self.name = name
         self.tag = tag
@@ -63,32 +62,29 @@ class StreamWriter:
 
     @property
     def retained(self) -> int:
-        """How many records are kept because they are not settled yet."""
+        """The number of records retained until they are settled."""
         return self.next - self._retained[0].first if self._retained else 0
 
     @property
-    def numbers_on_from_end(self) -> bool:
-        """Whether the next opening decides where this writer begins."""
+    def starts_at_end(self) -> bool:
+        """Whether the next open determines this writer's start position."""
         return self._from_end
 
     def continue_from(self, position: StreamPosition) -> None:
-        """Stage the next record at `position` and forget what was staged before.
-
-        For a writer whose records are all alike: a clock.
-        """
+        """Discard staged records and continue at `position`. For clocks, whose records are all identical."""
         self.restart()
-        self._alike = True
+        self._identical_records = True
         self.next = position
 
     def restart(self, position: StreamPosition = StreamPosition(0)) -> None:
-        """Forget everything staged: the decoder goes back to where `position` is what it emits next."""
+        """Discard staged records and continue at `position`, after a decoder has rewound."""
         self.next = position
         self._retained.clear()
         self._unsent = []
         self.retained_bytes = 0
 
     def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds) -> None:
-        """Take the next records. Those below the settled end would be absorbed and are not sent."""
+        """Stage the next records. A batch below the settled end would be absorbed and is not sent."""
         assert not self._from_end, "staged before the end was known"
         first = self.next
         self.next = StreamPosition(first + len(payloads))
@@ -102,41 +98,41 @@ class StreamWriter:
             self.retained_bytes += len(run.data)
 
     def take_unsent(self) -> list[Run]:
-        """The runs to send now; empty while the stream is not open."""
+        """Dequeue the runs to send. Returns none while the stream is not open."""
         if self.number is None or not self._unsent:
             return []
         unsent, self._unsent = self._unsent, []
         return unsent
 
     def opened(self, number: int, end: StreamEnd, settled: StreamEnd) -> None:
-        """The stream is open at `end`: everything kept from there on is to be sent (again).
+        """Mark the stream open and queue all retained records from `end` for sending.
 
-        Raises LostRecordsError when the end lies below what was settled, ForeignRecordsError when it lies beyond what
-        the only writer has published.
+        Raises LostRecordsError if `end` is below the settled end, and ForeignRecordsError if it is beyond the position
+        of the stream's only writer.
         """
         if end < self.settled:
             raise LostRecordsError(f"{self.partition} {self.name} ends at {end}, below the settled end {self.settled}")
-        if self._numbers_on and end > self.next:
+        if self._sole_writer and end > self.next:
             raise ForeignRecordsError(
-                f"{self.partition} {self.name} ends at {end}, beyond its only writer's {self.next}"
+                f"{self.partition} {self.name} ends at {end}, beyond its only writer's position {self.next}"
             )
         self.number = number
-        if self._alike and self._retained and self._retained[0].first > end:
-            self._retained.clear()  # the next record at the end is as good as the ones before it that were lost
+        if self._identical_records and self._retained and self._retained[0].first > end:
+            self._retained.clear()  # resending would leave a gap, and any later record replaces a lost one
             self.retained_bytes = 0
         if self._from_end:
             self._from_end = False
-            self._numbers_on = self.tag is None
+            self._sole_writer = self.tag is None
             self.next = StreamPosition(end)
-        self.progressed(end, settled)
-        self._unsent = [_from(run, end) for run in self._retained if run.end > end]
+        self.update_ends(end, settled)
+        self._unsent = [_trim_below(run, end) for run in self._retained if run.end > end]
 
     def closed(self) -> None:
-        """The connection is gone; what is staged waits for the next one."""
+        """Mark the stream closed after a disconnect. Staged records are kept for the next connection."""
         self.number = None
 
-    def progressed(self, end: StreamEnd, settled: StreamEnd) -> None:
-        """The appender told the stream's ends: what is settled need not be kept."""
+    def update_ends(self, end: StreamEnd, settled: StreamEnd) -> None:
+        """Update the stream's ends and release the settled runs."""
         self.end = end
         self.settled = settled
         while self._retained and self._retained[0].end <= settled:
@@ -144,12 +140,11 @@ class StreamWriter:
 
 
 class OwnedWriter(StreamWriter):
-    """The writer of a stream that changes hands: it has it until somebody comes with a higher `fencing_token`.
+    """A writer that owns its stream until it is claimed with a higher `fencing_token`.
 
-    Then it is `lost`: what it staged and was not settled is the new owner's affair, and nothing it stages goes out.
-    With `acknowledged` it is told at once how far the stream has been appended, as `appended`. `on_resumed` is called
-    when it has come back after a lost connection and its retained records are on their way again, `on_wanted` when
-    another process has claimed the stream and was rejected.
+    The stream is then `lost`: nothing more is sent, and recovering unsettled records is up to the new owner. With
+    `acknowledged`, `appended` is updated after every append. `on_resumed` is called after a reconnect, once retained
+    records are queued again. `on_wanted` is called when another process's claim is rejected.
     """
 
     __slots__ = (
@@ -171,15 +166,15 @@ class OwnedWriter(StreamWriter):
         self.on_wanted: Callable[[], None] | None = None
 
     def opened(self, number: int, end: StreamEnd, settled: StreamEnd) -> None:
-        """See StreamWriter; an end beyond what was published here means that the stream had another owner."""
+        """Mark the stream open, or lost if an end beyond this writer's position shows that it had another owner."""
         try:
             super().opened(number, end, settled)
         except ForeignRecordsError:
-            self.lose()
+            self.mark_lost()
         self.appended = end
 
-    def lose(self) -> None:
-        """Another owner has come."""
+    def mark_lost(self) -> None:
+        """Mark the stream as lost to another owner and discard staged records."""
         if self.lost:
             return
         self.lost = True
@@ -188,14 +183,14 @@ class OwnedWriter(StreamWriter):
             self.on_lost()
 
     def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds) -> None:
-        """See StreamWriter; nothing comes of it once the stream is lost."""
+        """Stage the next records, unless the stream is lost."""
         if not self.lost:
             super().stage(payloads, event_time)
 
     def take_unsent(self) -> list[Run]:
-        """Nothing, once the stream is lost."""
+        """Dequeue the runs to send. Returns none once the stream is lost."""
         return [] if self.lost else super().take_unsent()
 
 
-def _from(run: Run, end: StreamEnd) -> Run:
+def _trim_below(run: Run, end: StreamEnd) -> Run:
     return tail_of_run(run, end - run.first) if run.first < end else run

@@ -1,4 +1,4 @@
-"""One reader of one partition: where it stands and what it is to be sent next."""
+"""The sequencer's state for one reader of one partition."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from exchange.records.positions import End, Position
 from exchange.streams.levels import SEQUENCED
-from exchange.streams.local.appender import Appender, NearBlock
-from exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, narrow_block, parse_runs
+from exchange.streams.local.appender import Appender, DeliveryBlock
+from exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
 from exchange.streams.local.protocol.wire import block_frame
 from exchange.streams.local.storage.log_reader import LogReader
 from exchange.streams.log_error import LogError
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, eq=False)
 class Subscription:
-    """Every block once, when it passes the reader's level: near the edge from memory, further back from the log.
+    """Delivers each block once, when it reaches the reader's level: recent blocks from memory, others from the log.
 
-    A block in which nothing concerns the reader is passed over: it learns so from the frame of the next one, or with
-    the level. `next` is where this subscription stands, `known` is as far as the reader knows.
+    Blocks with no selected records are skipped, which the next BLOCK or LEVELS frame reports. `next` is the
+    subscription's position and `sent_position` is the position last sent to the reader.
     """
 
     peer: Peer
@@ -32,96 +32,98 @@ class Subscription:
     level: int
     next: Position
     streams: frozenset[str] | None
-    known: Position
-    told: End = End(0)
-    resting: bool = False
-    """Has looked at enough for this turn of the loop, and goes on in the next."""
-    _unread: frozenset[int] = frozenset()
+    sent_position: Position
+    sent_level_end: End = End(0)
+    deferred: bool = False
+    """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
+    _ignored: frozenset[int] = frozenset()
     _numbers: frozenset[int] = frozenset()
-    _numbers_of: int = 0
-    _behind: Iterator[NearBlock] | None = field(default=None)
+    _stream_count: int = 0
+    _log_blocks: Iterator[DeliveryBlock] | None = field(default=None)
 
     @property
     def level_end(self) -> End:
-        """How far this reader may read now."""
+        """The partition's current end at this reader's level."""
         return self.appender.sequenced if self.level == SEQUENCED else self.appender.committed[self.level - 1]
 
-    def pass_over(self, streams: frozenset[int]) -> None:
-        """The reader does not read these streams: blocks of nothing else need not be sent."""
-        self._unread |= streams - {BINDING_NUMBER}
+    def ignore(self, streams: frozenset[int]) -> None:
+        """Ignore these streams, so that blocks containing nothing else are skipped."""
+        self._ignored |= streams - {BINDING_NUMBER}
 
-    def take(self, log: LogReader, share: int) -> list[bytes]:
-        """The frames of what comes next, up to the level, or until `share` bytes were looked at: then it rests.
-
-        Whoever takes frames must send them.
-        """
+    def next_frames(self, log: LogReader, budget: int) -> list[bytes]:
+        """Return the next frames up to the level, pausing after scanning `budget` bytes. The caller must send them."""
         frames: list[bytes] = []
-        looked_at, end = 0, self.level_end
-        while self.next < end and looked_at < share:
-            for block in self._next_blocks(log):  # levels lie between blocks, so the first of these is below the end
-                if block.end > end or looked_at >= share:
+        scanned, end = 0, self.level_end
+        while self.next < end and scanned < budget:
+            for block in self._next_blocks(log):  # levels fall on block boundaries, so the first block always fits
+                if block.end > end or scanned >= budget:
                     break
                 self.next = Position(block.end)
-                looked_at += len(block.data)
-                sent = self._concerning(block)
+                scanned += len(block.data)
+                sent = self._filter_block(block)
                 if sent is not None:
-                    frames.append(block_frame(self.number, self.known, sent))
-                    self.known = self.next
-        self.resting = self.next < end
+                    frames.append(block_frame(self.number, self.sent_position, sent))
+                    self.sent_position = self.next
+        self.deferred = self.next < end
         return frames
 
-    def concerned_by(self, streams: frozenset[int]) -> bool:
-        """Whether a block with records of these streams is for this reader."""
+    def wants_any(self, streams: frozenset[int]) -> bool:
+        """Return whether the reader needs a block that contains these streams."""
         if self.streams is None:
-            return not streams <= self._unread
+            return not streams <= self._ignored
         return not streams.isdisjoint(self._wanted(self.streams))
 
-    def _concerning(self, block: NearBlock) -> bytes | None:
-        """What of a block concerns the reader. Only blocks in memory are passed over whole: it costs no look inside."""
+    def _filter_block(self, block: DeliveryBlock) -> bytes | None:
+        """Return the part of a block to send, or None.
+
+        Ignored streams are skipped only for cached blocks, which need no parsing.
+        """
         streams = block.streams
         if streams is None and self.streams is None:
             return block.data
         if streams is None:
             streams = frozenset(run.stream for run in parse_runs(block.data, HEADER_SIZE))
-        if not self.concerned_by(streams):
+        if not self.wants_any(streams):
             return None
-        whole = self.streams is None or streams <= self._numbers
-        return block.data if whole else narrow_block(block.data, self._numbers)
+        unfiltered = self.streams is None or streams <= self._numbers
+        return block.data if unfiltered else filter_block(block.data, self._numbers)
 
-    def _next_blocks(self, log: LogReader) -> Sequence[NearBlock]:
+    def _next_blocks(self, log: LogReader) -> Sequence[DeliveryBlock]:
         recent = self.appender.recent
         if self.next >= recent.first:
-            self._behind = None
-            return recent.holding(self.next)
-        block = None if self._behind is None else next(self._behind, None)
-        if block is None:  # the iterator ran out at what was synced when it began
-            self._behind = self._from_log(log) if self.streams is None else self._streams_from_log(log, self.streams)
-            block = next(self._behind, None)
+            self._log_blocks = None
+            return recent.blocks_from(self.next)
+        block = None if self._log_blocks is None else next(self._log_blocks, None)
+        if block is None:  # an iterator stops at the offset that was synced when it started
+            self._log_blocks = (
+                self._from_log(log) if self.streams is None else self._streams_from_log(log, self.streams)
+            )
+            block = next(self._log_blocks, None)
             if block is None:
                 raise LogError(f"{self.appender.name}: no block at {self.next} in the log")
         return [block]
 
-    def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[NearBlock]:
-        """What of the log concerns a reader of some streams, and then nothing up to what it may have by now."""
-        near = min(self.appender.recent.first, self.level_end)
+    def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
+        """Yield the named streams' blocks from the log, then an empty block that skips to the cache or the level."""
+        stop = min(self.appender.recent.first, self.level_end)
         for header, data in log.blocks_of_streams(self.appender.number, self._wanted(names), self.next):
-            if header.first >= near:
+            if header.first >= stop:
                 break
-            yield NearBlock(data, header.end, None)
-        yield NearBlock(b"", End(near), frozenset())
+            yield DeliveryBlock(data, header.end, None)
+        yield DeliveryBlock(b"", End(stop), frozenset())
 
-    def _from_log(self, log: LogReader) -> Iterator[NearBlock]:
-        place: int = self.next
+    def _from_log(self, log: LogReader) -> Iterator[DeliveryBlock]:
+        position: int = self.next
         for header, data in log.blocks(self.appender.number, self.next):
-            if header.first > place:  # or the reader would be told that it is passed over
-                raise LogError(f"{self.appender.name}: block at {header.first} follows {place} in the log")
-            place = header.end
-            yield NearBlock(data, header.end, None)
+            if header.first > position:  # otherwise the reader would see the gap as a skipped range
+                raise LogError(f"{self.appender.name}: next block in the log is at {header.first}, expected {position}")
+            position = header.end
+            yield DeliveryBlock(data, header.end, None)
 
     def _wanted(self, names: frozenset[str]) -> frozenset[int]:
         streams = self.appender.streams
-        if self._numbers_of < len(streams):
-            self._numbers_of = len(streams)
+        if self._stream_count < len(streams):
+            self._stream_count = len(streams)
             wanted = {stream.number for stream in streams if stream.name in names}
             self._numbers = frozenset(wanted | {BINDING_NUMBER})
         return self._numbers

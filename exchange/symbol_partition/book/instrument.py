@@ -1,15 +1,15 @@
-"""An instrument as the matcher keeps it."""
+"""The matcher's state for one instrument."""
 
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import Units
 from exchange.symbol_partition.book.order_book import Book
-from exchange.symbol_partition.order_rules import LARGEST_INT
+from exchange.symbol_partition.order_rules import MAX_INT
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)
 
-WHOLE_BAND = 10_000
-"""A price band of the whole price, in hundredths of a percent."""
+BASIS_POINTS = 10_000
+"""100%, in basis points."""
 
 
 class Instrument:
@@ -26,9 +26,9 @@ class Instrument:
         self.largest_order = largest_order
         """In lots."""
         self.price_band = price_band
-        """In hundredths of a percent of the last trade's price; None for no band."""
+        """In basis points of the last trade price; None for no band."""
         self.last_price: int | None
-        """Of the last trade since the instrument was resumed, in ticks; None before it, and where there is no band."""
+        """The last trade price in ticks. None if there is no band, or no trade since listing or resumption."""
         self.lowest_price: int
         self.highest_price: int
         """The lowest and the highest limit price that the band allows now, in ticks."""
@@ -37,18 +37,18 @@ class Instrument:
         self.book = book = Book(symbol)
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
-        """By an order's side: where it rests, and what it trades against."""
+        """Maps an order's side to (the book side it rests on, the book side it matches against)."""
 
     def move_band(self, price: int) -> None:
-        """The last trade was at `price`: inside is what differs from it by no more than the band's share."""
+        """Center the price band on the last trade price."""
         assert self.price_band is not None
-        width = price * self.price_band // WHOLE_BAND or 1  # or a price of few ticks could never move again
+        width = price * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
         self.last_price = price
         self.lowest_price = max(1, price - width)
-        self.highest_price = min(LARGEST_INT, price + width)
+        self.highest_price = min(MAX_INT, price + width)
 
     def lift_band(self) -> None:
-        """Any price is inside until the next trade."""
+        """Allow any price until the next trade."""
         self.last_price = None
         self.lowest_price = 1
-        self.highest_price = LARGEST_INT
+        self.highest_price = MAX_INT

@@ -1,6 +1,6 @@
-"""The terms of an order: a tuple whose fields are the first of a TradeHalf, in its order.
+"""An order's attributes: a tuple of the leading fields of a TradeHalf, in the same order.
 
-A plain tuple, because every report on an order begins with it.
+It is a plain tuple so that it can be spliced into every report on the order.
 """
 
 from typing import Any
@@ -12,7 +12,16 @@ PARTICIPANT, SESSION, ORDER_POSITION, CL_ORD_ID, ACCOUNT, SIDE, ORDER_TYPE, TIME
 
 
 def replaced(
-    terms: OrderAttributes, cl_ord_id: str, side: int, time_in_force: int, quantity: int, price: int
+    attributes: OrderAttributes, cl_ord_id: str, side: int, time_in_force: int, quantity: int, price: int
 ) -> OrderAttributes:
-    """The terms with what a replacement may change."""
-    return (*terms[:CL_ORD_ID], cl_ord_id, terms[ACCOUNT], side, terms[ORDER_TYPE], time_in_force, quantity, price)
+    """Return the attributes with new values for the fields that a replace may change."""
+    return (
+        *attributes[:CL_ORD_ID],
+        cl_ord_id,
+        attributes[ACCOUNT],
+        side,
+        attributes[ORDER_TYPE],
+        time_in_force,
+        quantity,
+        price,
+    )

@@ -1,17 +1,16 @@
 """The order book of one instrument: price-time priority over integer ticks and lots.
 
-Each side keeps a ring of orders per price, oldest first, and its prices in a sorted ladder with the best at its end.
-Adding, removing and trading an order cost the same however many orders rest. Each level knows how many lots rest at its
-price, so that asking whether a quantity can be had costs levels, not orders.
+Each side keeps a circular doubly linked list of orders per price, oldest first, and a sorted ladder of prices with the
+best last. The cost of adding, removing or matching an order is independent of the number of resting orders. Each level
+tracks its total lots, so a liquidity check visits levels rather than orders.
 
-A ring closes on its level, which stands in it like an order that has no quantity, so that linking and unlinking need
-no case for the first or the last. Whatever leaves the book is unlinked from it: no reference cycle survives, because
-the process that runs a book does not collect cycles.
+The level is the sentinel node of its list, so the first and last orders need no special case. Orders and levels are
+unlinked when they leave the book, because the matcher's process does not collect reference cycles.
 
     book = Book("ALFA")
     order = Order(price=995, leaves=10)
     book.bids.add(order)
-    for maker, lots in book.bids.take(990, 4): ...   # a sell of 4 at 990 or better
+    for maker, lots in book.bids.match(990, 4): ...   # a sell of 4 at 990 or better
     book.bids.remove(order)
 """
 
@@ -22,41 +21,40 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any
 
-LONGEST_RUN = 512
-"""Prices in one run of a ladder before it is halved: bounds what one insertion moves."""
+MAX_RUN_LENGTH = 512
+"""The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
 
 FILL_OR_KILL_LEVELS = 1_000
-"""Price levels that a fill-or-kill order looks at: one that is killed pays for nothing else, however often it comes."""
+"""The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
 
 
 class Order:
-    """A resting order. The book keeps `leaves` and `notional`; `terms` and `owner` are its caller's alone.
+    """A resting order. The book updates `leaves` and `notional`; `attributes` and `owner` are opaque to it.
 
-    `price` in ticks (0 for a market order, which never rests), `leaves` in lots, `notional` the sum of price times
-    quantity over its fills, in ticks times lots.
-    `level` is where it rests, or rested last.
+    `price` is in ticks (0 for a market order, which never rests) and `leaves` in lots. `notional` is the sum of price
+    times quantity over its fills, in ticks times lots. `level` is its current or most recent price level.
     """
 
-    __slots__ = ("before", "behind", "leaves", "level", "notional", "owner", "price", "terms")
+    __slots__ = ("attributes", "leaves", "level", "next", "notional", "owner", "prev", "price")
 
-    before: Order
-    behind: Order
+    prev: Order
+    next: Order
     level: Level
 
     def __init__(
-        self, price: int, leaves: int, notional: int = 0, terms: tuple[Any, ...] = (), owner: Any = None
+        self, price: int, leaves: int, notional: int = 0, attributes: tuple[Any, ...] = (), owner: Any = None
     ) -> None:
         self.price = price
         self.leaves = leaves
         self.notional = notional
-        self.terms = terms
+        self.attributes = attributes
         self.owner = owner
 
 
 class Level(Order):
-    """The ring of orders at one price: `behind` it stands the oldest, `before` it the newest. `lots` rest there.
+    """A price level and list sentinel: `next` is the oldest order, `prev` the newest, `lots` the total quantity.
 
-    Orders point to it, so one that leaves the book points to none: else the two would keep each other alive.
+    Orders refer to their level, so a removed level must drop its links to avoid a reference cycle.
     """
 
     __slots__ = ("lots", "side")
@@ -65,14 +63,14 @@ class Level(Order):
         self.side = side
         self.price = price
         self.lots = 0
-        self.before = self.behind = self
+        self.prev = self.next = self
 
 
 class PriceLadder:
-    """Distinct ints in ascending order, for as many as there are orders.
+    """A sorted set of ints that scales to one price per order.
 
-    One sorted list would move all that stands behind an insertion, which is felt from some ten thousand prices on;
-    runs of bounded length keep it flat. Most ladders have one run.
+    Insertion into a single sorted list becomes slow at around ten thousand prices, so the values are split into runs of
+    bounded length. Most ladders have one run.
     """
 
     __slots__ = ("_lowest", "last_run", "runs")
@@ -82,43 +80,43 @@ class PriceLadder:
         """Its last entry is the highest; it is empty only when the ladder is."""
         self.runs = [self.last_run]
         self._lowest = [0]
-        """The lowest entry that belongs into each run; the first run takes anything below, too."""
+        """The lower bound of each run. The first run also holds any lower values."""
 
     def insert(self, value: int) -> None:
         """Add a value that is not present."""
         runs = self.runs
-        at = self._run_of(value) if len(runs) > 1 else 0
-        run = runs[at]
+        index = self._run_of(value) if len(runs) > 1 else 0
+        run = runs[index]
         run.insert(bisect_left(run, value), value)
-        if len(run) > LONGEST_RUN:
-            self._halve(at)
+        if len(run) > MAX_RUN_LENGTH:
+            self._split_run(index)
 
     def delete(self, value: int) -> None:
         """Remove a value that is present."""
         runs = self.runs
-        at = self._run_of(value) if len(runs) > 1 else 0
-        run = runs[at]
+        index = self._run_of(value) if len(runs) > 1 else 0
+        run = runs[index]
         del run[bisect_left(run, value)]
         if not run and len(runs) > 1:
-            del runs[at]
-            del self._lowest[at]
+            del runs[index]
+            del self._lowest[index]
             self.last_run = runs[-1]
 
     def _run_of(self, value: int) -> int:
-        at = bisect_left(self._lowest, value + 1) - 1
-        return max(at, 0)  # what is lower than all belongs to the first
+        index = bisect_left(self._lowest, value + 1) - 1
+        return max(index, 0)  # a value below every bound belongs to the first run
 
-    def _halve(self, at: int) -> None:
-        run = self.runs[at]
+    def _split_run(self, index: int) -> None:
+        run = self.runs[index]
         middle = len(run) // 2
         upper = run[middle:]
         del run[middle:]
-        self.runs.insert(at + 1, upper)
-        self._lowest.insert(at + 1, upper[0])
+        self.runs.insert(index + 1, upper)
+        self._lowest.insert(index + 1, upper[0])
         self.last_run = self.runs[-1]
 
     def descending(self) -> Iterator[int]:
-        """All values, highest first."""
+        """Yield all values, highest first."""
         for run in reversed(self.runs):
             yield from reversed(run)
 
@@ -140,46 +138,46 @@ class BookSide:
         self._ladder = PriceLadder()
 
     def add(self, order: Order) -> None:
-        """Let an order rest behind all others of its price."""
+        """Add an order at the back of its price level's queue."""
         price = order.price
         level = self._levels.get(price)
         if level is None:
             level = self._levels[price] = Level(self, price)
             rank = self.sign * price
             run = self._ladder.last_run
-            if run and run[0] < rank and len(run) < LONGEST_RUN:
-                insort(run, rank)  # near the best, as most are: what is above the last run's lowest belongs there
+            if run and run[0] < rank and len(run) < MAX_RUN_LENGTH:
+                insort(run, rank)  # fast path: most new prices are near the best, in the last run
             else:
                 self._ladder.insert(rank)
         level.lots += order.leaves
-        newest = level.before
+        newest = level.prev
         order.level = level
-        order.before = newest
-        order.behind = level
-        newest.behind = level.before = order
+        order.prev = newest
+        order.next = level
+        newest.next = level.prev = order
 
     def remove(self, order: Order) -> None:
-        """Take out an order that rests here. KeyError if it was alone at its price and rests no more."""
-        before = order.before
-        behind = order.behind
-        order.before = order.behind = _NOWHERE
-        if before is behind:  # only a level can be both neighbours: the order was alone
-            before.before = before.behind = _NOWHERE
-            price = before.price
+        """Remove a resting order. Raises KeyError if it was the only order at its price and is already removed."""
+        prev_order = order.prev
+        next_order = order.next
+        order.prev = order.next = _UNLINKED
+        if prev_order is next_order:  # only a level can be both neighbours: the order was alone
+            prev_order.prev = prev_order.next = _UNLINKED
+            price = prev_order.price
             del self._levels[price]
             self._ladder.delete(self.sign * price)
         else:
-            before.behind = behind
-            behind.before = before
+            prev_order.next = next_order
+            next_order.prev = prev_order
             order.level.lots -= order.leaves
 
     def reduce(self, order: Order, lots: int) -> None:
-        """Take `lots`, fewer than its leaves, from an order that rests here. It keeps its place."""
+        """Reduce a resting order by `lots`, which must be less than its leaves. It keeps its time priority."""
         order.leaves -= lots
         order.level.lots -= lots
 
-    def holds(self, limit: int | None, quantity: int) -> bool:
-        """Whether `take` would trade all of `quantity` lots, and at FILL_OR_KILL_LEVELS prices at most."""
+    def can_fill(self, limit: int | None, quantity: int) -> bool:
+        """Return whether `match` would fill all `quantity` lots within FILL_OR_KILL_LEVELS price levels."""
         for level in islice(self.levels(), FILL_OR_KILL_LEVELS):
             if limit is not None and self.sign * level.price < self.sign * limit:
                 return False
@@ -188,12 +186,12 @@ class BookSide:
                 return True
         return False
 
-    def take(self, limit: int | None, quantity: int) -> Sequence[tuple[Order, int]]:
-        """Trade up to `quantity` lots against this side, best price first and oldest order first within a price.
+    def match(self, limit: int | None, quantity: int) -> Sequence[tuple[Order, int]]:
+        """Match up to `quantity` lots against this side in price-time priority.
 
-        `limit` is the worst price the taker accepts, None for any. Returns each order that traded with its lots, in
-        order of trading; none occurs twice, so each shows its state after its own trade. An order whose `leaves` are 0
-        has left the book; any other keeps its place, for a fill never changes priority.
+        `limit` is the worst price the taker accepts, or None for any. Returns (maker, lots) pairs in execution order.
+        No maker appears twice, so each shows its state after its fill. A maker with `leaves` 0 has left the book; a
+        partially filled one keeps its time priority.
         """
         sign = self.sign
         levels = self._levels
@@ -206,7 +204,7 @@ class BookSide:
             price = sign * best[-1]
             level = levels[price]
             wanted = quantity
-            maker = level.behind
+            maker = level.next
             while maker is not level:
                 lots = maker.leaves
                 if quantity < lots:
@@ -214,18 +212,18 @@ class BookSide:
                         maker.leaves = lots - quantity
                         maker.notional += price * quantity
                         fills.append((maker, quantity))
-                    level.behind = maker  # leaves out those before it, all filled
-                    maker.before = level
+                    level.next = maker  # unlinks the filled orders ahead of it
+                    maker.prev = level
                     level.lots -= wanted
                     return fills
                 quantity -= lots
                 maker.leaves = 0
                 maker.notional += price * lots
                 fills.append((maker, lots))
-                following = maker.behind
-                maker.before = maker.behind = _NOWHERE
+                following = maker.next
+                maker.prev = maker.next = _UNLINKED
                 maker = following
-            level.before = level.behind = _NOWHERE
+            level.prev = level.next = _UNLINKED
             del levels[price]
             if len(best) > 1:
                 best.pop()
@@ -236,30 +234,30 @@ class BookSide:
                 return fills
 
     def best(self) -> int | None:
-        """The best price in ticks, None when nothing rests."""
+        """Return the best price in ticks, or None if this side is empty."""
         run = self._ladder.last_run
         return self.sign * run[-1] if run else None
 
     def orders(self) -> Iterator[Order]:
-        """All resting orders in the order in which they would trade."""
+        """Yield all resting orders in price-time priority."""
         for level in self.levels():
-            order = level.behind
+            order = level.next
             while order is not level:
                 yield order
-                order = order.behind
+                order = order.next
 
     def levels(self) -> Iterator[Level]:
-        """The price levels, best first."""
+        """Yield the price levels, best first."""
         for rank in self._ladder.descending():
             yield self._levels[self.sign * rank]
 
 
-_NOWHERE = Level(BookSide("", 0), 0)
-"""What is linked to nothing is linked to this, so that it keeps nothing alive."""
+_UNLINKED = Level(BookSide("", 0), 0)
+"""The link target of removed orders and levels, so that they keep no other object alive."""
 
 
 class Book:
-    """Both sides. Whoever enters an order takes from the other side first and rests the remainder."""
+    """The bids and asks. To enter an order, match it against the opposite side and then add the remainder."""
 
     __slots__ = ("asks", "bids")
 

@@ -1,24 +1,24 @@
-"""Which accounts a participant's orders may name."""
+"""Account permissions for order entry."""
 
 
 class Accounts:
-    """Accounts by reference data. A participant may name its own, and any that is nobody's while it has none."""
+    """The registered accounts. A participant may use its own or, if it has none, any unregistered account."""
 
-    __slots__ = ("_listed", "owners")
+    __slots__ = ("_participants_with_accounts", "owners")
 
     def __init__(self) -> None:
         self.owners: dict[str, str] = {}
-        """Account to participant, in creation order. While it is empty everything is allowed."""
-        self._listed: dict[str, None] = {}
+        """Maps account to participant, in creation order. If it is empty, every account is allowed."""
+        self._participants_with_accounts: dict[str, None] = {}
 
     def add(self, account: str, participant: str) -> None:
-        """What exists is not added again."""
+        """Register an account. An existing account keeps its owner."""
         if self.owners.setdefault(account, participant) == participant:
-            self._listed[participant] = None
+            self._participants_with_accounts[participant] = None
 
-    def allow(self, participant: str, account: str | None) -> bool:
-        """Whether an order of the participant may name the account; None: it names none."""
+    def allows(self, participant: str, account: str | None) -> bool:
+        """Return whether the participant may use the account. An order with no account (None) is always allowed."""
         if account is None:
             return True
         owner = self.owners.get(account)
-        return participant not in self._listed if owner is None else owner == participant
+        return participant not in self._participants_with_accounts if owner is None else owner == participant

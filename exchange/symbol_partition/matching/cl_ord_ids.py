@@ -1,8 +1,8 @@
-"""Which ClOrdIDs a participant has used: those of live orders, and the latest of those that have ended.
+"""Tracks the ClOrdIDs that a participant has used: those of all live orders, and a bounded history of the rest.
 
-Ids are a participant's own, whatever session uses them. They are remembered for orders that ended, for orders that
-were rejected, for requests that are no orders, and for what an order was called before it was replaced: so that a second
-use is seen (FIX 4.4 vol. 1, ClOrdID(11) is unique) and a late cancel gets the order's true state.
+ClOrdIDs are unique per participant, across its sessions. The history covers terminal orders, rejected orders, other
+requests and IDs superseded by a replace. It lets the matcher detect duplicates (FIX 4.4 vol. 1, ClOrdID(11) is unique)
+and report an order's final status to a late cancel.
 """
 
 from collections.abc import Iterator, Mapping, Reversible, Sequence
@@ -15,68 +15,68 @@ from exchange.records.trading.order_entry import NO_ORDER
 from exchange.symbol_partition.book.order_book import Order
 
 REMEMBERED_ORDERS = 100_000
-"""How many ids at least are remembered per participant; the limit `remembered_orders`."""
+"""The minimum number of ClOrdIDs remembered per participant (limit `remembered_orders`)."""
 
 PAGE = 512
-"""Ids in a page of a snapshot. Another number is another snapshot format."""
+"""ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
 
 
 class Generation:
-    """Some of the remembered ids, in the order in which they came to be remembered. Nothing in it ever changes.
+    """An append-only batch of remembered ClOrdIDs, in insertion order.
 
     `number` counts the participant's generations.
     """
 
-    __slots__ = ("_in_pages", "ended", "number", "pages", "positions")
+    __slots__ = ("_paged_count", "number", "pages", "positions", "terminal_records")
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.positions: dict[str, int] = {}
         """ClOrdID to order position, NO_ORDER for a rejected order or request and for a mass cancel."""
-        self.ended: dict[int, bytes] = {}
-        """Order position to the tape record that ended the order, as it was published."""
+        self.terminal_records: dict[int, bytes] = {}
+        """Maps order position to the encoded tape record that made the order terminal."""
         self.pages: list[bytes] = []
-        """All but the latest of both, as snapshots have it."""
-        self._in_pages = 0
+        """The encoded snapshot pages, which hold all but the newest entries of both maps."""
+        self._paged_count = 0
 
     def close_page(self) -> None:
-        """Encode what is in no page yet.
+        """Encode the entries that are not yet in a page.
 
-        Now, while the processor has it at hand: a snapshot's process would have to fetch each object from memory, and
-        to copy the memory around it, which costs several times as much.
+        This is done eagerly, while they are in the CPU cache. The forked snapshot process would pay several times as
+        much in cache misses and copy-on-write.
         """
-        self.pages.append(encode(self._latest()))
-        self._in_pages = len(self.positions)
+        self.pages.append(encode(self._unpaged_entries()))
+        self._paged_count = len(self.positions)
 
     def parts(self, participant: str) -> Iterator[Part]:
-        """The pages."""
+        """Yield one snapshot part per page."""
         for page, data in enumerate(self.pages):
             yield Part(f"{participant}/{self.number}/{page}", True, data.__bytes__)
 
     def state(self) -> tuple[Any, ...]:
-        """What is in no page."""
-        return self.number, len(self.pages), self._latest()
+        """Return the snapshot state that is not in a page."""
+        return self.number, len(self.pages), self._unpaged_entries()
 
     def restore(self, participant: str, state: tuple[Any, ...], parts: Mapping[str, bytes]) -> None:
-        """Take what `state` and `parts` gave."""
-        self.number, pages, latest = state
+        """Restore from the results of `state` and `parts`."""
+        self.number, pages, unpaged = state
         self.pages = [parts[f"{participant}/{self.number}/{page}"] for page in range(pages)]
         for page in self.pages:
             self._add(*decode(page))
-        self._in_pages = len(self.positions)
-        self._add(*latest)
+        self._paged_count = len(self.positions)
+        self._add(*unpaged)
 
-    def _latest(self) -> tuple[Sequence[Any], ...]:
-        """The ids that are in no page, their positions, and the records that ended those orders."""
-        count = len(self.positions) - self._in_pages
+    def _unpaged_entries(self) -> tuple[Sequence[Any], ...]:
+        """Return the unpaged ClOrdIDs, their order positions and their terminal records."""
+        count = len(self.positions) - self._paged_count
         positions = _last(self.positions.values(), count)
         # An order has one ID per replace and cancel. Store its record only with the first of them in the page.
-        records = dict(zip(positions, map(self.ended.get, positions), strict=True))
+        records = dict(zip(positions, map(self.terminal_records.get, positions), strict=True))
         return _last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))]
 
     def _add(self, ids: Sequence[str], positions: Sequence[int], records: Sequence[bytes | None]) -> None:
         self.positions.update(zip(ids, positions, strict=True))
-        self.ended.update(zip(compress(positions, records), filter(None, records), strict=True))
+        self.terminal_records.update(zip(compress(positions, records), filter(None, records), strict=True))
 
 
 def _last(entries: Reversible[Any], count: int) -> list[Any]:
@@ -86,56 +86,57 @@ def _last(entries: Reversible[Any], count: int) -> list[Any]:
 
 
 class ClOrdIds:
-    """The ids of one participant.
+    """The ClOrdIDs of one participant.
 
-    Remembered ids stand in two generations. When the younger holds the limit N, it becomes the older and the one that
-    was older is forgotten: N to 2N ids are remembered at the cost of one insertion each. The memory of a forgotten
-    generation is freed entry by entry, since all of it at once would hold up the matcher for tens of milliseconds.
+    The history has two generations. When the younger reaches the limit N, it replaces the older, which is evicted. This
+    keeps N to 2N IDs at the cost of one insertion each. An evicted generation is freed one entry at a time, because
+    freeing it at once would stall the matcher for tens of milliseconds.
     """
 
-    __slots__ = ("_forgotten", "live", "live_positions", "older", "younger")
+    __slots__ = ("_evicted", "live", "live_positions", "older", "younger")
 
     def __init__(self) -> None:
         self.live: dict[str, Order] = {}
         self.live_positions: dict[int, Order] = {}
         self.younger = Generation(1)
         self.older = Generation(0)
-        self._forgotten = Generation(0)
+        self._evicted = Generation(0)
 
-    def knows(self, cl_ord_id: str) -> bool:
-        """Whether an order or request of that id is live or remembered."""
+    def is_used(self, cl_ord_id: str) -> bool:
+        """Return whether a live or remembered order or request has this ClOrdID."""
         return cl_ord_id in self.live or cl_ord_id in self.younger.positions or cl_ord_id in self.older.positions
 
-    def rest(self, cl_ord_id: str, order_position: int, order: Order) -> None:
-        """An order has come to rest under an id that is not known yet."""
+    def add_live(self, cl_ord_id: str, order_position: int, order: Order) -> None:
+        """Register a resting order under an unused ClOrdID."""
         self.live[cl_ord_id] = self.live_positions[order_position] = order
 
     def supersede(self, cl_ord_id: str, replacement: str, order_position: int, order: Order, limit: int) -> None:
-        """A live order has a new id, not known yet; the former one is remembered. `limit` as for `remember`."""
+        """Give a live order an unused ClOrdID and remember the previous one. See `remember` for `limit`."""
         del self.live[cl_ord_id]
         self.live[replacement] = order
         self.remember(cl_ord_id, order_position, None, limit)
 
-    def end(self, cl_ord_id: str, order_position: int, ended: bytes, limit: int) -> None:
-        """A live order has ended; `ended` and `limit` as for `remember`."""
+    def retire(self, cl_ord_id: str, order_position: int, terminal_record: bytes, limit: int) -> None:
+        """Move an order that has become terminal to the history. See `remember` for `terminal_record` and `limit`."""
         del self.live[cl_ord_id]
         del self.live_positions[order_position]
-        self.remember(cl_ord_id, order_position, ended, limit)
+        self.remember(cl_ord_id, order_position, terminal_record, limit)
 
-    def remember(self, cl_ord_id: str, order_position: int, ended: bytes | None, limit: int) -> None:
-        """Remember an id that is not known. `limit` is N.
+    def remember(self, cl_ord_id: str, order_position: int, terminal_record: bytes | None, limit: int) -> None:
+        """Add a new ClOrdID to the history. `limit` is the generation size N.
 
-        `ended` is the tape record that ended its order; None when the id names no order, or one that lives on.
+        `terminal_record` is the tape record that made the order terminal, or None if there is no order or it is still
+        live.
         """
         younger = self.younger
         younger.positions[cl_ord_id] = order_position
-        if ended is not None:
-            younger.ended[order_position] = ended
-        forgotten = self._forgotten
-        if forgotten.positions:
-            forgotten.positions.popitem()
-            if forgotten.ended:
-                forgotten.ended.popitem()
+        if terminal_record is not None:
+            younger.terminal_records[order_position] = terminal_record
+        evicted = self._evicted
+        if evicted.positions:
+            evicted.positions.popitem()
+            if evicted.terminal_records:
+                evicted.terminal_records.popitem()
         remembered = len(younger.positions)
         if not remembered % PAGE or remembered >= limit:
             self._close_page(remembered >= limit)
@@ -143,21 +144,21 @@ class ClOrdIds:
     def _close_page(self, full: bool) -> None:
         """Close a page of the younger generation, which becomes the older one when it is full."""
         self.younger.close_page()
-        if self._forgotten.pages:
-            self._forgotten.pages.pop()
+        if self._evicted.pages:
+            self._evicted.pages.pop()
         if full:
-            self._forgotten = self.older
+            self._evicted = self.older
             self.older = self.younger
             self.younger = Generation(self.older.number + 1)
 
     def position_of(self, cl_ord_id: str) -> int:
-        """The position of the remembered order that has or had this id, NO_ORDER when there is none."""
+        """Return the position of the order that a remembered ClOrdID refers to, or NO_ORDER."""
         for generation in (self.younger, self.older):
             position = generation.positions.get(cl_ord_id)
             if position is not None:
                 return position
         return NO_ORDER
 
-    def ended_order(self, order_position: int) -> bytes | None:
-        """The tape record that ended the remembered order of a position."""
-        return self.younger.ended.get(order_position) or self.older.ended.get(order_position)
+    def find_terminal_record(self, order_position: int) -> bytes | None:
+        """Return the tape record that made a remembered order terminal, or None."""
+        return self.younger.terminal_records.get(order_position) or self.older.terminal_records.get(order_position)

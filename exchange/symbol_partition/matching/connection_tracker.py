@@ -1,11 +1,12 @@
-"""Which sessions are connected, as far as the sequence says, and whose orders go because they no longer are.
+"""Tracks session connections from sequenced records and decides when to cancel on disconnect.
 
-A disconnect is known from the session's own record, or from its gateway, which fell silent or began another life. Time
-is counted in ticks, and only in those after the partition's latest epoch began: while the partition was down nobody
-could renew anything, and a recovery must not cancel everybody (architecture, rule 1).
+A session is disconnected by a SessionDisconnected record, or when its gateway times out or restarts. Time is counted in
+clock ticks (architecture, rule 1), and timers restart with each epoch: gateways cannot send heartbeats while the
+partition is down, and a recovery must not cancel every session's orders.
 
-Partitions see ticks and records in different orders, so one may cancel for a disconnect that a new logon has voided in
-another. `canceled_for` tells the gateway, which has the others follow: in every partition once, or in none.
+Partitions interleave ticks and records differently, so one may cancel for a disconnect that a new logon has voided in
+another. The gateway detects this from `canceled_for` and makes the others follow, so the cancel runs exactly once in
+every partition or in none.
 """
 
 from collections.abc import Sequence
@@ -13,21 +14,21 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from exchange.records.trading.connection_state import (
-    GATEWAY_LAPSE_TICKS,
+    GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
     SessionConnected,
     SessionDisconnected,
 )
 
-PRESENCES_REMEMBERED = 16
-"""Presences of a session whose beginnings are known; completing the disconnect of an earlier one cancels nothing."""
+MAX_TRACKED_CONNECTIONS = 16
+"""Connection start positions kept per session. Completing the disconnect of an older connection cancels nothing."""
 
 SessionKey = tuple[str, str]
 """Participant and session."""
 
 
 class Disconnect(NamedTuple):
-    """Orders that are to go: those of a session from below the position `before` (None: all)."""
+    """A cancel on disconnect that is due. It covers the session's orders below position `before` (None for all)."""
 
     participant: str
     session: str
@@ -36,198 +37,214 @@ class Disconnect(NamedTuple):
 
 
 class ConnectionState:
-    """What this partition knows of one session. `gone` is the tick count at its disconnect, None while it is connected.
+    """This partition's view of one session's connection.
 
-    `begun` holds (incarnation, position) of the presences since the last for which orders were canceled.
+    `disconnected_at` is the tick count at the disconnect, or None while connected. `connections` holds (fencing token,
+    start position) for each connection since the last one whose orders were canceled.
     """
 
     __slots__ = (
-        "begun",
         "canceled_for",
         "canceled_good_till_cancel",
         "cancels",
+        "connections",
+        "disconnected_at",
+        "evicted_token",
         "fencing_token",
-        "forgotten",
         "gateway",
-        "gone",
         "good_till_cancel",
-        "grace",
-        "life",
+        "grace_ticks",
+        "instance_id",
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.fencing_token = self.canceled_for = self.forgotten = self.life = self.grace = 0
+        self.fencing_token = self.canceled_for = self.evicted_token = self.instance_id = self.grace_ticks = 0
         self.gateway = ""
-        self.gone: int | None = None
+        self.disconnected_at: int | None = None
         self.cancels = self.good_till_cancel = self.canceled_good_till_cancel = False
-        self.begun: list[tuple[int, int]] = []
+        self.connections: list[tuple[int, int]] = []
 
     def state(self) -> tuple[Any, ...]:
-        """All of it."""
+        """Return the state for a snapshot."""
         return (
-            self.begun, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.forgotten, self.gateway,
-            self.gone, self.good_till_cancel, self.grace, self.fencing_token, self.life,
+            self.connections, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.evicted_token,
+            self.gateway, self.disconnected_at, self.good_till_cancel, self.grace_ticks, self.fencing_token,
+            self.instance_id,
         )  # fmt: skip
 
     def restore(self, state: tuple[Any, ...]) -> None:
-        """Take what `state` gave."""
+        """Restore from the result of `state`."""
         (
-            self.begun, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.forgotten, self.gateway,
-            self.gone, self.good_till_cancel, self.grace, self.fencing_token, self.life,
+            self.connections, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.evicted_token,
+            self.gateway, self.disconnected_at, self.good_till_cancel, self.grace_ticks, self.fencing_token,
+            self.instance_id,
         ) = state  # fmt: skip
-        self.begun = list(self.begun)
+        self.connections = list(self.connections)
 
-    def begin(self, position: int, present: SessionConnected) -> None:
-        """A new presence, which voids the disconnect of the one before. One that is not new changes nothing."""
-        if present.fencing_token <= max(self.fencing_token, self.canceled_for):
+    def on_connected(self, position: int, connected: SessionConnected) -> None:
+        """Record a new connection, which voids a pending cancel on disconnect. Ignore a stale fencing token."""
+        if connected.fencing_token <= max(self.fencing_token, self.canceled_for):
             return
-        self.begun.append((present.fencing_token, position))
-        if len(self.begun) > PRESENCES_REMEMBERED:
-            self.forgotten, _ = self.begun.pop(0)
-        self.gone = None
-        self.fencing_token, self.gateway, self.life = present.fencing_token, present.gateway, present.life
-        self.cancels, self.grace = present.cancels, present.grace_ticks
-        self.good_till_cancel = present.good_till_cancel
+        self.connections.append((connected.fencing_token, position))
+        if len(self.connections) > MAX_TRACKED_CONNECTIONS:
+            self.evicted_token, _ = self.connections.pop(0)
+        self.disconnected_at = None
+        self.fencing_token, self.gateway, self.instance_id = (
+            connected.fencing_token,
+            connected.gateway,
+            connected.instance_id,
+        )
+        self.cancels, self.grace_ticks = connected.cancels, connected.grace_ticks
+        self.good_till_cancel = connected.good_till_cancel
 
-    def end(self, gone: SessionDisconnected, ticks: int) -> None:
-        """This presence has ended; a former one's end is void."""
-        if gone.fencing_token != self.fencing_token:
+    def on_disconnected(self, record: SessionDisconnected, ticks: int) -> None:
+        """Record the end of the current connection. Ignore any other fencing token."""
+        if record.fencing_token != self.fencing_token:
             return
-        if not gone.cancels:
+        if not record.cancels:
             self.cancels = False
-        elif self.gone is None:
-            self.gone = ticks
+        elif self.disconnected_at is None:
+            self.disconnected_at = ticks
 
-    def settle(self, fencing_token: int, good_till_cancel: bool) -> int | None:
-        """Orders are canceled for presences up to `fencing_token`: from below which position, None for all."""
+    def mark_canceled(self, fencing_token: int, good_till_cancel: bool) -> int | None:
+        """Mark connections up to `fencing_token` as canceled. Return the position to cancel below, or None for all."""
         before = None
-        if fencing_token < self.forgotten:
+        if fencing_token < self.evicted_token:
             before = 0
         elif fencing_token < self.fencing_token:
-            before = next(position for begun, position in self.begun if begun > fencing_token)
+            before = next(position for token, position in self.connections if token > fencing_token)
         else:
             self.cancels = False
         self.canceled_for, self.canceled_good_till_cancel = fencing_token, good_till_cancel
-        self.begun = [begun for begun in self.begun if begun[0] > fencing_token]
+        self.connections = [entry for entry in self.connections if entry[0] > fencing_token]
         return before
 
 
-class Gateway:
-    """A gateway's present life, and the tick count when it was last heard."""
+class GatewayState:
+    """A gateway's current instance, and the tick count at its last heartbeat."""
 
-    __slots__ = ("heard", "life")
+    __slots__ = ("instance_id", "last_heartbeat")
 
-    def __init__(self, life: int, heard: int) -> None:
-        self.life = life
-        self.heard = heard
+    def __init__(self, instance_id: int, last_heartbeat: int) -> None:
+        self.instance_id = instance_id
+        self.last_heartbeat = last_heartbeat
 
 
 class ConnectionTracker:
-    """All sessions and gateways of one partition."""
+    """The connection state of all sessions and gateways of one partition."""
 
     def __init__(self) -> None:
         self._ticks = 0
         self._ticks_before_epoch = 0
-        self._gateways: dict[str, Gateway] = {}
+        self._gateways: dict[str, GatewayState] = {}
         self._sessions: dict[SessionKey, ConnectionState] = {}
         self._canceled_at: dict[SessionKey, int] = {}
 
-    def of(self, participant: str, session: str) -> ConnectionState:
-        """What is known of a session, from now on at least that somebody has asked."""
-        presence = self._sessions.get((participant, session))
-        if presence is None:
-            presence = self._sessions[participant, session] = ConnectionState()
-        return presence
+    def state_of(self, participant: str, session: str) -> ConnectionState:
+        """Return a session's connection state, creating it if necessary."""
+        connection = self._sessions.get((participant, session))
+        if connection is None:
+            connection = self._sessions[participant, session] = ConnectionState()
+        return connection
 
     def canceled_at(self, participant: str, session: str) -> int:
-        """When a session's orders were last canceled for a disconnect, 0 if they never were."""
+        """Return the time of the session's last cancel on disconnect, or 0 if there was none."""
         return self._canceled_at.get((participant, session), 0)
 
-    def epoch_began(self) -> None:
-        """What counts ticks begins again."""
+    def on_epoch_began(self) -> None:
+        """Restart all grace periods and gateway timeouts."""
         self._ticks_before_epoch = self._ticks
 
-    def hear(self, name: str, life: int) -> None:
-        """A gateway runs. Those present in an earlier life of it are disconnected."""
+    def on_gateway_alive(self, name: str, instance_id: int) -> None:
+        """Record a gateway heartbeat. Sessions on an earlier instance of the gateway become disconnected."""
         gateway = self._gateways.get(name)
         if gateway is None:
-            gateway = self._gateways[name] = Gateway(life, self._ticks)
-        elif life >= gateway.life:
-            gateway.heard = self._ticks
-            if life > gateway.life:
-                gateway.life = life
-                for presence in self._sessions.values():
-                    self._end_with_former_life(presence)
+            gateway = self._gateways[name] = GatewayState(instance_id, self._ticks)
+        elif instance_id >= gateway.instance_id:
+            gateway.last_heartbeat = self._ticks
+            if instance_id > gateway.instance_id:
+                gateway.instance_id = instance_id
+                for connection in self._sessions.values():
+                    self._disconnect_if_gateway_restarted(connection)
 
-    def begin(self, position: int, participant: str, session: str, present: SessionConnected) -> ConnectionState:
-        """A session is present, which its gateway has said and so runs."""
-        self.hear(present.gateway, present.life)
-        presence = self.of(participant, session)
-        presence.begin(position, present)
-        self._end_with_former_life(presence)
-        return presence
+    def on_connected(
+        self, position: int, participant: str, session: str, connected: SessionConnected
+    ) -> ConnectionState:
+        """Record a session's logon, which also counts as a heartbeat of its gateway."""
+        self.on_gateway_alive(connected.gateway, connected.instance_id)
+        connection = self.state_of(participant, session)
+        connection.on_connected(position, connected)
+        self._disconnect_if_gateway_restarted(connection)
+        return connection
 
-    def _end_with_former_life(self, presence: ConnectionState) -> None:
-        gateway = self._gateways.get(presence.gateway)
-        if gateway is not None and presence.life < gateway.life and presence.gone is None:
-            presence.gone = self._ticks
+    def _disconnect_if_gateway_restarted(self, connection: ConnectionState) -> None:
+        gateway = self._gateways.get(connection.gateway)
+        if gateway is not None and connection.instance_id < gateway.instance_id and connection.disconnected_at is None:
+            connection.disconnected_at = self._ticks
 
-    def end(self, participant: str, session: str, gone: SessionDisconnected) -> ConnectionState:
-        """A session is gone."""
-        presence = self.of(participant, session)
-        presence.end(gone, self._ticks)
-        return presence
+    def on_disconnected(self, participant: str, session: str, record: SessionDisconnected) -> ConnectionState:
+        """Record a session's disconnect."""
+        connection = self.state_of(participant, session)
+        connection.on_disconnected(record, self._ticks)
+        return connection
 
     def complete(
-        self, participant: str, session: str, completed: DisconnectCompleted, asked_at: int
+        self, participant: str, session: str, completed: DisconnectCompleted, requested_at: int
     ) -> Disconnect | None:
-        """What is to go because it went elsewhere, as a gateway has `asked_at`; None when it is gone here, too."""
-        presence = self.of(participant, session)
-        if completed.fencing_token <= presence.canceled_for:
+        """Apply another partition's cancel on disconnect, as of `requested_at`. Return None if it already ran here."""
+        connection = self.state_of(participant, session)
+        if completed.fencing_token <= connection.canceled_for:
             return None
-        before = presence.settle(completed.fencing_token, completed.good_till_cancel)
-        self._canceled_at[participant, session] = asked_at
+        before = connection.mark_canceled(completed.fencing_token, completed.good_till_cancel)
+        self._canceled_at[participant, session] = requested_at
         return Disconnect(participant, session, before, completed.good_till_cancel)
 
     def tick(self, now: int) -> Sequence[Disconnect]:
-        """A tick has passed: whose grace is over with it, in the order in which the sessions first came.
+        """Advance by one clock tick, sequenced at `now`.
 
-        `now` is its sequencing time.
+        Returns the disconnects whose grace period has expired, in the order in which the sessions were first seen.
         """
         self._ticks += 1
-        silent = {name: lapsed for name, gateway in self._gateways.items() if (lapsed := self._lapsed(gateway))}
+        timed_out = {
+            name: deadline for name, gateway in self._gateways.items() if (deadline := self._timed_out_at(gateway))
+        }
         due = []
-        for (participant, session), presence in self._sessions.items():
-            if not presence.cancels:
+        for (participant, session), connection in self._sessions.items():
+            if not connection.cancels:
                 continue
-            gone = silent.get(presence.gateway) if presence.gone is None else presence.gone
-            if gone is not None and self._ticks - max(gone, self._ticks_before_epoch) > presence.grace:
-                before = presence.settle(presence.fencing_token, presence.good_till_cancel)
+            disconnected_at = (
+                timed_out.get(connection.gateway) if connection.disconnected_at is None else connection.disconnected_at
+            )
+            if (
+                disconnected_at is not None
+                and self._ticks - max(disconnected_at, self._ticks_before_epoch) > connection.grace_ticks
+            ):
+                before = connection.mark_canceled(connection.fencing_token, connection.good_till_cancel)
                 self._canceled_at[participant, session] = now
-                due.append(Disconnect(participant, session, before, presence.good_till_cancel))
+                due.append(Disconnect(participant, session, before, connection.good_till_cancel))
         return due
 
-    def _lapsed(self, gateway: Gateway) -> int | None:
-        """The tick count when a gateway's silence had lasted too long; None if it has not. Heard again, it has not."""
-        lapsed = max(gateway.heard, self._ticks_before_epoch) + GATEWAY_LAPSE_TICKS
-        return lapsed if self._ticks > lapsed else None
+    def _timed_out_at(self, gateway: GatewayState) -> int | None:
+        """Return the tick count at which a gateway timed out, or None. A new heartbeat clears the timeout."""
+        deadline = max(gateway.last_heartbeat, self._ticks_before_epoch) + GATEWAY_TIMEOUT_TICKS
+        return deadline if self._ticks > deadline else None
 
     def state(self) -> tuple[Any, ...]:
-        """For a snapshot."""
+        """Return the state for a snapshot."""
         return (
             self._ticks,
             self._ticks_before_epoch,
-            [(name, gateway.life, gateway.heard) for name, gateway in self._gateways.items()],
-            [(*key, presence.state()) for key, presence in self._sessions.items()],
+            [(name, gateway.instance_id, gateway.last_heartbeat) for name, gateway in self._gateways.items()],
+            [(*key, connection.state()) for key, connection in self._sessions.items()],
             [(*key, canceled_at) for key, canceled_at in self._canceled_at.items()],
         )
 
     def restore(self, state: tuple[Any, ...]) -> None:
-        """Take what `state` gave, of an earlier build too, which did not know when orders were canceled."""
+        """Restore from the result of `state`. Also accepts the older format, which has no cancel times."""
         self._ticks, self._ticks_before_epoch, gateways, sessions, *canceled = state
-        for name, life, heard in gateways:
-            self._gateways[name] = Gateway(life, heard)
-        for participant, session, presence in sessions:
-            self.of(participant, session).restore(presence)
+        for name, instance_id, last_heartbeat in gateways:
+            self._gateways[name] = GatewayState(instance_id, last_heartbeat)
+        for participant, session, connection in sessions:
+            self.state_of(participant, session).restore(connection)
         for participant, session, canceled_at in chain(*canceled):
             self._canceled_at[participant, session] = canceled_at

@@ -1,6 +1,6 @@
-"""Which live orders a request on many orders, or a disconnect, is about.
+"""Selects the live orders affected by a mass request or a disconnect.
 
-Found among the participant's own live orders: nothing is kept for it when an order comes or goes.
+Selection scans the participant's live orders, so order entry has no extra index to maintain.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,40 +14,40 @@ from exchange.symbol_partition.matching.connection_tracker import Disconnect
 from exchange.symbol_partition.order_rules import GOOD_TILL_CANCEL
 
 
-def asked_about(ids: ClOrdIds, session: str | None, symbol: str | None, side: int | None) -> list[Order]:
-    """The participant's live orders, of one session, symbol and side where these are given.
+def select_orders(ids: ClOrdIds, session: str | None, symbol: str | None, side: int | None) -> list[Order]:
+    """Return the participant's live orders, filtered by session, symbol and side where these are not None.
 
     SELL includes short sales. SELL_SHORT and SELL_SHORT_EXEMPT select only the orders with that value.
     """
     return [
         order
         for order in ids.live_positions.values()
-        if (session is None or order.terms[SESSION] == session)
+        if (session is None or order.attributes[SESSION] == session)
         and (symbol is None or order.level.side.symbol == symbol)
-        and (side is None or side in (order.terms[SIDE], BOOK_SIDES[order.terms[SIDE]]))
+        and (side is None or side in (order.attributes[SIDE], BOOK_SIDES[order.attributes[SIDE]]))
     ]
 
 
-def disconnected(ids: ClOrdIds, disconnects: Mapping[str, Disconnect]) -> list[Order]:
-    """The participant's live orders that go with disconnects of its sessions, by session: in one pass for all."""
+def select_disconnected_orders(ids: ClOrdIds, disconnects: Mapping[str, Disconnect]) -> list[Order]:
+    """Return the participant's live orders covered by `disconnects`, which is keyed by session, in one pass."""
     return [
         order
         for order in ids.live_positions.values()
-        if (disconnect := disconnects.get(order.terms[SESSION])) is not None
-        and (disconnect.before is None or order.terms[ORDER_POSITION] < disconnect.before)
-        and (disconnect.good_till_cancel or order.terms[TIME_IN_FORCE] != GOOD_TILL_CANCEL)
+        if (disconnect := disconnects.get(order.attributes[SESSION])) is not None
+        and (disconnect.before is None or order.attributes[ORDER_POSITION] < disconnect.before)
+        and (disconnect.good_till_cancel or order.attributes[TIME_IN_FORCE] != GOOD_TILL_CANCEL)
     ]
 
 
-def in_order(orders: Iterable[Order], instruments: Mapping[str, Any]) -> list[Order]:
-    """By instrument in creation order, bids before asks, best price first, and at one price by OrderID.
+def sort_for_reporting(orders: Iterable[Order], instruments: Mapping[str, Any]) -> list[Order]:
+    """Sort by instrument creation order, then bids before asks, then best price first, then OrderID.
 
-    Not by place in the queue, which only a walk over everybody's orders at that price would tell.
+    Sorting by time priority would require walking every participant's orders at each price.
     """
     created = {symbol: number for number, symbol in enumerate(instruments)}
 
     def key(order: Order) -> tuple[int, ...]:
         side = order.level.side
-        return created[side.symbol], -side.sign, -side.sign * order.price, order.terms[ORDER_POSITION]
+        return created[side.symbol], -side.sign, -side.sign * order.price, order.attributes[ORDER_POSITION]
 
     return sorted(orders, key=key)

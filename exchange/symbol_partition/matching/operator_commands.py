@@ -1,4 +1,4 @@
-"""What a decoder takes from a partition's `operator` stream."""
+"""Decodes a symbol partition's `operator` stream."""
 
 from exchange.records.kinds import Kind
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed, SessionReset
@@ -6,17 +6,17 @@ from exchange.symbol_partition.order_rules import decode_input
 
 OperatorCommand = InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset
 
-_TEXTS = (int, str, str, str)
-_ORDER_AND_TEXTS = (int, int, str, str)
+_COMMAND_TYPES = (int, str, str, str)
+_CANCEL_ON_BEHALF_TYPES = (int, int, str, str)
 
 
 def decode_operator_command(payload: bytes) -> OperatorCommand | None:
-    """The record in a payload of the `operator` stream, None if it is none that an operator's command writes."""
+    """Decode an operator command. Return None if the payload is malformed."""
     fields = decode_input(payload)
     types = tuple(map(type, fields))
     if fields[0] == Kind.CANCEL_ON_BEHALF:
-        return CancelOnBehalf(*fields) if types == _ORDER_AND_TEXTS else None
-    if types != _TEXTS:
+        return CancelOnBehalf(*fields) if types == _CANCEL_ON_BEHALF_TYPES else None
+    if types != _COMMAND_TYPES:
         return None
     if fields[0] == Kind.INSTRUMENT_HALTED:
         return InstrumentHalted(*fields)

@@ -1,7 +1,7 @@
-"""Which order a request names, and in which state it is.
+"""Resolves the order that a request refers to, with its current status.
 
-By OrderID(37) if the request has one, else by ClOrdID: any session of a participant may act on any order of the
-participant's (architecture, sessions).
+Lookup is by OrderID(37) if present, otherwise by ClOrdID. Any session of a participant may act on any of that
+participant's orders (architecture, sessions).
 """
 
 from typing import NamedTuple
@@ -24,15 +24,15 @@ _EXPIRED = int(OrdStatus.EXPIRED)
 
 
 class ResolvedOrder(NamedTuple):
-    """The order that a request names. `order` is None when it has ended; `state` is its OrdStatus.
+    """The order that a request refers to. `order` is None if it is terminal; `ord_status` is an OrdStatus.
 
-    `cumulative` in lots. `superseded` says that it was named by an id that it had before it was replaced.
+    `cumulative` is in lots. `superseded` is whether the request used a ClOrdID from before a replace.
     """
 
     position: int
-    state: int
+    ord_status: int
     symbol: str
-    terms: OrderAttributes
+    attributes: OrderAttributes
     cumulative: int
     notional: int
     order: Order | None
@@ -43,15 +43,15 @@ class ResolvedOrder(NamedTuple):
 
         The sell sides are interchangeable (FIX 4.4 vol. 4, OrderCancelReplaceRequest). An unsupported side never fits.
         """
-        return self.symbol == symbol and BOOK_SIDES[self.terms[SIDE]] == BOOK_SIDES.get(side)
+        return self.symbol == symbol and BOOK_SIDES[self.attributes[SIDE]] == BOOK_SIDES.get(side)
 
 
-def find_target(ids: ClOrdIds, cl_ord_id: str, order_position: int | None) -> ResolvedOrder | None:
-    """The live or remembered order of a position or, if that is None, of an id."""
+def resolve_order(ids: ClOrdIds, cl_ord_id: str, order_position: int | None) -> ResolvedOrder | None:
+    """Find a live or remembered order by position or, if that is None, by ClOrdID."""
     if order_position is None:
         order = ids.live.get(cl_ord_id)
         if order is not None:
-            return live_target(order)
+            return resolve_live_order(order)
         order_position = ids.position_of(cl_ord_id)
         superseded = True
     else:
@@ -60,51 +60,71 @@ def find_target(ids: ClOrdIds, cl_ord_id: str, order_position: int | None) -> Re
         return None
     order = ids.live_positions.get(order_position)
     if order is not None:
-        return live_target(order, superseded)
-    return _ended(ids, order_position, cl_ord_id)
+        return resolve_live_order(order, superseded)
+    return _resolve_terminal_order(ids, order_position, cl_ord_id)
 
 
-def live_target(order: Order, superseded: bool = False) -> ResolvedOrder:
-    """An order that rests in the book, as it is now."""
-    terms = order.terms
-    cumulative = terms[QUANTITY] - order.leaves
-    state = _PARTLY_FILLED if cumulative else _NEW
+def resolve_live_order(order: Order, superseded: bool = False) -> ResolvedOrder:
+    """Return the current state of a resting order."""
+    attributes = order.attributes
+    cumulative = attributes[QUANTITY] - order.leaves
+    ord_status = _PARTLY_FILLED if cumulative else _NEW
     return ResolvedOrder(
-        terms[ORDER_POSITION], state, order.level.side.symbol, terms, cumulative, order.notional, order, superseded
+        attributes[ORDER_POSITION],
+        ord_status,
+        order.level.side.symbol,
+        attributes,
+        cumulative,
+        order.notional,
+        order,
+        superseded,
     )
 
 
-def _ended(ids: ClOrdIds, order_position: int, cl_ord_id: str) -> ResolvedOrder | None:
-    payload = ids.ended_order(order_position)
+def _resolve_terminal_order(ids: ClOrdIds, order_position: int, cl_ord_id: str) -> ResolvedOrder | None:
+    payload = ids.find_terminal_record(order_position)
     if payload is None:
         return None
     fields = decode(payload)
     if fields[0] == Kind.TRADE:
-        return _traded(Trade(*fields), order_position)
+        return _resolve_from_trade(Trade(*fields), order_position)
     if fields[0] == Kind.ORDER_CANCELED:
         canceled = OrderCanceled(*fields)
         # A client that asks by the cancel's ClOrdID expects that ID in the reply, as in the report of the cancel.
         by_cancel_id = canceled.reason == CancelReason.REQUESTED and canceled.cl_ord_id == cl_ord_id
-        return _not_traded(canceled, cl_ord_id if by_cancel_id else canceled.order_cl_ord_id, _CANCELED)
+        return _resolve_from_report(canceled, cl_ord_id if by_cancel_id else canceled.order_cl_ord_id, _CANCELED)
     if fields[0] == Kind.ORDER_EXPIRED:
         expired = OrderExpired(*fields)
-        return _not_traded(expired, expired.cl_ord_id, _EXPIRED)
-    replaced = OrderReplaced(*fields)  # by no more than it had traded
-    return _not_traded(replaced, replaced.cl_ord_id, _FILLED)
+        return _resolve_from_report(expired, expired.cl_ord_id, _EXPIRED)
+    replaced = OrderReplaced(*fields)  # replaced down to its cumulative quantity
+    return _resolve_from_report(replaced, replaced.cl_ord_id, _FILLED)
 
 
-def _traded(trade: Trade, order_position: int) -> ResolvedOrder:
-    """An order as its last trade left it."""
+def _resolve_from_trade(trade: Trade, order_position: int) -> ResolvedOrder:
+    """Rebuild a filled order from its last trade."""
     halves = (split_route(half)[0] for half in (trade.maker, trade.taker))
     half = TradeHalf(*next(half for half in halves if half[ORDER_POSITION] == order_position))
-    terms = half[: PRICE + 1]
-    return ResolvedOrder(order_position, _FILLED, trade.symbol, terms, half.cumulative, int(half.notional), None, False)
+    attributes = half[: PRICE + 1]
+    return ResolvedOrder(
+        order_position, _FILLED, trade.symbol, attributes, half.cumulative, int(half.notional), None, False
+    )
 
 
-def _not_traded(end: OrderCanceled | OrderExpired | OrderReplaced, cl_ord_id: str, state: int) -> ResolvedOrder:
-    """An order as it was ended by something else than a trade."""
-    terms = (
-        end.participant, end.session, end.order_position, cl_ord_id, end.account, end.side, end.order_type,
-        end.time_in_force, end.quantity, end.price,
+def _resolve_from_report(
+    report: OrderCanceled | OrderExpired | OrderReplaced, cl_ord_id: str, ord_status: int
+) -> ResolvedOrder:
+    """Rebuild an order from the cancel, expiry or replace that made it terminal."""
+    attributes = (
+        report.participant, report.session, report.order_position, cl_ord_id, report.account, report.side,
+        report.order_type, report.time_in_force, report.quantity, report.price,
     )  # fmt: skip
-    return ResolvedOrder(end.order_position, state, end.symbol, terms, end.cumulative, int(end.notional), None, False)
+    return ResolvedOrder(
+        report.order_position,
+        ord_status,
+        report.symbol,
+        attributes,
+        report.cumulative,
+        int(report.notional),
+        None,
+        False,
+    )

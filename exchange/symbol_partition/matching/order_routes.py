@@ -1,7 +1,7 @@
-"""Which way reports on orders go back: that of the message they answer, or of the order's latest.
+"""Selects the reply routing fields of each report: those of the request, or those stored with the order.
 
-An order remembers the way of the message that entered or last replaced it, for what nobody has asked for: its trades,
-its end. What another session has asked for is told the order's own way, since a record has only one.
+An order keeps the route of the message that entered or last replaced it, for unsolicited reports such as fills and
+expiry. A change requested by another session also uses the order's route, because a record can carry only one.
 """
 
 from collections.abc import Container
@@ -20,7 +20,7 @@ from exchange.records.trading.trade_tape import (
     TradeHalf,
 )
 
-_ANSWERS = frozenset(
+_RESPONSE_KINDS = frozenset(
     map(
         int,
         (
@@ -29,7 +29,7 @@ _ANSWERS = frozenset(
         ),
     )
 )  # fmt: skip
-"""What tells whoever has asked, and nobody else."""
+"""The record kinds that are reported only to the requester."""
 _ORDER_POSITION = TradeHalf._fields.index("order_position")
 _LEAVES = TradeHalf._fields.index("leaves")
 
@@ -39,12 +39,12 @@ class OrderRoutes:
 
     def __init__(self) -> None:
         self.live: dict[int, Route] = {}
-        """While a request is dealt with, its own route stands here too, by its position: it may be an order."""
+        """Also holds the route of the request being processed, keyed by its position, since it may become an order."""
         self.participants: set[str] = set()
-        """Those who may have such orders: nobody else's requests are looked at."""
+        """Participants that may have routed orders. Requests from the others skip the route lookup."""
 
     def replace(self, order_position: int, request: int) -> None:
-        """An order goes the way of the request at this position from here on."""
+        """Replace an order's route with that of the request at position `request`."""
         route = self.live.get(request)
         if route is None:
             self.live.pop(order_position, None)
@@ -52,45 +52,59 @@ class OrderRoutes:
             self.live[order_position] = route
 
     def trade(self, trade: tuple[Any, ...], payload: bytes) -> bytes:
-        """The payload of a Trade, whose fields are given too, with the ways of its orders. A filled maker's is done."""
-        *told, maker, taker = trade
-        own = self.live.get(maker[_ORDER_POSITION]) if maker[_LEAVES] else self.live.pop(maker[_ORDER_POSITION], None)
-        other = self.live.get(taker[_ORDER_POSITION])
-        if own is None and other is None:
+        """Return a Trade's payload with both orders' routes added. Drop the route of a completely filled maker."""
+        *header, maker, taker = trade
+        maker_route = (
+            self.live.get(maker[_ORDER_POSITION]) if maker[_LEAVES] else self.live.pop(maker[_ORDER_POSITION], None)
+        )
+        taker_route = self.live.get(taker[_ORDER_POSITION])
+        if maker_route is None and taker_route is None:
             return payload
         return encode_with_notional(
-            (*told, maker if own is None else (*maker, own), taker if other is None else (*taker, other))
+            (
+                *header,
+                maker if maker_route is None else (*maker, maker_route),
+                taker if taker_route is None else (*taker, taker_route),
+            )
         )
 
     def add(self, outputs: Outputs, request: int, live_orders: Container[int]) -> Outputs:
-        """All else that the input at position `request` causes, with its way back; trades have theirs.
+        """Add routes to the outputs of the input at position `request`. Trades already have theirs.
 
-        `live_orders` are by now those of the participant who has asked.
+        `live_orders` holds the positions of the requesting participant's live orders after the request.
         """
-        asked = self.live.get(request, b"")
-        routed = [(destination, self._sent_back(payload, asked, live_orders)) for destination, payload in outputs]
+        request_route = self.live.get(request, b"")
+        routed = [
+            (destination, self._add_route(payload, request_route, live_orders)) for destination, payload in outputs
+        ]
         if request not in live_orders:
             self.live.pop(request, None)
         return routed
 
-    def _sent_back(self, payload: bytes, asked: Route, live_orders: Container[int]) -> bytes:
+    def _add_route(self, payload: bytes, request_route: Route, live_orders: Container[int]) -> bytes:
         kind = kind_of(payload)
         if kind == Kind.TRADE:
             return payload
-        route = asked if kind in _ANSWERS else self._of_order(decode(payload), asked, live_orders)
+        route = (
+            request_route
+            if kind in _RESPONSE_KINDS
+            else self._select_route(decode(payload), request_route, live_orders)
+        )
         return with_route(payload, route) if route else payload
 
-    def _of_order(self, fields: tuple[Any, ...], asked: Route, live_orders: Container[int]) -> Route:
-        """Of what tells of one order whoever asked; empty for what tells of none."""
+    def _select_route(self, fields: tuple[Any, ...], request_route: Route, live_orders: Container[int]) -> Route:
+        """Return the route for a report of a change to an order. Empty for any other record."""
         kind = fields[0]
         if kind == Kind.ORDER_REPLACED:
             order_position = OrderReplaced(*fields).order_position
             return (self.live.get if order_position in live_orders else self.live.pop)(order_position, b"")
         if kind == Kind.ORDER_CANCELED:
             canceled = OrderCanceled(*fields)
-            own = self.live.pop(canceled.order_position, b"")
+            order_route = self.live.pop(canceled.order_position, b"")
             return (
-                asked if canceled.requester == canceled.session and canceled.reason == CancelReason.REQUESTED else own
+                request_route
+                if canceled.requester == canceled.session and canceled.reason == CancelReason.REQUESTED
+                else order_route
             )
         if kind == Kind.ORDER_EXPIRED:
             return self.live.pop(OrderExpired(*fields).order_position, b"")

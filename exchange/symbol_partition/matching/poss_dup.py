@@ -1,8 +1,8 @@
-"""Orders and replacements that come again: which records say so, and when one comes too late.
+"""Decodes resent orders and replaces, and detects stale ones.
 
-What a member meant some time ago must not come alive when its engine sends it again by itself: the market has moved, or
-the member takes its orders for canceled. The age of a request is told by the member's clock alone, which wrote both
-times (FIX 4.4 vol. 2, OrigSendingTime).
+An old request must not execute when a FIX engine resends it automatically: the market may have moved, or the member may
+consider its orders canceled. A request's age is measured on the member's clock alone, which set both timestamps (FIX
+4.4 vol. 2, OrigSendingTime).
 """
 
 from collections.abc import Callable, Mapping
@@ -11,23 +11,23 @@ from typing import Any
 from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import PossDupRequest
 from exchange.symbol_partition.order_rules import (
-    LARGEST_INT,
-    has_head,
+    MAX_INT,
+    has_valid_header,
     is_invalid_order,
     is_invalid_request,
     is_new_order,
     is_replace_order,
 )
 
-ORDERS = (int(Kind.NEW_ORDER), int(Kind.INVALID_ORDER))
-"""The kinds of request that enter an order, or would."""
+NEW_ORDER_KINDS = (int(Kind.NEW_ORDER), int(Kind.INVALID_ORDER))
+"""The record kinds of a new order, valid or invalid."""
 
 _TYPES = {
-    (int, int, int, str, account, str, first_sent, int, int, bool, tuple)
+    (int, int, int, str, account, str, orig_sending_time, int, int, bool, tuple)
     for account in (str, type(None))
-    for first_sent in (int, type(None))
+    for orig_sending_time in (int, type(None))
 }
-_REQUESTS: Mapping[int, Callable[[tuple[Any, ...]], bool]] = {
+_VALIDATORS: Mapping[int, Callable[[tuple[Any, ...]], bool]] = {
     int(Kind.NEW_ORDER): is_new_order,
     int(Kind.INVALID_ORDER): is_invalid_order,
     int(Kind.REPLACE_ORDER): is_replace_order,
@@ -36,26 +36,26 @@ _REQUESTS: Mapping[int, Callable[[tuple[Any, ...]], bool]] = {
 
 
 def decode_poss_dup_request(fields: tuple[Any, ...]) -> PossDupRequest | None:
-    """The record that a gateway has written with these fields, None if it is none."""
-    if fields[0] != Kind.POSS_DUP_REQUEST or tuple(map(type, fields)) not in _TYPES or not has_head(fields):
+    """Return the fields as a PossDupRequest, or None if they are not a well-formed one."""
+    if fields[0] != Kind.POSS_DUP_REQUEST or tuple(map(type, fields)) not in _TYPES or not has_valid_header(fields):
         return None
-    again = PossDupRequest(*fields)
-    request = again.request
-    times = (again.first_sent or 0, again.sent_again, again.stale_after)
-    if not all(0 <= time <= LARGEST_INT for time in times) or not request or type(request[0]) is not int:
+    poss_dup = PossDupRequest(*fields)
+    request = poss_dup.request
+    times = (poss_dup.orig_sending_time or 0, poss_dup.sending_time, poss_dup.stale_after)
+    if not all(0 <= time <= MAX_INT for time in times) or not request or type(request[0]) is not int:
         return None
-    is_request = _REQUESTS.get(request[0])
-    return again if is_request is not None and is_request(request) else None
+    is_request = _VALIDATORS.get(request[0])
+    return poss_dup if is_request is not None and is_request(request) else None
 
 
-def is_stale(again: PossDupRequest, now: int, canceled_at: int) -> bool:
-    """Whether a request comes too late: too long after it was first sent, or from before a cancel on disconnect.
+def is_stale(poss_dup: PossDupRequest, now: int, canceled_at: int) -> bool:
+    """Return whether a request was first sent too long ago, or before a cancel on disconnect.
 
-    `canceled_at` is when the session's orders were last canceled so, 0 for never; `now` the sequencing time. A member's
-    clock that is ahead of ours is put right by that.
+    `canceled_at` is the time of the session's last cancel on disconnect, or 0. `now` is the sequencing time, used to
+    correct for a member clock that runs ahead of the venue's.
     """
-    if again.first_sent is None:
+    if poss_dup.orig_sending_time is None:
         return False
-    if 0 < again.stale_after < again.sent_again - again.first_sent:
+    if 0 < poss_dup.stale_after < poss_dup.sending_time - poss_dup.orig_sending_time:
         return True
-    return 0 < canceled_at >= again.first_sent - max(0, again.sent_again - now)
+    return 0 < canceled_at >= poss_dup.orig_sending_time - max(0, poss_dup.sending_time - now)

@@ -20,11 +20,11 @@ def describe_mismatch(reject_reason: RejectReason, target: ResolvedOrder | None)
     """Describe the order's values that a cancel or replace must match. Empty for other reasons."""
     if target is None:
         return ""
-    terms = target.terms
+    attributes = target.attributes
     if reject_reason is RejectReason.ORDER_MISMATCH:
-        account = "no account" if terms[ACCOUNT] is None else f"account {terms[ACCOUNT]}"
-        return f"the order has symbol {target.symbol}, side {terms[SIDE]}, {account}"
-    return f"use {terms[CL_ORD_ID]}" if reject_reason is RejectReason.SUPERSEDED_CL_ORD_ID else ""
+        account = "no account" if attributes[ACCOUNT] is None else f"account {attributes[ACCOUNT]}"
+        return f"the order has symbol {target.symbol}, side {attributes[SIDE]}, {account}"
+    return f"use {attributes[CL_ORD_ID]}" if reject_reason is RejectReason.SUPERSEDED_CL_ORD_ID else ""
 
 
 def _describe_range(value: int | None, lowest: int, highest: int, mantissa: int, decimals: int) -> str:

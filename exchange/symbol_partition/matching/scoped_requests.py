@@ -1,38 +1,38 @@
-"""Questions of drop copies that do not have a whole participant: what is asked, and about which of its orders."""
+"""Decodes status requests from drop-copy sessions whose scope covers only some of a participant's orders."""
 
 from typing import Any, NamedTuple
 
 from exchange.records.kinds import Kind
 from exchange.symbol_partition.book.order_attributes import ACCOUNT, SESSION, OrderAttributes
-from exchange.symbol_partition.order_rules import decode_input, has_head, is_mass_request, is_status_request
+from exchange.symbol_partition.order_rules import decode_input, has_valid_header, is_mass_request, is_status_request
 
 _TYPES = (int, int, int, tuple, tuple, bytes)
 
 
 class OrdersInScope(NamedTuple):
-    """The orders that name one of these accounts, or that one of these sessions entered."""
+    """The orders that have one of these accounts or were entered by one of these sessions."""
 
     accounts: frozenset[str]
     sessions: frozenset[str]
 
-    def have(self, terms: OrderAttributes) -> bool:
-        """Whether the order with these terms is among them."""
-        return terms[SESSION] in self.sessions or terms[ACCOUNT] in self.accounts
+    def includes(self, attributes: OrderAttributes) -> bool:
+        """Return whether the order with these attributes is in scope."""
+        return attributes[SESSION] in self.sessions or attributes[ACCOUNT] in self.accounts
 
 
-def question_in_scope(fields: tuple[Any, ...]) -> tuple[tuple[Any, ...], OrdersInScope] | None:
-    """The fields of what a ScopedStatusRequest asks, and about which orders; None if these are none that a gateway writes.
+def decode_scoped_request(fields: tuple[Any, ...]) -> tuple[tuple[Any, ...], OrdersInScope] | None:
+    """Return the wrapped request's fields and the scope, or None if this is not a well-formed ScopedStatusRequest.
 
-    A StatusRequest or a MassStatusRequest: nobody cancels anything through a drop copy.
+    Only a StatusRequest or MassStatusRequest may be wrapped: a drop-copy session cannot cancel orders.
     """
-    if fields[0] != Kind.SCOPED_STATUS_REQUEST or tuple(map(type, fields)) != _TYPES or not has_head(fields):
+    if fields[0] != Kind.SCOPED_STATUS_REQUEST or tuple(map(type, fields)) != _TYPES or not has_valid_header(fields):
         return None
-    accounts, sessions, question = fields[3:]
+    accounts, sessions, request_payload = fields[3:]
     if any(type(name) is not str for name in (*accounts, *sessions)):
         return None
-    asked = decode_input(question)
-    if (asked[0] == Kind.STATUS_REQUEST and is_status_request(asked)) or (
-        asked[0] == Kind.MASS_STATUS_REQUEST and is_mass_request(asked)
+    request = decode_input(request_payload)
+    if (request[0] == Kind.STATUS_REQUEST and is_status_request(request)) or (
+        request[0] == Kind.MASS_STATUS_REQUEST and is_mass_request(request)
     ):
-        return asked, OrdersInScope(frozenset(accounts), frozenset(sessions))
+        return request, OrdersInScope(frozenset(accounts), frozenset(sessions))
     return None

@@ -1,6 +1,6 @@
-"""The bytes of the tape records that are not on the path of every order. Pure.
+"""Encodes the tape records other than OrderAccepted and Trade, which the matcher encodes inline. Sans-I/O.
 
-Each is made of its cause (position and sequencing time), of whom it answers, and of the order it is about.
+Each record combines its cause (position and sequencing time), the requester and the order.
 """
 
 from typing import Any, NamedTuple
@@ -31,27 +31,27 @@ _ORDER_RESTATED = int(Kind.ORDER_RESTATED)
 _ORDER_REJECTED = int(Kind.ORDER_REJECTED)
 _ORDER_STATUS = int(Kind.ORDER_STATUS)
 _ORDER_LISTED = int(Kind.ORDER_LISTED)
-_ANSWERS_TO_MANY = {
+_MASS_RESPONSE_KINDS = {
     int(Kind.MASS_CANCEL): int(Kind.MASS_CANCELED),
     int(Kind.MASS_STATUS_REQUEST): int(Kind.MASS_STATUS_REPORTED),
 }
-_NO_TERMS = (None, None, None, None)
+_NO_ATTRIBUTES = (None, None, None, None)
 
 Requester = tuple[str | None, int | None, int | None, str | None]
-"""A requester's session, session epoch, MsgSeqNum and ClOrdID; all None when no member asked."""
+"""The session, sequence index, MsgSeqNum and ClOrdID of a request. All are None for an unsolicited report."""
 
-NOBODY: Requester = (None, None, None, None)
+UNSOLICITED: Requester = (None, None, None, None)
 
 
 class Cause(NamedTuple):
-    """The input record that something follows from."""
+    """The position and sequencing time of the input record being processed."""
 
     position: int
     now: int
 
 
 class OrderSource(NamedTuple):
-    """An order stream: who speaks there. `ids` is None while the participant is unknown to the reference data."""
+    """The participant and session of an order stream. `ids` is None if the participant is not in the reference data."""
 
     participant: str
     session: str
@@ -59,16 +59,16 @@ class OrderSource(NamedTuple):
 
 
 def canceled(
-    cause: Cause, ordinal: int, asked: Requester, symbol: str, units: Units, order: Order, reason: CancelReason
+    cause: Cause, ordinal: int, requester: Requester, symbol: str, units: Units, order: Order, reason: CancelReason
 ) -> bytes:
-    """An OrderCanceled of an order that has just left the book, or never rested."""
+    """Encode an OrderCanceled for an order that has just left the book or never rested."""
     participant, session, order_position, cl_ord_id, account, side, order_type, time_in_force, quantity, price = (
-        order.terms
+        order.attributes
     )
-    # The order of the fields is that of OrderCanceled.
+    # Field order must match OrderCanceled.
     return encode_with_notional(
         (
-            _ORDER_CANCELED, cause.position, ordinal, cause.now, participant, session, *asked, order_position,
+            _ORDER_CANCELED, cause.position, ordinal, cause.now, participant, session, *requester, order_position,
             cl_ord_id, account, symbol, units, side, order_type, time_in_force, quantity, price,
             quantity - order.leaves, order.notional, int(reason),
         )
@@ -81,57 +81,57 @@ def replaced(
     fields: tuple[Any, ...],
     units: Units,
     target: ResolvedOrder,
-    terms: OrderAttributes,
+    attributes: OrderAttributes,
     keeps_priority: bool,
 ) -> bytes:
-    """An OrderReplaced. `fields` are the ReplaceOrder's, `terms` the new ones; the target is as it was before."""
-    _, session_epoch, msg_seq_num = fields[:3]
-    # The order of the fields is that of OrderReplaced.
+    """Encode an OrderReplaced from the ReplaceOrder's `fields`, the old state `target` and the new `attributes`."""
+    _, sequence_index, msg_seq_num = fields[:3]
+    # Field order must match OrderReplaced.
     return encode_with_notional(
         (
-            _ORDER_REPLACED, cause.position, 0, cause.now, source.participant, terms[SESSION], source.session,
-            session_epoch, msg_seq_num, terms[CL_ORD_ID], target.terms[CL_ORD_ID], target.position, terms[ACCOUNT],
-            target.symbol, units, *terms[ACCOUNT + 1 :], target.cumulative, terms[QUANTITY] - target.cumulative,
-            target.notional, keeps_priority,
+            _ORDER_REPLACED, cause.position, 0, cause.now, source.participant, attributes[SESSION], source.session,
+            sequence_index, msg_seq_num, attributes[CL_ORD_ID], target.attributes[CL_ORD_ID], target.position,
+            attributes[ACCOUNT], target.symbol, units, *attributes[ACCOUNT + 1 :], target.cumulative,
+            attributes[QUANTITY] - target.cumulative, target.notional, keeps_priority,
         )
     )  # fmt: skip
 
 
 def expired(cause: Cause, ordinal: int, symbol: str, units: Units, order: Order) -> bytes:
-    """An OrderExpired of an order that has just left the book."""
-    terms = order.terms
-    # The order of the fields is that of OrderExpired: a terms' first, with the instrument behind the account.
+    """Encode an OrderExpired for an order that has just left the book."""
+    attributes = order.attributes
+    # Field order must match OrderExpired: the order's attributes, with the instrument after the account.
     return encode_with_notional(
         (
-            _ORDER_EXPIRED, cause.position, ordinal, cause.now, *terms[: ACCOUNT + 1], symbol, units,
-            *terms[ACCOUNT + 1 :], terms[QUANTITY] - order.leaves, order.notional,
+            _ORDER_EXPIRED, cause.position, ordinal, cause.now, *attributes[: ACCOUNT + 1], symbol, units,
+            *attributes[ACCOUNT + 1 :], attributes[QUANTITY] - order.leaves, order.notional,
         )
     )  # fmt: skip
 
 
 def restated(cause: Cause, ordinal: int, symbol: str, units: Units, order: Order) -> bytes:
-    """An OrderRestated of an order that stays in the book."""
-    terms = order.terms
-    # The order of the fields is that of OrderRestated, which begins as OrderExpired does.
+    """Encode an OrderRestated for an order that stays in the book."""
+    attributes = order.attributes
+    # Field order must match OrderRestated, which has the same leading fields as OrderExpired.
     return encode_with_notional(
         (
-            _ORDER_RESTATED, cause.position, ordinal, cause.now, *terms[: ACCOUNT + 1], symbol, units,
-            *terms[ACCOUNT + 1 :], terms[QUANTITY] - order.leaves, order.leaves, order.notional,
+            _ORDER_RESTATED, cause.position, ordinal, cause.now, *attributes[: ACCOUNT + 1], symbol, units,
+            *attributes[ACCOUNT + 1 :], attributes[QUANTITY] - order.leaves, order.leaves, order.notional,
         )
     )  # fmt: skip
 
 
 def status(cause: Cause, source: OrderSource, fields: tuple[Any, ...], units: Units, target: ResolvedOrder) -> bytes:
-    """An OrderStatus: what the StatusRequest whose fields these are asked for."""
-    _, session_epoch, msg_seq_num, request_id = fields[:4]
-    terms = target.terms
+    """Encode an OrderStatus in response to the StatusRequest in `fields`."""
+    _, sequence_index, msg_seq_num, request_id = fields[:4]
+    attributes = target.attributes
     leaves = 0 if target.order is None else target.order.leaves
-    # The order of the fields is that of OrderStatus: a terms' from the order's position on, with the instrument.
+    # Field order must match OrderStatus: the attributes from the order position on, plus the instrument.
     return encode_with_notional(
         (
-            _ORDER_STATUS, cause.position, 0, cause.now, source.participant, source.session, session_epoch,
-            msg_seq_num, request_id, *terms[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
-            *terms[ACCOUNT + 1 :], target.cumulative, leaves, target.notional, target.state,
+            _ORDER_STATUS, cause.position, 0, cause.now, source.participant, source.session, sequence_index,
+            msg_seq_num, request_id, *attributes[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
+            *attributes[ACCOUNT + 1 :], target.cumulative, leaves, target.notional, target.ord_status,
         )
     )  # fmt: skip
 
@@ -139,20 +139,20 @@ def status(cause: Cause, source: OrderSource, fields: tuple[Any, ...], units: Un
 def listed(
     cause: Cause, ordinal: int, source: OrderSource, fields: tuple[Any, ...], units: Units, target: ResolvedOrder
 ) -> bytes:
-    """An OrderListed of a live order, for the MassStatusRequest whose fields these are."""
-    _, session_epoch, msg_seq_num, request_id = fields[:4]
-    terms = target.terms
+    """Encode an OrderListed for a live order, in response to the MassStatusRequest in `fields`."""
+    _, sequence_index, msg_seq_num, request_id = fields[:4]
+    attributes = target.attributes
     assert target.order is not None
     return encode_with_notional(
         (
-            _ORDER_LISTED, cause.position, ordinal, cause.now, source.participant, source.session, session_epoch,
-            msg_seq_num, request_id, *terms[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
-            *terms[ACCOUNT + 1 :], target.cumulative, target.order.leaves, target.notional, target.state,
+            _ORDER_LISTED, cause.position, ordinal, cause.now, source.participant, source.session, sequence_index,
+            msg_seq_num, request_id, *attributes[ORDER_POSITION : ACCOUNT + 1], target.symbol, units,
+            *attributes[ACCOUNT + 1 :], target.cumulative, target.order.leaves, target.notional, target.ord_status,
         )
     )  # fmt: skip
 
 
-def mass_answered(
+def mass_response(
     cause: Cause,
     ordinal: int,
     source: OrderSource,
@@ -161,19 +161,19 @@ def mass_answered(
     reject_reason: RejectReason | None = None,
     detail: str = "",
 ) -> bytes:
-    """A MassCanceled or a MassStatusReported, by the kind of the request whose fields these are."""
+    """Encode a MassCanceled or MassStatusReported, depending on the kind of request in `fields`."""
     return encode(
         (
-            _ANSWERS_TO_MANY[fields[0]], cause.position, ordinal, cause.now, source.participant, source.session,
+            _MASS_RESPONSE_KINDS[fields[0]], cause.position, ordinal, cause.now, source.participant, source.session,
             *fields[1:9], orders, None if reject_reason is None else int(reject_reason), detail,
         )
     )  # fmt: skip
 
 
 def connection_state_reported(
-    cause: Cause, ordinal: int, participant: str, session: str, presence: ConnectionState
+    cause: Cause, ordinal: int, participant: str, session: str, connection: ConnectionState
 ) -> bytes:
-    """A ConnectionStateReported."""
+    """Encode a ConnectionStateReported."""
     return encode(
         trade_tape.ConnectionStateReported(
             kind=int(Kind.CONNECTION_STATE_REPORTED),
@@ -182,16 +182,16 @@ def connection_state_reported(
             transact_time=cause.now,
             participant=participant,
             session=session,
-            fencing_token=presence.fencing_token,
-            canceled_for=presence.canceled_for,
-            good_till_cancel=presence.canceled_good_till_cancel,
+            fencing_token=connection.fencing_token,
+            canceled_for=connection.canceled_for,
+            good_till_cancel=connection.canceled_good_till_cancel,
         )
     )
 
 
 def status_unknown(cause: Cause, source: OrderSource, fields: tuple[Any, ...], reject_reason: RejectReason) -> bytes:
-    """A StatusUnknown that answers the StatusRequest whose fields these are."""
-    _, session_epoch, msg_seq_num, request_id, cl_ord_id, _, symbol, side = fields
+    """Encode a StatusUnknown in response to the StatusRequest in `fields`."""
+    _, sequence_index, msg_seq_num, request_id, cl_ord_id, _, symbol, side = fields
     return encode(
         trade_tape.StatusUnknown(
             kind=int(Kind.STATUS_UNKNOWN),
@@ -200,7 +200,7 @@ def status_unknown(cause: Cause, source: OrderSource, fields: tuple[Any, ...], r
             transact_time=cause.now,
             participant=source.participant,
             session=source.session,
-            session_epoch=session_epoch,
+            sequence_index=sequence_index,
             msg_seq_num=msg_seq_num,
             request_id=request_id,
             cl_ord_id=cl_ord_id,
@@ -219,13 +219,13 @@ def order_rejected(
     reject_reason: RejectReason,
     detail: str,
 ) -> bytes:
-    """An OrderRejected. Without `units` the fields may be an InvalidOrder's, which begins as a NewOrder does."""
-    _, session_epoch, msg_seq_num, cl_ord_id, account, symbol, side = fields[:7]
-    # The order of the fields is that of OrderRejected.
+    """Encode an OrderRejected. `fields` is a NewOrder or, if `units` is None, may be an InvalidOrder."""
+    _, sequence_index, msg_seq_num, cl_ord_id, account, symbol, side = fields[:7]
+    # Field order must match OrderRejected.
     return encode(
         (
-            _ORDER_REJECTED, cause.position, 0, cause.now, source.participant, source.session, session_epoch,
-            msg_seq_num, cl_ord_id, account, symbol, units, side, *(_NO_TERMS if units is None else fields[7:]),
+            _ORDER_REJECTED, cause.position, 0, cause.now, source.participant, source.session, sequence_index,
+            msg_seq_num, cl_ord_id, account, symbol, units, side, *(_NO_ATTRIBUTES if units is None else fields[7:]),
             int(reject_reason), detail,
         )
     )  # fmt: skip
@@ -240,19 +240,19 @@ def request_rejected(
     reject_reason: RejectReason,
     detail: str,
 ) -> bytes:
-    """A CancelRejected or a ReplaceRejected, by `kind`. The fields are those of a request, all of which begin alike."""
-    _, session_epoch, msg_seq_num, cl_ord_id, orig_cl_ord_id = fields[:5]
-    order = (None, None, None) if target is None else (target.position, target.state, target.terms[ACCOUNT])
+    """Encode a CancelRejected or ReplaceRejected, according to `kind`. Both requests have the same leading fields."""
+    _, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id = fields[:5]
+    order = (None, None, None) if target is None else (target.position, target.ord_status, target.attributes[ACCOUNT])
     return encode(
         (
-            int(kind), cause.position, 0, cause.now, source.participant, source.session, session_epoch,
+            int(kind), cause.position, 0, cause.now, source.participant, source.session, sequence_index,
             msg_seq_num, cl_ord_id, orig_cl_ord_id, *order, int(reject_reason), detail,
         )
     )  # fmt: skip
 
 
 def input_rejected(cause: Cause, stream: str, detail: str = "not a record that a writer of this stream makes") -> bytes:
-    """An InputRejected."""
+    """Encode an InputRejected."""
     return encode(
         trade_tape.InputRejected(
             kind=int(Kind.INPUT_REJECTED),
@@ -266,7 +266,7 @@ def input_rejected(cause: Cause, stream: str, detail: str = "not a record that a
 
 
 def instrument_state_changed(cause: Cause, symbol: str, halted: bool) -> bytes:
-    """An InstrumentStateChanged."""
+    """Encode an InstrumentStateChanged."""
     return encode(
         trade_tape.InstrumentStateChanged(
             int(Kind.INSTRUMENT_STATE_CHANGED), cause.position, 0, cause.now, symbol, halted
@@ -275,7 +275,7 @@ def instrument_state_changed(cause: Cause, symbol: str, halted: bool) -> bytes:
 
 
 def command_rejected(cause: Cause, reject_reason: RejectReason, detail: str) -> bytes:
-    """A CommandRejected."""
+    """Encode a CommandRejected."""
     return encode(
         trade_tape.CommandRejected(int(Kind.COMMAND_REJECTED), cause.position, 0, cause.now, int(reject_reason), detail)
     )

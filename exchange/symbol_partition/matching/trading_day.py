@@ -1,4 +1,4 @@
-"""When Day orders end: at the first tick at or after each day's end (architecture, time and reference data)."""
+"""Day orders expire at the first clock tick at or after the day's end (architecture, time and reference data)."""
 
 _SECOND = 1_000_000_000
 DAY = 86_400 * _SECOND
@@ -6,7 +6,7 @@ DAY = 86_400 * _SECOND
 
 
 class TradingDay:
-    """The next day's end. `next_end` in nanoseconds UTC; None, as long as reference data sets no day's end."""
+    """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None until reference data sets it."""
 
     __slots__ = ("next_end", "time_of_day")
 
@@ -16,18 +16,18 @@ class TradingDay:
         self.next_end: int | None = None
 
     def set(self, time_of_day: int, now: int) -> None:
-        """Days end at `time_of_day`, from the first one after `now` on.
+        """Set the end of day to `time_of_day`, starting with its first occurrence after `now`.
 
-        An end that has passed and waits for its tick is not taken back: its orders are overdue.
+        An end of day that has passed but awaits its clock tick is kept, because its orders are already due to expire.
         """
         self.time_of_day = time_of_day
         if self.next_end is None or now < self.next_end:
             self.next_end = _end_after(time_of_day, now)
 
-    def ends(self, now: int) -> bool:
-        """Whether a tick at `now` is the first at or after a day's end; from then on the next end is the one after.
+    def roll_over(self, now: int) -> bool:
+        """Advance to the next trading day if a clock tick at `now` ends the current one. Return whether it does.
 
-        A tick that comes days late ends one day: what lived through the others ended with it.
+        A tick that is several days late causes a single rollover, which expires all Day orders.
         """
         if self.next_end is None or now < self.next_end:
             return False

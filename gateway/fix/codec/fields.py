@@ -1,7 +1,7 @@
-"""The fields of one message: bytes between `9=..|` and `10=` into {tag: value}, and the grammars of their values.
+"""Parses a message body into {tag: value}, and parses timestamps and decimal numbers.
 
-The quick path is a split; whatever it cannot vouch for (a data field, a group, a repeated tag, an empty value) goes
-through the slow path, which reads field by field and says what is wrong. Both give the same answer where both may.
+The fast path splits on delimiters. Data fields, groups, repeated tags and empty values need the slow path, which reads
+field by field and reports violations. Both paths give the same result for any message that the fast path accepts.
 """
 
 from calendar import timegm
@@ -13,36 +13,33 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
-"""Tag to value, both as they came. The entries of a repeating group stand in the value of its count tag.
-
-There they follow the count and an SOH, as they came.
-"""
+"""Raw tags and values. The value of a group's count tag holds the count, an SOH and the raw entries."""
 
 SOH = b"\x01"
 
 _LAST_TAG = 956
-"""FIX 4.4 ends here (vol. 6, fields by tag). Higher tags are other people's: taken by the slow path, and ignored."""
-PLAIN_TAGS = (
+"""The highest tag in FIX 4.4 (vol. 6, fields by tag). Higher tags use the slow path."""
+SIMPLE_TAGS = (
     frozenset(b"%d" % tag for tag in range(1, _LAST_TAG + 1))
     .difference(DATA_TAGS, GROUPS)
     .difference((b"8", b"9", b"10"))
 )
-"""Tags whose value is just what stands up to the next SOH, with nothing that must follow."""
+"""Tags whose value ends at the next SOH and that introduce no data field or group."""
 _TEXT = bytes(byte for byte in range(256) if byte not in b"=\x01")
 _DELIMITERS = b"=\x01"
 _FRAMING_TAGS = (b"8", b"9", b"35")
-_FAULTS_READ = 64
-"""Behind so many faults nothing more of a message is read: each costs more than a sound field."""
+_MAX_VIOLATIONS = 64
+"""Parsing stops after this many violations, because each costs more than a valid field."""
 MAX_ECHO_BYTES = 64
 """A reject text or log line repeats at most this many bytes of a value."""
 _TAG_DIGITS = 9
-"""Longest tag read: engines hold tags, and RefTagID(371), in 32 bits."""
+"""The maximum length of a tag. FIX engines store tags and RefTagID(371) in 32 bits."""
 
 
-class FieldFault(NamedTuple):
-    """A message with a faulty field. `fields` holds what was read, of a repeated tag the first value.
+class FieldViolation(NamedTuple):
+    """An invalid field in a message. `fields` holds the parsed fields, with the first value of a repeated tag.
 
-    `reject_reason` is None for a garbled message, which is ignored and uses no number; `detail` may be empty.
+    `reject_reason` is None for a garbled message, which is ignored and consumes no MsgSeqNum. `detail` may be empty.
     """
 
     reject_reason: SessionRejectReason | None
@@ -51,25 +48,25 @@ class FieldFault(NamedTuple):
     fields: Fields
 
 
-def split_fields(body: bytes) -> Fields | FieldFault:
-    """The fields of a frame's body, which starts at 35= and ends with SOH.
+def split_fields(body: bytes) -> Fields | FieldViolation:
+    """Parse a frame's body, which starts at 35= and ends with SOH.
 
-    Never raises: a fault comes back as a value with its rejection (FIX 4.4 vol. 2, Reject).
+    Never raises: an invalid message yields a FieldViolation (FIX 4.4 vol. 2, Reject).
     """
     parts = body.replace(b"=", SOH).split(SOH)
     part = iter(parts)
     fields = dict(zip(part, part))  # noqa: B905 (one iterator twice pairs neighbours; the last part is empty)
     if (
-        # What is left without the text shows that each = and each SOH stands where the pairing above took it to be.
+        # The pairing above is correct only if = and SOH strictly alternate.
         body.translate(None, _TEXT) == _DELIMITERS * len(fields)
         and all(fields.values())
-        and PLAIN_TAGS.issuperset(fields)
+        and SIMPLE_TAGS.issuperset(fields)
     ):
         return fields
     return _read_fields(body)
 
 
-class _Faulty(Exception):  # noqa: N818 (control flow inside this file: the fault leaves as a value)
+class _InvalidFieldError(Exception):  # internal control flow; callers get a FieldViolation
     def __init__(self, reject_reason: SessionRejectReason | None, tag: bytes, detail: str = "") -> None:
         super().__init__(tag)
         self.reject_reason = reject_reason
@@ -77,39 +74,39 @@ class _Faulty(Exception):  # noqa: N818 (control flow inside this file: the faul
         self.detail = detail
 
 
-def _read_fields(body: bytes) -> Fields | FieldFault:
-    """The slow path: one field after the other, data by its length, groups by their count."""
+def _read_fields(body: bytes) -> Fields | FieldViolation:
+    """Parse field by field (the slow path), reading data fields by length and groups by count."""
     fields: Fields = {}
-    fault: FieldFault | None = None
-    faults = at = 0
-    while at < len(body) and faults < _FAULTS_READ:
-        following = body.find(SOH, at) + 1 or len(body)
+    violation: FieldViolation | None = None
+    violations = at = 0
+    while at < len(body) and violations < _MAX_VIOLATIONS:
+        next_field = body.find(SOH, at) + 1 or len(body)
         try:
-            at = _take_field(body, at, fields)
-        except _Faulty as faulty:
-            # The first fault is the one reported, and reading goes on: MsgSeqNum(34) may lie behind it. Only a garbled
-            # message outranks it, unless lengths no longer tell fields from data.
-            found = FieldFault(faulty.reject_reason, faulty.tag, faulty.detail, fields)
-            if fault is None or (faulty.reject_reason is None and fault.tag not in DATA_TAGS):
-                fault = found
-            at = following
-            faults += 1
-    return fields if fault is None else fault
+            at = _add_field(body, at, fields)
+        except _InvalidFieldError as error:
+            # Report the first violation, but keep parsing to find MsgSeqNum(34). Garbling takes precedence, unless an
+            # invalid data length means that data is being misread as fields.
+            found = FieldViolation(error.reject_reason, error.tag, error.detail, fields)
+            if violation is None or (error.reject_reason is None and violation.tag not in DATA_TAGS):
+                violation = found
+            at = next_field
+            violations += 1
+    return fields if violation is None else violation
 
 
-def _take_field(body: bytes, at: int, fields: Fields) -> int:
-    """Add the field at `at`, with the data or the group that belongs to it. Where the next one starts."""
+def _add_field(body: bytes, at: int, fields: Fields) -> int:
+    """Add the field at offset `at`, with its data field or group. Return the offset of the next field."""
     tag, value, at = _read_field(body, at)
     if tag in fields or tag == b"8" or tag == b"9":
         # A second BeginString, BodyLength or MsgType garbles the message (FIX 4.4 vol. 2, message integrity).
-        raise _Faulty(None if tag in _FRAMING_TAGS else SessionRejectReason.TAG_REPEATED, tag)
+        raise _InvalidFieldError(None if tag in _FRAMING_TAGS else SessionRejectReason.TAG_REPEATED, tag)
     fields[tag] = value
     if tag == b"10":
-        raise _Faulty(SessionRejectReason.TAG_OUT_OF_ORDER, tag)
+        raise _InvalidFieldError(SessionRejectReason.TAG_OUT_OF_ORDER, tag)
     if tag in DATA_TAGS:
         data_tag, data, at = _read_data(body, at, tag, value)
         if data_tag in fields:
-            raise _Faulty(SessionRejectReason.TAG_REPEATED, data_tag)
+            raise _InvalidFieldError(SessionRejectReason.TAG_REPEATED, data_tag)
         fields[data_tag] = data
     elif tag in GROUPS:
         begin, at = at, _skip_group(body, at, tag, value)
@@ -118,41 +115,41 @@ def _take_field(body: bytes, at: int, fields: Fields) -> int:
 
 
 def _read_field(body: bytes, at: int) -> tuple[bytes, bytes, int]:
-    """(tag, value, where the next field starts). Raises _Faulty, leaving the caller to step over the field."""
+    """Return (tag, value, offset of the next field). Raises _InvalidFieldError; the caller then skips the field."""
     end = body.find(SOH, at)
     if end < 0:
         end = len(body)
     tag, equals, value = body[at:end].partition(b"=")
     if not equals or not tag.isdigit() or tag[0] == 0x30 or len(tag) > _TAG_DIGITS:
-        raise _Faulty(SessionRejectReason.INVALID_TAG_NUMBER, tag if _is_tag_to_name(tag) else b"")
+        raise _InvalidFieldError(SessionRejectReason.INVALID_TAG_NUMBER, tag if _fits_ref_tag_id(tag) else b"")
     if not value:
-        raise _Faulty(SessionRejectReason.TAG_WITHOUT_VALUE, tag)
+        raise _InvalidFieldError(SessionRejectReason.TAG_WITHOUT_VALUE, tag)
     return tag, value, end + 1
 
 
-def _is_tag_to_name(tag: bytes) -> bool:
-    """Whether a bad tag is at least a number that fits into RefTagID(371)."""
+def _fits_ref_tag_id(tag: bytes) -> bool:
+    """Whether an invalid tag is a number that fits in RefTagID(371)."""
     return tag.removeprefix(b"-").isdigit() and len(tag) <= _TAG_DIGITS
 
 
 def _read_data(body: bytes, at: int, length_tag: bytes, length: bytes) -> tuple[bytes, bytes, int]:
-    """The data field announced by a length field: exactly so many bytes, then SOH (FIX 4.4 vol. 1, data)."""
+    """Read the data field after a length field: exactly `length` bytes, then SOH (FIX 4.4 vol. 1, data)."""
     expected = DATA_TAGS[length_tag] + b"="
     if not body.startswith(expected, at):
-        raise _Faulty(SessionRejectReason.TAG_OUT_OF_ORDER, length_tag, "its data field does not follow")
+        raise _InvalidFieldError(SessionRejectReason.TAG_OUT_OF_ORDER, length_tag, "its data field does not follow")
     begin = at + len(expected)
-    end = begin + whole_number(length, 9)
+    end = begin + parse_unsigned(length, 9)
     if end < begin or body[end : end + 1] != SOH:
-        raise _Faulty(SessionRejectReason.INCORRECT_DATA_FORMAT, length_tag, "not the length of the data")
+        raise _InvalidFieldError(SessionRejectReason.INCORRECT_DATA_FORMAT, length_tag, "not the length of the data")
     return expected[:-1], body[begin:end], end + 1
 
 
 def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
-    """Where a repeating group ends. Its first tag begins each entry, and no tag comes twice in one entry."""
+    """Validate a group and return its end offset. Each entry starts with the delimiter tag and repeats no tag."""
     first_tag, members = GROUPS[count_tag]
-    expected = whole_number(count, 5)
+    expected = parse_unsigned(count, 5)
     if expected < 0:
-        raise _Faulty(SessionRejectReason.INCORRECT_DATA_FORMAT, count_tag, "not a whole number")
+        raise _InvalidFieldError(SessionRejectReason.INCORRECT_DATA_FORMAT, count_tag, "not a whole number")
     seen: set[bytes] = set()
     entries = 0
     while at < len(body):
@@ -164,7 +161,7 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
             entries += 1
             seen.clear()
         elif not entries or tag in seen:
-            raise _Faulty(SessionRejectReason.GROUP_FIELDS_OUT_OF_ORDER, tag)
+            raise _InvalidFieldError(SessionRejectReason.GROUP_FIELDS_OUT_OF_ORDER, tag)
         seen.add(tag)
         if tag in GROUPS:
             at = _skip_group(body, at, tag, value)
@@ -172,7 +169,7 @@ def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
             data_tag, _, at = _read_data(body, at, tag, value)
             seen.add(data_tag)
     if entries != expected:
-        raise _Faulty(SessionRejectReason.GROUP_COUNT_MISMATCH, count_tag)
+        raise _InvalidFieldError(SessionRejectReason.GROUP_COUNT_MISMATCH, count_tag)
     return at
 
 
@@ -189,8 +186,8 @@ def printable_value(fields: Fields, tag: bytes) -> str | None:
     return ascii(start.decode("latin-1"))[1:-1] + ("" if start == fields[tag] else "...")
 
 
-def whole_number(text: bytes, digits: int) -> int:
-    """A plain non-negative int of at most so many digits, leading zeros allowed (as engines pad); else -1."""
+def parse_unsigned(text: bytes, digits: int) -> int:
+    """Parse a non-negative integer of at most `digits` digits; -1 if invalid. Leading zeros are allowed."""
     if text.isdigit() and len(text) <= digits:
         return int(text)
     return -1
@@ -203,11 +200,11 @@ TIMESTAMP_UNITS = {
     17: NANOSECONDS_PER_SECOND,
     **{18 + decimals: int(10 ** (9 - decimals)) for decimals in range(1, 10)},
 }
-"""By the length of the whole text: what the last digit counts, in nanoseconds."""
+"""The resolution of a timestamp in nanoseconds, by the length of its text."""
 
 
 def parse_timestamp(text: bytes) -> int:
-    """Nanoseconds since 1970 UTC of `YYYYMMDD-HH:MM:SS` with 0 to 9 fraction digits; -1 if it is none.
+    """Parse `YYYYMMDD-HH:MM:SS` with 0 to 9 decimals into nanoseconds since 1970 UTC; -1 if invalid.
 
     Second 60 is allowed (FIX 4.4 vol. 1, UTCTimestamp: leap seconds) and counts as the second after 59.
     """
@@ -218,7 +215,7 @@ def parse_timestamp(text: bytes) -> int:
 
 
 def whole_seconds(text: bytes) -> int:
-    """The whole seconds of what `parse_timestamp` takes; -1 for what it does not take."""
+    """Parse a timestamp like `parse_timestamp`, but return whole seconds; -1 if invalid."""
     seconds = _seconds_of_text.get(text[:17])
     if seconds is None:
         seconds = _parse_seconds(text[:17])
@@ -247,7 +244,7 @@ def _parse_seconds(text: bytes) -> int:
 
 
 def timestamp_text(nanoseconds: int) -> bytes:
-    """UTCTimestamp in microseconds, rounded down."""
+    """Format a UTCTimestamp, truncated to microseconds."""
     seconds, rest = divmod(nanoseconds, NANOSECONDS_PER_SECOND)
     text = _text_of_seconds.get(seconds)
     if text is None:
@@ -265,14 +262,14 @@ def _render_seconds(seconds: int) -> bytes:
 
 
 DECIMAL_DIGITS = 18
-"""Longest decimal number read: so many digits. Longer ones are not numbers of this venue."""
+"""The maximum number of digits in a decimal value."""
 
 
 LARGEST_UNITS = 2**63 - 1
-"""Most ticks or lots that a record carries."""
+"""The maximum number of ticks or lots in a record."""
 
 LARGEST_DECIMALS = 30
-"""Most decimals a unit may have."""
+"""The maximum number of decimal places in a tick size or lot size."""
 
 _POWERS_OF_TEN: tuple[int, ...] = tuple(int(10**power) for power in range(LARGEST_DECIMALS + 1))
 
@@ -286,10 +283,10 @@ class OffUnitError(ValueError):
 
 
 def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
-    """How many units of mantissa / 10**decimals a decimal text is, exactly (architecture, rule 9).
+    """Convert decimal text to an exact count of units of mantissa / 10**decimals (architecture, rule 9).
 
-    Raises NotANumberError for anything but ASCII digits with at most one point, for more than DECIMAL_DIGITS digits and
-    for more than LARGEST_UNITS; OffUnitError for a number between two units.
+    Raises NotANumberError unless the text is ASCII digits with at most one point, within DECIMAL_DIGITS and
+    LARGEST_UNITS. Raises OffUnitError if the value is not a multiple of the unit.
     """
     whole, _, fraction = text.partition(b".")
     digits = whole + fraction
@@ -301,12 +298,12 @@ def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
         value *= _POWERS_OF_TEN[decimals - places]
     elif places > decimals:
         # Trailing zeros beyond the unit's decimals change nothing; any other digit is between two units.
-        value, between = divmod(value, _POWERS_OF_TEN[places - decimals])
-        if between:
+        value, remainder = divmod(value, _POWERS_OF_TEN[places - decimals])
+        if remainder:
             raise OffUnitError(text)
-    units, between = divmod(value, mantissa)
+    units, remainder = divmod(value, mantissa)
     if units > LARGEST_UNITS:
         raise NotANumberError(text)
-    if between:
+    if remainder:
         raise OffUnitError(text)
     return units

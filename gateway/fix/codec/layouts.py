@@ -1,8 +1,8 @@
-"""The layouts of a peer's messages: which tags it writes, in which order.
+"""Learns the layouts (tag order) of a peer's messages to parse them faster.
 
-An engine writes one kind of message with the same tags each time. Once a few such messages have been read field by
-field, their layout becomes one pattern that splits and checks the next ones in a single step. What a pattern does not
-take is read field by field again: a layout changes how fast a message is read, never what it says.
+A FIX engine usually writes the same tags for each message of a type. After a few such messages, the layout is compiled
+into a regular expression that splits and validates in one step. Messages that do not match are parsed field by field,
+so a layout affects only speed.
 """
 
 import re
@@ -10,29 +10,28 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
-from gateway.fix.codec.fields import PLAIN_TAGS, Fields
+from gateway.fix.codec.fields import SIMPLE_TAGS, Fields
 from gateway.fix.codec.message_rules import ANY_VALUE, value_pattern
 from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage
-from gateway.fix.codec.order_tags import JUDGED_BY_VALUE
+from gateway.fix.codec.order_tags import VALUE_DEPENDENT_TAGS
 from gateway.fix.codec.routing import ROUTING_TAGS
 
 _LEARNED_AFTER = 4
-"""So many messages of one layout are read field by field before it is learned."""
-_LAYOUTS = 8
-"""Most layouts learned of one peer; messages of others are read field by field for good."""
-_TAGS = 64
-"""A message with more tags is not learned; nor is one with a group or a data field, whose lengths are checked."""
-_COUNTED = 64
+"""A layout is learned after this many messages."""
+_MAX_LAYOUTS = 8
+"""The maximum number of layouts per peer. Further layouts are always parsed field by field."""
+_MAX_TAGS = 64
+"""The maximum number of tags in a layout. Groups and data fields are never learned: their lengths need checking."""
+_MAX_CANDIDATES = 64
 _PATTERNS = {b"34": rb"\d{1,18}", b"52": ANY_VALUE, b"60": ANY_VALUE}
-"""MsgSeqNum, and the timestamps that are checked each time."""
+"""Patterns for MsgSeqNum and the timestamps, which the session checks in every message."""
 
 
 class Layout(NamedTuple):
-    """`match`, at some place of some bytes, finds a frame from 8= to the SOH before 10=, with a group for each tag.
+    """A compiled layout. `match` matches a frame from 8= to the SOH before 10=, with one capture group per tag.
 
-    BodyLength, CheckSum and what `pick` fetches of the groups (MsgSeqNum, SendingTime and the timestamp of the body)
-    are left to be checked; the rest of what makes a message plain holds for every message that matches. `event` is what
-    the session tells of it.
+    The caller must still check BodyLength, CheckSum and the groups that `pick` returns: MsgSeqNum, SendingTime and the
+    body's timestamp. A match satisfies all other fast-path conditions. `event` is the event class to emit.
     """
 
     event: type[ApplicationMessage]
@@ -43,7 +42,7 @@ class Layout(NamedTuple):
 
 
 class Layouts:
-    """The layouts of one session's messages. `fixed` are the header fields that are the same in each of them."""
+    """The layouts of one session. `fixed` holds the header fields that are the same in every message."""
 
     __slots__ = ("_begin", "_counts", "_fixed", "learned")
 
@@ -53,24 +52,24 @@ class Layouts:
         self._counts: dict[tuple[bytes, ...], int] = {}
         self.learned: list[Layout] = []
 
-    def seen(self, fields: Fields, timestamp_tag: bytes) -> None:
-        """A plain message of these fields, in the order in which they came, has been read field by field."""
-        if len(self.learned) >= _LAYOUTS or len(fields) > _TAGS or not PLAIN_TAGS.issuperset(fields):
+    def observe(self, fields: Fields, timestamp_tag: bytes) -> None:
+        """Count a fast-path message that was parsed field by field. `fields` must be in wire order."""
+        if len(self.learned) >= _MAX_LAYOUTS or len(fields) > _MAX_TAGS or not SIMPLE_TAGS.issuperset(fields):
             return
         tags = (fields[b"35"], *fields)
         count = self._counts[tags] = self._counts.get(tags, 0) + 1
-        if count == _LEARNED_AFTER and not self._knows(tags):
+        if count == _LEARNED_AFTER and not self._is_learned(tags):
             self._learn(fields, timestamp_tag)
-        elif len(self._counts) > _COUNTED:
+        elif len(self._counts) > _MAX_CANDIDATES:
             self._counts.clear()
 
-    def _knows(self, tags: tuple[bytes, ...]) -> bool:
-        # A message of a known layout is read field by field when it comes behind a gap, for one.
+    def _is_learned(self, tags: tuple[bytes, ...]) -> bool:
+        # A message with a known layout may still be parsed field by field, for example during a gap.
         return any((layout.msg_type, *layout.tags) == tags for layout in self.learned)
 
     def _learn(self, fields: Fields, timestamp_tag: bytes) -> None:
         msg_type, tags = fields[b"35"], tuple(fields)
-        known = {**self._fixed, b"35": msg_type} | {tag: fields[tag] for tag in JUDGED_BY_VALUE if tag in fields}
+        known = {**self._fixed, b"35": msg_type} | {tag: fields[tag] for tag in VALUE_DEPENDENT_TAGS if tag in fields}
         patterns: list[bytes] = []
         for tag in tags:
             pattern = re.escape(known[tag]) if tag in known else _PATTERNS.get(tag) or value_pattern(tag)

@@ -1,14 +1,14 @@
-"""What a message must have and may have, whatever the session's state. Pure."""
+"""Validates a message's tags and values, independently of session state. Sans-I/O."""
 
 import re
 from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from gateway.fix.codec.fields import FieldFault, Fields, parse_timestamp, printable_value, whole_number
+from gateway.fix.codec.fields import Fields, FieldViolation, parse_timestamp, parse_unsigned, printable_value
 from gateway.fix.codec.order_tags import CHECKED_TYPES, ORDER_TAGS, TAG_NAMES
 from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import Part, fields, taken_messages
+from gateway.fix.dictionary.message_table import Part, fields, inbound_messages
 from gateway.fix.dictionary.standard_tags import data_types, tags_by_type, values
 from gateway.fix.dictionary.tags import (
     APPLICATION_MSG_TYPES,
@@ -31,11 +31,11 @@ SP2: Final = b"9"
 ANY_VALUE: Final = rb"[^\x01]+"
 
 _SENDING_TIME: Final = b"52"
-_SAY_AGAIN: Final = frozenset((b"43", b"97", b"122"))
-"""What says that a message is sent again may stand anywhere: asyncfix, for one, adds it at the end."""
+_RESEND_TAGS: Final = frozenset((b"43", b"97", b"122"))
+"""Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""
 _LAST_TAGS: Final = {Version.FIX_4_2: 446, Version.FIX_4_4: 956, Version.FIX_5_0_SP2: 50_002}
 _USER_DEFINED: Final = range(5_000, 40_000)
-"""Tags that no version has: members and venues agree on them (FIX 4.4 vol. 1, user defined fields)."""
+"""Tags reserved for agreement between counterparties (FIX 4.4 vol. 1, user defined fields)."""
 _LAST_CHECKED: Final = 956
 """FIX 5.0 SP2 has thousands of tags above it, whose values the session does not check."""
 
@@ -52,11 +52,11 @@ _FORMATS: Final = {
     "MONTHYEAR": rb"\d{4}(?:0[1-9]|1[0-2])(?:\d\d|w[1-5])?",
     "NUMINGROUP": rb"\d++",
 }
-"""How values of a type are written (FIX 4.4 vol. 1, data types). Timestamps are read instead."""
+"""The pattern for each data type (FIX 4.4 vol. 1, data types). Timestamps are parsed instead."""
 
 
 class _TagRule(NamedTuple):
-    """Patterns for the format of a tag's value, and for what it may say; both None: anything, if it is no timestamp."""
+    """Patterns for a tag's data format and allowed values. None means unrestricted."""
 
     format: re.Pattern[bytes] | None
     values: re.Pattern[bytes] | None
@@ -64,103 +64,107 @@ class _TagRule(NamedTuple):
 
 
 class MessageRules:
-    """What a version of FIX demands of the messages that the venue takes."""
+    """The validation rules of one FIX version for the messages that the venue accepts."""
 
     def __init__(self, version: Version) -> None:
         self.application_types = APPLICATION_MSG_TYPES[version]
         self._version = version
-        taken = list(taken_messages(version, Dialect.EXTENDED))
+        inbound = list(inbound_messages(version, Dialect.EXTENDED))
         timestamps = {field.number for field in fields(version, Dialect.EXTENDED) if field.type == "UTCTIMESTAMP"}
-        # OrderQty(38) is left to the rules for orders, and so is OrigClOrdID(41), which OrderID(37) may stand for.
+        # Order validation checks OrderQty(38), and OrigClOrdID(41), which is optional if OrderID(37) is given.
         self._required = {
             message.msg_type.encode(): tuple(b"%d" % part.tag for part in message.parts if part.required)
-            for message in taken
+            for message in inbound
         }
         self._timestamps = {
             message.msg_type.encode(): tuple(
                 b"%d" % part.tag for part in message.parts if part.required and part.tag in timestamps
             )
-            for message in taken
+            for message in inbound
         }
-        passed_over = tags_by_type()
+        standard_tags = tags_by_type()
         self._tags = {
-            message.msg_type.encode(): _in_bytes((*_top(message.parts), *passed_over.get(message.msg_type, ())))
-            for message in taken
+            message.msg_type.encode(): _encode_tags(
+                (*_top_level_tags(message.parts), *standard_tags.get(message.msg_type, ()))
+            )
+            for message in inbound
         }
-        self._session_types = frozenset(message.msg_type.encode() for message in taken if message.is_admin)
-        self.taken_types = self.application_types | {message.msg_type.encode() for message in taken}
-        """The extended dialect has some of FIX 5.0 SP2 in FIX 4.4."""
+        self._session_types = frozenset(message.msg_type.encode() for message in inbound if message.is_admin)
+        self.inbound_types = self.application_types | {message.msg_type.encode() for message in inbound}
+        """The version's application types and all accepted types, including those of the extended dialect."""
 
-    # What makes a message plain.
+    # Fast path.
 
-    def plain_tags(self, msg_type: bytes) -> Callable[[Fields], tuple[bytes, ...]]:
-        """Fetches what decides whether a message is plain: four tags of the header, a timestamp, and the required ones.
+    def fast_path_getter(self, msg_type: bytes) -> Callable[[Fields], tuple[bytes, ...]]:
+        """Return a getter for the fast-path checks: four header tags, a timestamp and the required tags.
 
-        KeyError when one is missing.
+        The getter raises KeyError if a tag is missing.
         """
         timestamp = self.timestamp_tag(msg_type)
         return itemgetter(b"49", b"56", b"34", _SENDING_TIME, timestamp, *self._required.get(msg_type, ()))
 
     def timestamp_tag(self, msg_type: bytes) -> bytes:
-        """The timestamp in the body of a type; of one without, SendingTime."""
+        """Return the tag of a message type's required timestamp, or SendingTime if it has none."""
         timestamps = self._timestamps.get(msg_type) or (_SENDING_TIME,)
-        assert len(timestamps) == 1, "the quick path checks one timestamp"
+        assert len(timestamps) == 1, "the fast path checks one timestamp"
         return timestamps[0]
 
-    # What is wrong with one.
+    # Validation.
 
-    def fault(self, msg_type: bytes, fields: Fields, ignored: frozenset[bytes] = frozenset()) -> FieldFault | None:
-        """The first fault that costs a message, not the session; `ignored` tags are never at fault.
+    def validate(
+        self, msg_type: bytes, fields: Fields, ignored: frozenset[bytes] = frozenset()
+    ) -> FieldViolation | None:
+        """Return the first violation that rejects the message but keeps the session. `ignored` tags are exempt.
 
-        A Logout has none but in its header: it is answered whatever it says.
+        Only the header of a Logout is validated, so that it is answered regardless of its body.
         """
-        fault = self.header_fault(fields)
-        if fault is not None or msg_type == LOGOUT:
-            return fault
+        violation = self.validate_header(fields)
+        if violation is not None or msg_type == LOGOUT:
+            return violation
         for tag in self._required.get(msg_type, ()):
             if tag not in fields:
-                return FieldFault(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
+                return FieldViolation(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
         for tag in self._timestamps.get(msg_type, ()):
             if parse_timestamp(fields[tag]) < 0:
-                return FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
-        return self.body_fault(msg_type, fields, ignored)
+                return FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
+        return self.validate_body(msg_type, fields, ignored)
 
-    def header_fault(self, fields: Fields) -> FieldFault | None:
-        """A required tag of the header that is missing, or says what it cannot (FIX 4.4 vol. 2, standard header)."""
+    def validate_header(self, fields: Fields) -> FieldViolation | None:
+        """Return the first missing or invalid header field, if any (FIX 4.4 vol. 2, standard header)."""
         for tag in (b"49", b"56", _SENDING_TIME):
             if tag not in fields:
-                return FieldFault(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
+                return FieldViolation(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
         if parse_timestamp(fields[_SENDING_TIME]) < 0:
-            return FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, _SENDING_TIME, "", fields)
+            return FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, _SENDING_TIME, "", fields)
         if fields.get(b"43", b"N") not in (b"Y", b"N"):
-            return FieldFault(SessionRejectReason.VALUE_INCORRECT, b"43", "neither Y nor N", fields)
+            return FieldViolation(SessionRejectReason.VALUE_INCORRECT, b"43", "neither Y nor N", fields)
         if fields.get(b"1128", SP2) != SP2:
-            return FieldFault(SessionRejectReason.UNSUPPORTED_APPL_VERSION, b"1128", "", fields)
+            return FieldViolation(SessionRejectReason.UNSUPPORTED_APPL_VERSION, b"1128", "", fields)
         return None
 
-    def body_fault(self, msg_type: bytes, fields: Fields, ignored: frozenset[bytes]) -> FieldFault | None:
-        """A tag that stands where it may not, or says what it may not (FIX 4.4 vol. 2, message tables)."""
+    def validate_body(self, msg_type: bytes, fields: Fields, ignored: frozenset[bytes]) -> FieldViolation | None:
+        """Return the first misplaced, undefined or invalid field, if any (FIX 4.4 vol. 2, message tables)."""
         tags = self._tags.get(msg_type)
         if tags is None:
             return None
         in_body = False
         for tag, value in fields.items():
             if tag in HEADER_TAGS:
-                if in_body and tag not in _SAY_AGAIN:
-                    return FieldFault(SessionRejectReason.TAG_OUT_OF_ORDER, tag, "", fields)
+                if in_body and tag not in _RESEND_TAGS:
+                    return FieldViolation(SessionRejectReason.TAG_OUT_OF_ORDER, tag, "", fields)
                 continue
             in_body = True
             if tag in ignored:
                 continue
             reject_reason = (
-                self._validate_value(msg_type, tag, value) if tag in tags else self._rejection_of(msg_type, tag)
+                self._validate_value(msg_type, tag, value) if tag in tags else self._validate_unknown_tag(msg_type, tag)
             )
             if reject_reason is not None:
-                return FieldFault(reject_reason, tag, "", fields)
+                return FieldViolation(reject_reason, tag, "", fields)
         return None
 
     def _validate_value(self, msg_type: bytes, tag: bytes, value: bytes) -> SessionRejectReason | None:
-        """What the session itself reads it checks when it reads it; a group's count was checked with its entries."""
+        """Validate a value. The session checks administrative messages itself, and the parser checks group counts."""
         rule = _TAG_RULES.get(tag)
         if rule is None or tag in GROUPS or msg_type in self._session_types:
             return None
@@ -171,13 +175,12 @@ class MessageRules:
         if rule.values is not None and not rule.values.fullmatch(value):
             return SessionRejectReason.VALUE_INCORRECT
         if tag == b"530" and value > b"7" and self._version is not Version.FIX_5_0_SP2:
-            return (
-                SessionRejectReason.VALUE_INCORRECT
-            )  # the report must repeat the value, which FIX 4.4 does not define
+            # The report must repeat the value, which FIX 4.4 does not define.
+            return SessionRejectReason.VALUE_INCORRECT
         return None
 
-    def _rejection_of(self, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
-        """Of a tag that the message does not have in any version that the venue knows whole."""
+    def _validate_unknown_tag(self, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
+        """Return the reject reason, if any, for a tag that this message lacks in both FIX 4.2 and FIX 4.4."""
         number = int(tag)
         is_extension = number in _USER_DEFINED or (number > _LAST_CHECKED and (tag in TAG_NAMES or tag in ORDER_TAGS))
         if is_extension and msg_type in CHECKED_TYPES:
@@ -193,7 +196,7 @@ class MessageRules:
 
 
 def value_pattern(tag: bytes) -> bytes | None:
-    """What the value of a tag in an application message matches if it is right; None where no pattern can say so."""
+    """Return the pattern of a tag's valid values in an application message; None if a pattern is not enough."""
     rule = _TAG_RULES.get(tag)
     if rule is None:
         return ANY_VALUE
@@ -201,11 +204,11 @@ def value_pattern(tag: bytes) -> bytes | None:
     return None if pattern is None else b"(?:%b)" % pattern.pattern
 
 
-def _top(parts: Iterable[Part]) -> list[int]:
+def _top_level_tags(parts: Iterable[Part]) -> list[int]:
     return [part.tag for part in parts]
 
 
-def _in_bytes(tags: Iterable[int]) -> frozenset[bytes]:
+def _encode_tags(tags: Iterable[int]) -> frozenset[bytes]:
     return frozenset(b"%d" % tag for tag in tags)
 
 
@@ -219,10 +222,10 @@ def _tag_rules() -> dict[bytes, _TagRule]:
         one = b"|".join(re.escape(text.encode()) for text in texts)
         if all(len(text) == 1 for text in texts):
             one = b"[%b]" % re.escape("".join(texts)).encode()
-        of_type = rules.get(b"%d" % tag)
-        several = data_types().get(tag) == "MULTIPLEVALUESTRING"
-        pattern = rb"(?:%b)(?: (?:%b))*" % (one, one) if several else one
-        rules[b"%d" % tag] = _TagRule(None if of_type is None else of_type.format, re.compile(pattern))
+        type_rule = rules.get(b"%d" % tag)
+        is_multi_value = data_types().get(tag) == "MULTIPLEVALUESTRING"
+        pattern = rb"(?:%b)(?: (?:%b))*" % (one, one) if is_multi_value else one
+        rules[b"%d" % tag] = _TagRule(None if type_rule is None else type_rule.format, re.compile(pattern))
     return rules
 
 
@@ -242,35 +245,32 @@ def describe_invalid_value(tag: bytes, fields: Fields) -> str:
     return f"tag {tag.decode()} is {printable_value(fields, tag)}; expected {expected}"
 
 
-def duplicate_fault(msg_type: bytes, fields: Fields) -> FieldFault | None:
-    """What is wrong with the first sending time of a possible duplicate (FIX 4.4 vol. 2, OrigSendingTime).
-
-    A gap fill need not have one.
-    """
+def validate_poss_dup(msg_type: bytes, fields: Fields) -> FieldViolation | None:
+    """Validate OrigSendingTime(122) of a possible duplicate. A gap fill may omit it (FIX 4.4 vol. 2)."""
     if fields.get(b"43") != b"Y" or msg_type == SEQUENCE_RESET:
         return None
     if b"122" not in fields:
-        return FieldFault(SessionRejectReason.REQUIRED_TAG_MISSING, b"122", "", fields)
+        return FieldViolation(SessionRejectReason.REQUIRED_TAG_MISSING, b"122", "", fields)
     original = parse_timestamp(fields[b"122"])
     if original < 0:
-        return FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, b"122", "", fields)
+        return FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, b"122", "", fields)
     if 0 <= parse_timestamp(fields.get(_SENDING_TIME, b"")) < original:
-        return FieldFault(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
+        return FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
     return None
 
 
 RULES: Final = {version.begin_string.encode(): MessageRules(version) for version in Version}
-"""By BeginString(8)."""
+"""The rules for each BeginString(8)."""
 
 
-def logon_fault(limits: Limits, begin_string: bytes, fields: Fields, now: Instant) -> str:
-    """What is wrong with a Logon's own fields, as the text of its rejection; empty: nothing."""
+def validate_logon_fields(limits: Limits, begin_string: bytes, fields: Fields, now: Instant) -> str:
+    """Return the reject text for a Logon's fields; empty if they are valid."""
     if abs(parse_timestamp(fields[_SENDING_TIME]) - now.wall) > limits.sending_time_skew_s * NANOSECONDS_PER_SECOND:
         return SessionRejectReason.CLOCK_TOO_FAR_OFF.text(limits.sending_time_skew_s)
     if fields.get(b"464") == b"Y":
         return SessionRejectReason.TEST_MESSAGE.text()
     lowest, highest = limits.heart_bt_int_min_s, limits.heart_bt_int_max_s
-    heart_bt_int = whole_number(fields.get(b"108", b""), 9)
+    heart_bt_int = parse_unsigned(fields.get(b"108", b""), 9)
     options = (
         ("DefaultApplVerID", b"1137", begin_string != FIXT or fields.get(b"1137") == SP2, "9"),
         ("EncryptMethod", b"98", fields.get(b"98") == b"0", "0"),
@@ -278,7 +278,7 @@ def logon_fault(limits: Limits, begin_string: bytes, fields: Fields, now: Instan
         ("ResetSeqNumFlag", b"141", fields.get(b"141", b"N") in (b"Y", b"N"), "Y or N"),
         ("MaxMessageSize", b"383", fields.get(b"383", b"0").isdigit(), "a number of bytes"),
         ("TestMessageIndicator", b"464", fields.get(b"464", b"N") == b"N", "N"),
-        ("NextExpectedMsgSeqNum", b"789", whole_number(fields.get(b"789", b"1"), 18) > 0, "a sequence number from 1"),
+        ("NextExpectedMsgSeqNum", b"789", parse_unsigned(fields.get(b"789", b"1"), 18) > 0, "a sequence number from 1"),
         ("CancelOnDisconnect", b"8013", fields.get(b"8013", b"N") in (b"Y", b"N"), "Y or N"),
     )
     for name, tag, is_valid, allowed in options:

@@ -44,7 +44,7 @@ ORDER_TAGS: Final = _ANNOTATIONS.union(
 )
 """Tags that an order or a replace may carry with any value."""
 
-TERMS_NOT_OFFERED: Final[Mapping[bytes, str]] = {
+UNSUPPORTED_INSTRUCTIONS: Final[Mapping[bytes, str]] = {
     b"18": "ExecInst",
     b"99": "StopPx",
     b"110": "MinQty",
@@ -118,7 +118,7 @@ TERMS_NOT_OFFERED: Final[Mapping[bytes, str]] = {
 """Execution instructions that the venue does not offer. A session's `ignored_tags` cannot exempt them."""
 
 TAG_NAMES: Final[Mapping[bytes, str]] = {
-    **TERMS_NOT_OFFERED,
+    **UNSUPPORTED_INSTRUCTIONS,
     b"1": "Account",
     b"55": "Symbol",
     b"63": "SettlType",
@@ -156,33 +156,33 @@ _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
 }
 """Values that ask for what the venue does anyway."""
 
-JUDGED_BY_VALUE: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, b"43", b"97"))
-"""Tags that an order may have and be usual all the same, if the value is right."""
+VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, b"43", b"97"))
+"""Tags whose value determines whether an order can use the fast path."""
 
 ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
 """Many clients send zero in a numeric field that does not apply."""
 
 
 def application_message(
-    msg_seq_num: int, msg_type: bytes, fields: Fields, session_epoch: int, ignored: frozenset[bytes] = frozenset()
+    msg_seq_num: int, msg_type: bytes, fields: Fields, sequence_index: int, ignored: frozenset[bytes] = frozenset()
 ) -> ApplicationMessage:
     """Return the event for a message that was read field by field. `ignored` is the session's `ignored_tags`.
 
-    A mass request is always an SlowPathRequest, so its layout is never learned: the tags it may carry depend on its scope.
+    A mass request is always a SlowPathRequest, so its layout is never learned: its allowed tags depend on its scope.
     """
     if msg_type in CHECKED_TYPES:
         checked = fields
         if ignored:
-            exempt = ignored.difference(_allowed_tags(msg_type, fields), TERMS_NOT_OFFERED)
+            exempt = ignored.difference(_allowed_tags(msg_type, fields), UNSUPPORTED_INSTRUCTIONS)
             checked = {tag: value for tag, value in fields.items() if tag not in exempt}
         is_resent = fields.get(b"43", b"N") != b"N" or fields.get(b"97", b"N") != b"N"
-        if is_resent or msg_type not in _ORDERS or term_not_offered(msg_type, checked):
-            return SlowPathRequest(msg_seq_num, msg_type, checked, session_epoch)
+        if is_resent or msg_type not in _ORDERS or describe_unsupported_field(msg_type, checked):
+            return SlowPathRequest(msg_seq_num, msg_type, checked, sequence_index)
     event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
-    return event(msg_seq_num, msg_type, fields, session_epoch)
+    return event(msg_seq_num, msg_type, fields, sequence_index)
 
 
-def term_not_offered(msg_type: bytes, fields: Fields) -> bytes | None:
+def describe_unsupported_field(msg_type: bytes, fields: Fields) -> bytes | None:
     """Describe the first unsupported field and the remedy, as in `MaxFloor(111)=5; omit it`. None if there is none."""
     allowed = _allowed_tags(msg_type, fields)
     if allowed.issuperset(fields):

@@ -1,7 +1,7 @@
-"""Messages of the venue as another version or dialect of FIX has them, by the table of messages alone. Pure.
+"""Translates outbound messages to another FIX version or dialect, using only the message table. Sans-I/O.
 
-Everything that is sent is made once, as strict FIX 4.4 with microseconds, whoever gets it. Here a message loses the
-tags that a version does not know, its values become those that the version has, and what follows from them is added.
+Every message is rendered once, as strict FIX 4.4 with microseconds. Translation removes tags that the target does not
+define, maps values and adds derived tags.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,14 +19,14 @@ _NEWS: Final = b"B"
 
 
 class _Values(NamedTuple):
-    """What a tag may say, and what it says in place of anything else; empty: it is left out."""
+    """A tag's valid values and the fallback for any other value. An empty fallback omits the tag."""
 
     known: frozenset[bytes]
-    other: bytes
+    fallback: bytes
 
 
 class _Rule(NamedTuple):
-    """Derived, in bytes."""
+    """A Derived rule, encoded as bytes."""
 
     tag: bytes
     source: bytes
@@ -35,79 +35,79 @@ class _Rule(NamedTuple):
 
 
 class Translation:
-    """From (MsgType, body) as the venue makes it to what a rendering has. A body is everything behind the header."""
+    """Translates canonical (MsgType, body) pairs to one wire format. A body is everything after the header."""
 
     def __init__(self, wire_format: WireFormat) -> None:
         version, dialect = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
-        self._header = header = _flat(parts(HEADER, version))
+        self._header = header = _flatten_tags(parts(HEADER, version))
         self._tags = {
-            message.msg_type.encode(): header | _flat(message.parts) for message in messages(version, dialect)
+            message.msg_type.encode(): header | _flatten_tags(message.parts) for message in messages(version, dialect)
         }
         self._values = {
-            b"%d" % field.number: _Values(frozenset(map(str.encode, field.values)), (field.other or "").encode())
+            b"%d" % field.number: _Values(frozenset(map(str.encode, field.values)), (field.fallback or "").encode())
             for field in fields(version, dialect)
             if field.values
         }
         self._timestamps = {b"%d" % field.number for field in fields(version, dialect) if field.type == "UTCTIMESTAMP"}
         self._rules: dict[bytes, list[_Rule]] = {}
         for msg_type, rule in derived(version, dialect):
-            self._rules.setdefault(msg_type.encode(), []).append(_in_bytes(rule))
-        self._cut = MICROSECONDS - wire_format.decimals
+            self._rules.setdefault(msg_type.encode(), []).append(_encode_rule(rule))
+        self._dropped_decimals = MICROSECONDS - wire_format.decimals
 
-    def translated(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
-        """What a message is in this rendering. One that the version does not have is told as News(B)."""
+    def translate(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
+        """Translate a message. A message type that the version does not define becomes a News(B)."""
         tags = self._tags.get(msg_type)
         if tags is None:
             fields = body.split(SOH)[:-1]
             header = list(takewhile(lambda field: field.partition(b"=")[0] in self._header, fields))
-            return self.translated(_NEWS, _as_news(msg_type, header, fields[len(header) :]))
-        said = [(tag, value) for tag, _, value in (field.partition(b"=") for field in body.split(SOH)[:-1])]
+            return self.translate(_NEWS, _as_news(msg_type, header, fields[len(header) :]))
+        body_fields = [(tag, value) for tag, _, value in (field.partition(b"=") for field in body.split(SOH)[:-1])]
         rules = self._rules.get(msg_type)
         if rules is not None:
-            said = _derive(rules, dict(said))
-        return msg_type, b"".join(self._field(tag, value) for tag, value in said if tag in tags)
+            body_fields = _derive(rules, dict(body_fields))
+        return msg_type, b"".join(self._field(tag, value) for tag, value in body_fields if tag in tags)
 
     def _field(self, tag: bytes, value: bytes) -> bytes:
-        """A tag with what the version has it say; nothing, if it has no value for that."""
+        """Encode a field for the target version; empty if the version has no equivalent value."""
         values = self._values.get(tag)
         if values is not None and value not in values.known:
-            value = values.other
-        elif self._cut and tag in self._timestamps:
-            value = value[: -self._cut].rstrip(b".")
+            value = values.fallback
+        elif self._dropped_decimals and tag in self._timestamps:
+            value = value[: -self._dropped_decimals].rstrip(b".")
         return b"%b=%b\x01" % (tag, value) if value else b""
 
 
-def _in_bytes(rule: Derived) -> _Rule:
-    values = {told.encode(): said.encode() for told, said in rule.values.items()}
+def _encode_rule(rule: Derived) -> _Rule:
+    values = {source.encode(): target.encode() for source, target in rule.values.items()}
     return _Rule(rule.tag.encode(), rule.source.encode(), values, frozenset(map(str.encode, rule.only)))
 
 
-def _flat(places: tuple[Part, ...]) -> frozenset[bytes]:
+def _flatten_tags(members: tuple[Part, ...]) -> frozenset[bytes]:
     tags: set[bytes] = set()
-    for place in places:
-        tags |= {b"%d" % place.tag, *_flat(place.parts)}
+    for member in members:
+        tags |= {b"%d" % member.tag, *_flatten_tags(member.parts)}
     return frozenset(tags)
 
 
-def _derive(rules: Iterable[_Rule], said: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    """With the tags that follow from others. No message with such tags repeats one."""
+def _derive(rules: Iterable[_Rule], body_fields: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
+    """Return the fields with derived tags added. Messages with derived tags never repeat a tag."""
     for tag, source, values, only in rules:
-        told = said.get(source)
-        if told is None or (only and said.get(tag) not in only):
+        source_value = body_fields.get(source)
+        if source_value is None or (only and body_fields.get(tag) not in only):
             continue
-        follows = values.get(told, values.get(b"*")) if values else told
-        if follows is not None:
-            said[tag] = follows
-    return list(said.items())
+        derived_value = values.get(source_value, values.get(b"*")) if values else source_value
+        if derived_value is not None:
+            body_fields[tag] = derived_value
+    return list(body_fields.items())
 
 
-def _as_news(msg_type: bytes, header: list[bytes], said: list[bytes]) -> bytes:
-    """What a message says, for a version that has no such message. Fields of its header stay there."""
+def _as_news(msg_type: bytes, header: list[bytes], body_fields: list[bytes]) -> bytes:
+    """Build a News(B) body with an unsupported message's fields in Text(58). Header fields stay in the header."""
     headline = b"148=MsgType %b, which this version of FIX has not" % msg_type
-    return b"".join(field + SOH for field in (*header, headline, b"33=1", b"58=" + b" ".join(said)))
+    return b"".join(field + SOH for field in (*header, headline, b"33=1", b"58=" + b" ".join(body_fields)))
 
 
 @cache
 def translation_to(wire_format: WireFormat) -> Translation | None:
-    """None: the venue's messages are right as they are."""
+    """Return the translation to a wire format; None for the canonical format."""
     return None if wire_format == CANONICAL else Translation(wire_format)

@@ -1,13 +1,13 @@
-"""The dialects of FIX that a session may be sent; its config says which."""
+"""The FIX dialects that a session can be configured to receive."""
 
 from enum import StrEnum
 
 
 class Dialect(StrEnum):
-    """A session journal names it by its value, as part of a rendering."""
+    """A FIX dialect. The session journal stores its value as part of the wire format."""
 
     STRICT = "strict"
-    """Tags and messages of FIX 4.4, and no others: a stock dictionary takes everything."""
+    """Standard tags and messages only. Every message passes validation against a stock dictionary."""
 
     EXTENDED = "extended"
-    """Tags and messages of FIX 5.0 SP2 too, where 4.4 has none for the purpose."""
+    """Adds FIX 5.0 SP2 tags and messages for which FIX 4.4 has no equivalent."""

@@ -1,9 +1,9 @@
-"""The messages that a session may exchange with the venue, with their tags and what these may say, as one table.
+"""The messages, tags and values that the venue reads and writes.
 
-It has what the venue reads and writes, and no more: the stock dictionary of each version has all of this too. The
-extended dialect adds tags and messages of FIX 5.0 SP2 to FIX 4.4 (docs/members/drop-copy.md).
+The table is based on the stock dictionary of each version. The extended dialect adds FIX 5.0 SP2 tags and messages to
+FIX 4.4 (docs/members/drop-copy.md).
 
-What is not in every version says in which it is: `~2` in FIX 4.2, `~4` in FIX 4.4, `~5` in FIX 5.0 SP2 with FIXT.1.1.
+A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
 """
 
 import re
@@ -16,22 +16,22 @@ from gateway.fix.dictionary.version import Version
 
 
 class Field(NamedTuple):
-    """A tag. `values` has the name of each value that it may have; empty: it may have any of its type.
+    """A field definition. `values` maps each valid value to its name, and is empty if any value is valid.
 
-    `other` is what is said in place of a value that the version does not have; None: the tag is left out. What is in
-    `ours` only the venue says.
+    `fallback` replaces a value that the version does not define; None omits the tag. Only the venue sends the values in
+    `outbound_only`.
     """
 
     number: int
     name: str
     type: str
     values: Mapping[str, str]
-    other: str | None = None
-    ours: frozenset[str] = frozenset()
+    fallback: str | None = None
+    outbound_only: frozenset[str] = frozenset()
 
 
 class Part(NamedTuple):
-    """A tag's place in a message or a group. `parts` are those of an entry, if the tag counts a group's entries."""
+    """A member of a message or group. For a group's count tag, `parts` lists the members of an entry."""
 
     tag: int
     required: bool
@@ -39,7 +39,7 @@ class Part(NamedTuple):
 
 
 class Message(NamedTuple):
-    """A MsgType(35). `is_admin` says that it is the session's own."""
+    """A message definition. `is_admin` marks session-level messages."""
 
     msg_type: str
     name: str
@@ -48,17 +48,17 @@ class Message(NamedTuple):
 
 
 class Port(StrEnum):
-    """The port that a message is sent or taken at."""
+    """A kind of gateway port."""
 
     ORDER_ENTRY = "order_entry"
     DROP_COPY = "drop_copy"
 
 
 class Derived(NamedTuple):
-    """A tag that a version or a dialect has and FIX 4.4 has not, or says otherwise: it follows from tag `source`.
+    """A rule that derives `tag` from tag `source`, where a version or dialect differs from FIX 4.4.
 
-    `values` maps what `source` says to what `tag` says, with `*` for anything else; empty: the same. With `only`, `tag`
-    has a value in FIX 4.4, which is replaced if it is one of these.
+    `values` maps source values to target values, with `*` as the default; if it is empty, the value is copied. If
+    `only` is set, `tag` already has a FIX 4.4 value, which is replaced only if it is in `only`.
     """
 
     tag: str
@@ -198,10 +198,10 @@ _FIELDS: Final = """
 1426 ApplReportType INT 2=STILL_ALIVE 3=RESEND_COMPLETED
 8013 CancelOnDisconnect BOOLEAN
 """
-"""Number, name and type of each tag, then its values, if only some are used. An indented line goes on.
+"""Each tag's number, name, type and any enumerated values. An indented line continues the previous one.
 
-`?` marks the value that stands for those that a version does not have, `!` one that only the venue says, such as
-an unsupported value that a reject repeats.
+`?` marks the fallback for values that a version does not define. `!` marks a value that only the venue sends, such as
+an unsupported value echoed in a reject.
 """
 
 HEADER: Final = "8* 9* 35* 1128~5 49* 56* 34* 52* 43 97 122 50 142 57 143 115 116 144 128 129 145 369 627~45(628* 630)"
@@ -216,8 +216,8 @@ _SESSION: Final = """
 5 Logout 58
 A Logon 98* 108* 141 383 464 553 554 925 789~45 8013 1137~5*
 """
-"""What both ends send, to keep the session."""
-_TAKEN: Final = """
+"""Administrative messages, which both sides send."""
+_INBOUND: Final = """
 D NewOrderSingle 11* 1 54* 55* 60* 38 40* 44 59
 F OrderCancelRequest 41 37 11* 1 55* 54* 60* 38
 G OrderCancelReplaceRequest 41 37 11* 1 55* 54* 60* 38 40* 44 59
@@ -226,7 +226,7 @@ q~45 OrderMassCancelRequest 11* 530* 55 54 60*
 AD~45 TradeCaptureReportRequest 568* 569* 263 17 880 55 580(75 60)
 AF~45 OrderMassStatusRequest 584* 585* 55 54
 """
-_SENT: Final = """
+_OUTBOUND: Final = """
 8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 38 44 32 31
   851~45 151* 14* 6* 638~45 60 378 58 797~45
 9 OrderCancelReject 37* 11* 41* 39* 1 434* 102 60 58
@@ -237,10 +237,10 @@ AE~45 TradeCaptureReport 571* 487 568 150 748 912 880 17 39~4 527 570* 55* 38~4 
   552*(54* 37* 11 1 40 58) 797
 AQ~45 TradeCaptureReportRequestAck 568* 569* 748 749* 750* 58
 """
-_TAKEN_EXTENDED: Final = """
+_INBOUND_EXTENDED: Final = """
 BW~45 ApplicationMessageRequest 1346* 1347* 1351(1355* 1182 1183)
 """
-_SENT_EXTENDED: Final = """
+_OUTBOUND_EXTENDED: Final = """
 BX~45 ApplicationMessageRequestAck 1353* 1346 1347 1348 1349 1351(1355* 1182 1183 1357 1354) 58
 BY~45 ApplicationMessageReport 1356* 1346 1426 1351(1355* 1357) 58
 """
@@ -251,13 +251,13 @@ _EXTENDED_PARTS: Final = {
     "AE": " 1180~45 1181~45 1352~45",
     "B": " 1180~45 1181~45 1352~45",
 }
-"""What the extended dialect adds to messages of both, by MsgType: ApplID and ApplSeqNum come on drop copies."""
+"""Tags that the extended dialect adds, by MsgType. ApplID and ApplSeqNum appear on drop copies."""
 
 APPLICATION_MESSAGES: Final = {
     Port.ORDER_ENTRY: frozenset(["8", "9", "r", "j", "B", "D", "F", "G", "H", "q", "AF"]),
     Port.DROP_COPY: frozenset(["8", "9", "r", "j", "H", "AF", "B", "AD", "AE", "AQ", "BW", "BX", "BY"]),
 }
-"""Those that are sent or taken at a port."""
+"""The application message types sent or accepted on each port."""
 
 _DERIVED: Final = """
 2 8 20 150 I=3 *=0
@@ -268,7 +268,7 @@ extended45 8 880 527
 extended45 8 1003 527
 extended45 8 1057 851 1=N 2=Y
 """
-"""In which version or dialect, in which message, which tag follows from which other, and how."""
+"""One rule per line: version or dialect, MsgType, target tag, source tag and value mapping."""
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
 _PART = re.compile(r"(\d+)(?:~(\d+))?(\*?)(?:\(([^)]*)\))?")
@@ -276,7 +276,7 @@ _VALUE = re.compile(r"([^~?!=]+)(?:~(\d+))?([?!]*)=(\w+)")
 
 
 def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
-    """The tags of a version in a dialect, by number."""
+    """Yield the fields of a version and dialect, in tag order."""
     used = {tag for message in messages(version, dialect) for tag in _tags(message.parts)}
     used |= set(_tags((*parts(HEADER, version), *parts(TRAILER, version))))
     for line in _lines(_FIELDS):
@@ -286,42 +286,42 @@ def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
 
 
 def _values(texts: Iterable[str], version: Version) -> tuple[dict[str, str], str | None, frozenset[str]]:
-    values, other, ours = {}, None, set()
+    values, fallback, outbound_only = {}, None, set()
     for text in texts:
         match = _VALUE.fullmatch(text)
         assert match is not None, text
-        value, limits, mark, name = match.groups()
-        if _is_in(limits, version):
+        value, versions, flags, name = match.groups()
+        if _is_in(versions, version):
             values[value] = name
-            other = value if "?" in mark else other
-            ours |= {value} if "!" in mark else set()
-    return values, other, frozenset(ours)
+            fallback = value if "?" in flags else fallback
+            outbound_only |= {value} if "!" in flags else set()
+    return values, fallback, frozenset(outbound_only)
 
 
-def _is_in(limits: str | None, version: Version) -> bool:
-    return limits is None or _DIGITS[version] in limits
+def _is_in(versions: str | None, version: Version) -> bool:
+    return versions is None or _DIGITS[version] in versions
 
 
 def messages(version: Version, dialect: Dialect) -> Iterator[Message]:
-    """The messages of a version in a dialect."""
-    yield from taken_messages(version, dialect)
+    """Yield all messages of a version and dialect."""
+    yield from inbound_messages(version, dialect)
     extra = _EXTENDED_PARTS if dialect is Dialect.EXTENDED else {}
-    for line in _lines(_SENT):
+    for line in _lines(_OUTBOUND):
         yield from _messages((line + extra.get(re.split("[ ~]", line, maxsplit=1)[0], ""),), version)
     if dialect is Dialect.EXTENDED:
-        yield from _messages(_lines(_SENT_EXTENDED), version)
+        yield from _messages(_lines(_OUTBOUND_EXTENDED), version)
 
 
-def taken_messages(version: Version, dialect: Dialect) -> Iterator[Message]:
-    """Those that the venue takes."""
+def inbound_messages(version: Version, dialect: Dialect) -> Iterator[Message]:
+    """Yield the messages that the venue accepts."""
     yield from _messages(_lines(_SESSION), version, is_admin=True)
-    yield from _messages(_lines(_TAKEN), version)
+    yield from _messages(_lines(_INBOUND), version)
     if dialect is Dialect.EXTENDED:
-        yield from _messages(_lines(_TAKEN_EXTENDED), version)
+        yield from _messages(_lines(_INBOUND_EXTENDED), version)
 
 
 def derived(version: Version, dialect: Dialect) -> Iterator[tuple[str, Derived]]:
-    """What a version in a dialect has otherwise than FIX 4.4, each with its MsgType."""
+    """Yield (MsgType, rule) for each derived tag of a version and dialect."""
     for line in _lines(_DERIVED):
         where, msg_type, target, source, *values = line.split()
         if _DIGITS[version] in where and (where.isdigit() or where.startswith(dialect)):
@@ -337,21 +337,21 @@ def _lines(table: str) -> list[str]:
 def _messages(lines: Iterable[str], version: Version, is_admin: bool = False) -> Iterator[Message]:
     for line in lines:
         head, name, rest = line.split(" ", 2)
-        msg_type, _, limits = head.partition("~")
-        if _is_in(limits or None, version):
+        msg_type, _, versions = head.partition("~")
+        if _is_in(versions or None, version):
             yield Message(msg_type, name, is_admin, parts(rest, version))
 
 
 def parts(text: str, version: Version) -> tuple[Part, ...]:
-    """The places that a text names: a tag each, with * when it is required and the parts of a group in brackets."""
+    """Parse a list of tags. `*` marks a required tag, and parentheses enclose the members of a group."""
     return tuple(
         Part(int(tag), bool(star), parts(inner or "", version))
-        for tag, limits, star, inner in _PART.findall(text)
-        if _is_in(limits or None, version)
+        for tag, versions, star, inner in _PART.findall(text)
+        if _is_in(versions or None, version)
     )
 
 
-def _tags(places: tuple[Part, ...]) -> Iterator[int]:
-    for place in places:
-        yield place.tag
-        yield from _tags(place.parts)
+def _tags(members: tuple[Part, ...]) -> Iterator[int]:
+    for member in members:
+        yield member.tag
+        yield from _tags(member.parts)

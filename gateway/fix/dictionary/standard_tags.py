@@ -1,4 +1,4 @@
-"""Tags that members may send beside those that the venue reads, as far as FIX 4.2 and FIX 4.4 have them.
+"""The FIX 4.2 and FIX 4.4 tags that members may send in addition to those that the venue reads.
 
 Their formats and values are checked at the session level; a tag or value of one version is valid in all of them.
 gateway.fix.codec.order_tags then decides whether the tag is informational or causes a business-level reject. Members of
@@ -47,7 +47,7 @@ MULTIPLEVALUESTRING 18 529
 NUMINGROUP 78 232 386 453 454 457 555 580 711 864 870 887
 UTCTIMESTAMP 60 126 168 586
 """
-"""Data type, then the tags that have it; FLOAT stands for every type of decimal number. All others may say anything."""
+"""A data type, then its tags. FLOAT covers all decimal types. The format of other tags is not checked."""
 
 _VALUES: Final = """
 13 1 2 3 4 5 6 7 8
@@ -121,23 +121,23 @@ _VALUES: Final = """
 875 1 2 3 4 5 6 7 8 99
 919 0 1 2 3 4
 """
-"""Tag, then all that it may say."""
+"""A tag, then its valid values."""
 
 
 def tags_by_type() -> dict[str, frozenset[int]]:
-    """The tags that messages may have, by MsgType."""
+    """Return the allowed tags for each MsgType."""
     found = {msg_type: frozenset(expand_ranges(texts)) for msg_type, *texts in split_rows(_TAGS)}
     common = found.pop("*")
     return {msg_type: tags if msg_type in ("A", "BW") else tags | common for msg_type, tags in found.items()}
 
 
 def data_types() -> dict[int, str]:
-    """The data type of each tag whose format is checked."""
+    """Return the data type of each tag whose format is checked."""
     return {tag: type_ for type_, *texts in split_rows(_TYPES) for tag in expand_ranges(texts)}
 
 
 def values() -> dict[int, tuple[str, ...]]:
-    """All that a tag may say, of those that may not say anything of their type."""
+    """Return the valid values of each enumerated tag."""
     return {int(tag): tuple(allowed) for tag, *allowed in split_rows(_VALUES)}
 
 

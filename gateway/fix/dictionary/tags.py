@@ -1,4 +1,4 @@
-"""What FIX says about messages and tags, as far as a session needs it to read one."""
+"""The FIX message types and tags that a session needs for parsing."""
 
 from typing import Final
 
@@ -36,7 +36,7 @@ CANCEL_ON_DISCONNECT: Final = b"8013"
 CREDENTIAL_TAGS: Final = frozenset(b"89 91 96 553 554 925 1402 1404".split())
 """Tags that may carry credentials. Their values are never logged."""
 POSS_RESEND: Final = b"97=Y\x01"
-"""Begins the header of what the peer may have had under another number (FIX 4.4 vol. 2, PossResend)."""
+"""The header field for a message that may have been sent under another MsgSeqNum (FIX 4.4 vol. 2, PossResend)."""
 
 _TYPES_OF_4_2 = b"6 7 8 9 B C D E F G H J K L M N P Q R S T V W X Y Z a b c d e f g h i j k l m".split()
 _TYPES_SINCE_4_4 = (
@@ -51,19 +51,19 @@ APPLICATION_MSG_TYPES: Final = {
     Version.FIX_4_4: frozenset((*_TYPES_OF_4_2, *_TYPES_SINCE_4_4)),
     Version.FIX_5_0_SP2: frozenset((*_TYPES_OF_4_2, *_TYPES_SINCE_4_4, *_TYPES_SINCE_5_0)),
 }
-"""Every application MsgType(35) of a version (FIX 4.4 vol. 2, and the others'): known, whether supported or not."""
+"""The application MsgType(35) values that each version defines, supported or not (FIX 4.4 vol. 2)."""
 
 DATA_TAGS: Final[dict[bytes, bytes]] = dict(pair.split(b":") for pair in DATA_FIELDS.encode().split())
-"""Length tag to the data tag that must follow it: the value is taken by length and may hold SOH (vol. 1, data)."""
+"""Maps a length tag to the data tag that must follow it. Data is read by length and may contain SOH (vol. 1, data)."""
 
 GROUPS: Final[dict[bytes, tuple[bytes, frozenset[bytes]]]] = {
     count.encode(): (members[0].encode(), frozenset(b"%d" % tag for tag in expand_ranges(members)))
     for count, *members in split_rows(GROUP_MEMBERS)
 }
-"""Count tag to the first tag of an entry and all tags of an entry: the groups of the messages taken (vol. 2)."""
+"""Maps the count tag of each inbound group to its delimiter tag and all its member tags (vol. 2)."""
 
 DATES: Final = b"580"
-"""NoDates. An entry may begin with either tag: who asks for a time leaves out TradeDate(75), though it is the first."""
+"""NoDates. An entry may start with any member, because clients that filter by time omit TradeDate(75)."""
 
 APPL_IDS: Final = b"1351"
 """NoApplIDs of FIX 5.0 SP2."""
@@ -74,4 +74,4 @@ HEADER_TAGS: Final = frozenset(
         b"1128 1129 1156"
     ).split()
 )
-"""What any message may have beside its own tags (vol. 2, standard header)."""
+"""Tags that are allowed in every message (vol. 2, standard header)."""

@@ -1,16 +1,16 @@
-"""The versions of FIX that a session may speak; the BeginString(8) of its Logon says which."""
+"""The supported FIX versions. The BeginString(8) of the Logon selects one."""
 
 from enum import StrEnum
 from typing import Final
 
 
 class Version(StrEnum):
-    """A version by the name that the config and the command line have for it."""
+    """A FIX version. The value is its name in the config and on the command line."""
 
     FIX_4_2 = "FIX.4.2"
     FIX_4_4 = "FIX.4.4"
     FIX_5_0_SP2 = "FIX.5.0SP2"
-    """Its session protocol is FIXT.1.1, by whose name its messages begin."""
+    """Uses the FIXT.1.1 session protocol and BeginString."""
 
     @property
     def begin_string(self) -> str:

@@ -1,4 +1,4 @@
-"""How a session's messages are written: a session journal names it, so that a resend is what was sent."""
+"""The encoding of a session's messages. The session journal stores it, so that a resend matches the original."""
 
 from typing import NamedTuple
 
@@ -12,7 +12,7 @@ _MILLISECONDS = 3
 class WireFormat(NamedTuple):
     """BeginString(8), dialect, and decimals of a second in SendingTime(52), OrigSendingTime(122) and TransactTime(60).
 
-    The venue makes every message as FIX 4.4 has it, with microseconds (`CANONICAL`); gateway.fix.codec.translation does the rest.
+    Messages are rendered as FIX 4.4 with microseconds (`CANONICAL`), then converted by gateway.fix.codec.translation.
     """
 
     begin_string: str = Version.FIX_4_4.value
@@ -23,10 +23,10 @@ class WireFormat(NamedTuple):
 CANONICAL = WireFormat()
 
 
-def rendering_of(begin_string: str, dialect: str, decimals: int | None) -> WireFormat:
-    """How a session is sent its messages after a Logon of a version; None: as many decimals as the version has.
+def select_wire_format(begin_string: str, dialect: str, decimals: int | None) -> WireFormat:
+    """Return the wire format for a Logon's version. If `decimals` is None, use the version's default.
 
-    FIX 4.2 has milliseconds at most (vol. 1, UTCTimestamp).
+    FIX 4.2 supports at most milliseconds (vol. 1, UTCTimestamp).
     """
     if decimals is None:
         decimals = _MILLISECONDS if begin_string == Version.FIX_4_2 else MICROSECONDS

@@ -1,65 +1,67 @@
-"""What the peer has proven to have received (architecture, sessions).
+"""Tracks which outbound messages the peer has acknowledged (architecture, sessions).
 
-An answered TestRequest of ours proves all that was sent before it, unless the peer has asked for something again in the
-meantime; its first ResendRequest all before what it asks for; LastMsgSeqNumProcessed(369) says it in so many words, and
-so does NextExpectedMsgSeqNum(789) in a Logon.
-What a socket has taken proves nothing, and neither does a Logout: the peer may never have read it.
+A reply to our TestRequest acknowledges all earlier messages, unless the peer requested a resend in between. The peer's
+first ResendRequest acknowledges all messages before its range. LastMsgSeqNumProcessed(369), and
+NextExpectedMsgSeqNum(789) in a Logon, are explicit acknowledgements.
+
+Neither a socket write nor a Logout is an acknowledgement: the peer may never have read the messages.
 """
 
 
 class AckTracker:
-    """`proven` is the last number that has arrived for certain. `ask_at` is when to ask for a proof, 0 for not at all.
+    """The acknowledgement state of one session.
 
-    Time in monotonic nanoseconds. TestRequests are counted over all numberings, so that a late answer proves nothing of
-    a new one.
+    `acked_seq_num` is the last acknowledged MsgSeqNum. `request_at` is when to request an acknowledgement, in monotonic
+    nanoseconds, or 0 for never. TestReqIDs keep counting across sequence resets, so that a late reply cannot
+    acknowledge messages sent after a reset.
     """
 
-    __slots__ = ("_asked", "_awaited", "_lacks", "ask_at", "proven")
+    __slots__ = ("_request_count", "_request_seq_num", "_resend_requested", "acked_seq_num", "request_at")
 
-    def __init__(self, proven: int = 0) -> None:
-        self._asked = 0
+    def __init__(self, acked_seq_num: int = 0) -> None:
+        self._request_count = 0
         self.clear()
-        self.proven = proven
+        self.acked_seq_num = acked_seq_num
 
     def clear(self) -> None:
-        """Numbers begin again at 1."""
-        self.proven = 0
-        self.connected()
+        """Clear the state after a sequence reset."""
+        self.acked_seq_num = 0
+        self.on_connected()
 
-    def connected(self) -> None:
-        """A new connection: what was asked on the last one has no answer any more."""
-        self.ask_at = 0
-        self._awaited = 0
-        self._lacks = False
+    def on_connected(self) -> None:
+        """Discard the previous connection's outstanding TestRequest."""
+        self.request_at = 0
+        self._request_seq_num = 0
+        self._resend_requested = False
 
-    def ask(self, msg_seq_num: int) -> bytes:
-        """The TestReqID(112) of the TestRequest with this number."""
-        self._asked += 1
-        self._awaited = msg_seq_num
-        self.ask_at = 0
+    def start_request(self, msg_seq_num: int) -> bytes:
+        """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
+        self._request_count += 1
+        self._request_seq_num = msg_seq_num
+        self.request_at = 0
         return self._test_req_id
 
     @property
     def _test_req_id(self) -> bytes:
-        return b"TEST-%d" % self._asked
+        return b"TEST-%d" % self._request_count
 
-    def answered(self, test_req_id: bytes) -> None:
-        """A Heartbeat has come with this TestReqID, empty if it had none."""
-        if self._awaited and test_req_id == self._test_req_id:
-            self.processed(self._awaited)
-            self._awaited = 0
-            self._lacks = False
+    def on_heartbeat(self, test_req_id: bytes) -> None:
+        """Handle a Heartbeat. `test_req_id` is empty if it had no TestReqID."""
+        if self._request_seq_num and test_req_id == self._test_req_id:
+            self.acknowledge(self._request_seq_num)
+            self._request_seq_num = 0
+            self._resend_requested = False
 
-    def processed(self, msg_seq_num: int) -> None:
-        """Everything up to this number has arrived."""
-        self.proven = max(self.proven, msg_seq_num)
+    def acknowledge(self, msg_seq_num: int) -> None:
+        """Acknowledge all messages up to and including `msg_seq_num`."""
+        self.acked_seq_num = max(self.acked_seq_num, msg_seq_num)
 
-    def lacks(self, msg_seq_num: int) -> None:
-        """The peer asks again for messages from this number on.
+    def on_resend_request(self, msg_seq_num: int) -> None:
+        """Handle a request to resend from `msg_seq_num`.
 
-        It may ask gap by gap: only the first request proves anything.
+        Only the first request is an acknowledgement, because the peer may request each gap separately.
         """
-        if not self._lacks:
-            self.processed(msg_seq_num - 1)
-        self._lacks = True
-        self._awaited = 0
+        if not self._resend_requested:
+            self.acknowledge(msg_seq_num - 1)
+        self._resend_requested = True
+        self._request_seq_num = 0

@@ -1,4 +1,4 @@
-"""What a session tells its driver, in the order in which it happened."""
+"""Events that a session returns to its driver, in order of occurrence."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -10,8 +10,7 @@ from gateway.fix.codec.messages import ApplicationMessage
 class LogonReceived(NamedTuple):
     """The first message of an accepted connection. The driver finds the session and checks the credentials.
 
-    `begin_string` says in which version it speaks. `username` is 553 and `password` 554, or None. Neither may reach a
-    log.
+    `begin_string` gives the FIX version. `username` (553) and `password` (554) are None if absent. Never log them.
     """
 
     begin_string: bytes
@@ -25,22 +24,22 @@ class LogonReceived(NamedTuple):
 
 
 class LoggedOn(NamedTuple):
-    """The session is established. `reset` says that both numberings began again at 1 under the new `epoch`.
+    """The session is established. If `reset`, both sequence numbers restarted at 1 under a new `sequence_index`.
 
-    A reset takes the numbers of messages that the peer has not proven to have: those behind `proven` in the numbering
-    before are owed under new numbers, with PossResend(97)=Y.
+    After a reset, the driver must send the messages that followed `acked_seq_num` under the previous sequence index
+    again, with new sequence numbers and PossResend(97)=Y.
     """
 
-    epoch: int
+    sequence_index: int
     reset: bool
     heart_bt_int: int
-    proven: int
+    acked_seq_num: int
 
 
 class ResetReceived(NamedTuple):
-    """The peer wants to begin both numberings again in mid-session, with a Logon that `accept_logon` answers.
+    """The peer sent a Logon that requests a sequence reset in mid-session. Answer it with `accept_logon`.
 
-    Until then nothing that it sends is read: the driver first deals with what came under the old numbers.
+    Input is paused until then, so that the driver can finish processing the messages received before the reset.
     """
 
 
@@ -51,16 +50,16 @@ class LoggedOut(NamedTuple):
 
 
 class ResendRequested(NamedTuple):
-    """The peer asks for numbers again: serve what `next_resend` gives until it gives nothing."""
+    """The peer requested a resend. Serve the ranges from `next_resend` until it returns None."""
 
     begin: int
     end: int
 
 
 class ResendRange(NamedTuple):
-    """Numbers to cover for the peer, both ends included.
+    """An inclusive range of sequence numbers to resend or gap-fill.
 
-    `generation` names the connection and numbering that asked; under a later one nothing of it is sent.
+    `generation` identifies the connection and sequence index of the request. A range is dropped when either changes.
     """
 
     generation: int
@@ -68,8 +67,8 @@ class ResendRange(NamedTuple):
     end: int
 
 
-class ExpectedNumberMoved(NamedTuple):
-    """The peer's SequenceReset in reset mode moved the next expected number. To be audited."""
+class ExpectedSeqNumAdvanced(NamedTuple):
+    """A SequenceReset-Reset from the peer advanced the expected sequence number. The driver logs it for audit."""
 
     previous: int
     expected: int
@@ -91,7 +90,7 @@ class MessageRejected:
 
 
 class RejectReceived(NamedTuple):
-    """The peer answered a message of ours with Reject(3)."""
+    """The peer rejected one of our messages."""
 
     msg_seq_num: int
     fields: Fields
@@ -103,7 +102,7 @@ Event = (
     | LoggedOn
     | LoggedOut
     | ResendRequested
-    | ExpectedNumberMoved
+    | ExpectedSeqNumAdvanced
     | MessageRejected
     | RejectReceived
 )

@@ -1,129 +1,129 @@
-"""Messages that came ahead of their turn, and what has been asked for (FIX 4.4 vol. 2, message recovery)."""
+"""Queues out-of-sequence messages and tracks our ResendRequest (FIX 4.4 vol. 2, message recovery)."""
 
 from typing import NamedTuple
 
-from gateway.fix.codec.fields import FieldFault, Fields
+from gateway.fix.codec.fields import Fields, FieldViolation
 
-_OF_ONE_SENDING = frozenset((b"9", b"10", b"43", b"52", b"97", b"122"))
-"""What differs when the same message is sent once more."""
+_TRANSMISSION_TAGS = frozenset((b"9", b"10", b"43", b"52", b"97", b"122"))
+"""Tags that may differ between two transmissions of the same message."""
 
 
 class QueuedMessage(NamedTuple):
-    """A message kept for its turn. `served`: it was answered when it came, and only its number is still to pass."""
+    """A message queued after a gap. If `handled`, it was answered on arrival and only consumes its MsgSeqNum."""
 
-    parsed: Fields | FieldFault
-    served: bool
+    parsed: Fields | FieldViolation
+    handled: bool
 
     @property
     def fields(self) -> Fields:
-        """Also of a message that has a fault."""
-        return self.parsed.fields if isinstance(self.parsed, FieldFault) else self.parsed
+        """The parsed fields, even if the message is invalid."""
+        return self.parsed.fields if isinstance(self.parsed, FieldViolation) else self.parsed
 
     @property
     def size(self) -> int:
-        """Bytes that its fields had on their way."""
+        """The size of the fields on the wire, in bytes."""
         return 2 * len(self.fields) + sum(map(len, self.fields)) + sum(map(len, self.fields.values()))
 
 
 class InboundGap:
-    """The numbers missing before the highest one seen, on one connection."""
+    """The inbound sequence numbers that are missing below the highest one received on a connection."""
 
     __slots__ = (
-        "_asked_from",
-        "_came_early",
-        "_kept",
-        "_kept_bytes",
-        "_parked",
-        "_parked_bytes",
-        "_reached",
-        "_taken",
-        "asked_in",
-        "asked_until",
+        "_capacity",
+        "_capacity_bytes",
+        "_highest_queued",
+        "_last_expected",
+        "_processed_digests",
+        "_queue",
+        "_queued_bytes",
+        "_requested_from",
         "highest",
-        "may_be_mended",
+        "is_request_deferred",
         "progress_at",
+        "request_seq_num",
+        "requested_until",
     )
 
-    def __init__(self, kept: int, kept_bytes: int) -> None:
-        self._kept = kept
-        self._kept_bytes = kept_bytes
-        self._parked_bytes = 0
-        self._parked: dict[int, QueuedMessage] = {}
-        self._taken: dict[int, int] = {}
-        self._reached = 0
-        self._asked_from = self._came_early = 0
-        self.asked_until = 0
-        """Last missing number of the outstanding ResendRequest; 0 when none is outstanding."""
-        self.asked_in = 0
-        """MsgSeqNum(34) of that request; 0 when the peer may have passed over it, or was sent none."""
+    def __init__(self, capacity: int, capacity_bytes: int) -> None:
+        self._capacity = capacity
+        self._capacity_bytes = capacity_bytes
+        self._queued_bytes = 0
+        self._queue: dict[int, QueuedMessage] = {}
+        self._processed_digests: dict[int, int] = {}
+        self._last_expected = 0
+        self._requested_from = self._highest_queued = 0
+        self.requested_until = 0
+        """The last missing MsgSeqNum of the outstanding ResendRequest; 0 if none is outstanding."""
+        self.request_seq_num = 0
+        """MsgSeqNum(34) of that request; 0 if it was not sent, or the peer may have skipped it."""
         self.highest = 0
-        """Highest number seen ahead of its turn; 0 when there is none."""
-        self.may_be_mended = False
-        """Whether the peer is not asked yet: the gap is behind a garbled message, which it may send again unasked."""
+        """The highest MsgSeqNum received out of sequence; 0 if there is no gap."""
+        self.is_request_deferred = False
+        """Whether the request is deferred: the gap follows a garbled message, which the peer may resend unprompted."""
         self.progress_at = 0
-        """When the request went out, or a number last arrived while it was outstanding (monotonic nanoseconds)."""
+        """When the request was sent or the gap last shrank, in monotonic nanoseconds."""
 
-    def park(self, msg_seq_num: int, message: QueuedMessage) -> None:
-        """Keep a message for its turn; when a limit is reached it is dropped, and will be asked for again."""
+    def enqueue(self, msg_seq_num: int, message: QueuedMessage) -> None:
+        """Queue a message. If the queue is full, drop the message; it is requested again later."""
         if not self.highest:
-            self._taken.clear()
-        self.highest = self._came_early = max(self.highest, msg_seq_num)
-        if msg_seq_num in self._parked or len(self._parked) >= self._kept:
+            self._processed_digests.clear()
+        self.highest = self._highest_queued = max(self.highest, msg_seq_num)
+        if msg_seq_num in self._queue or len(self._queue) >= self._capacity:
             return
         size = message.size
-        if self._parked_bytes + size <= self._kept_bytes:
-            self._parked[msg_seq_num] = message
-            self._parked_bytes += size
+        if self._queued_bytes + size <= self._capacity_bytes:
+            self._queue[msg_seq_num] = message
+            self._queued_bytes += size
 
-    def take(self, msg_seq_num: int) -> QueuedMessage | None:
-        """The message whose turn has come, if it is kept."""
-        message = self._parked.pop(msg_seq_num, None)
+    def pop(self, msg_seq_num: int) -> QueuedMessage | None:
+        """Remove and return the queued message with this MsgSeqNum, if any."""
+        message = self._queue.pop(msg_seq_num, None)
         if message is not None:
-            self._parked_bytes -= message.size
-            if len(self._taken) < self._kept:
-                self._taken[msg_seq_num] = _digest(message.fields)
+            self._queued_bytes -= message.size
+            if len(self._processed_digests) < self._capacity:
+                self._processed_digests[msg_seq_num] = _digest(message.fields)
         return message
 
-    def passed(self, expected: int, now: int) -> None:
-        """The next expected number has moved on, or stands still. `now` in monotonic nanoseconds."""
-        if expected > self._reached:
-            self._reached = expected
+    def advance(self, expected: int, now: int) -> None:
+        """Record the next expected MsgSeqNum, which may be unchanged. `now` is in monotonic nanoseconds."""
+        if expected > self._last_expected:
+            self._last_expected = expected
             self.progress_at = now
         if expected > self.highest:
-            self._parked.clear()
-            self._parked_bytes = 0
+            self._queue.clear()
+            self._queued_bytes = 0
             self.highest = 0
-        if expected > self.asked_until:
-            self.asked_until = 0
+        if expected > self.requested_until:
+            self.requested_until = 0
 
-    def jumped(self, expected: int) -> None:
-        """The next expected number has jumped over parked ones: a gap fill or a reset covers them."""
-        for msg_seq_num in [number for number in self._parked if number < expected]:
-            self._parked_bytes -= self._parked.pop(msg_seq_num).size  # never acted on: it has not been taken
+    def discard_before(self, expected: int) -> None:
+        """Discard the queued messages that a gap fill or reset to `expected` has skipped."""
+        for msg_seq_num in [number for number in self._queue if number < expected]:
+            self._queued_bytes -= self._queue.pop(msg_seq_num).size  # never processed, so no digest is kept
 
-    def ask_from(self, expected: int, now: int) -> bool:
-        """Whether a ResendRequest from `expected` is due: one is outstanding at a time.
+    def start_request(self, expected: int, now: int) -> bool:
+        """Mark a ResendRequest from `expected` as outstanding if one is due, and return whether it is.
 
-        `now` in monotonic nanoseconds.
+        Only one request is outstanding at a time. `now` is in monotonic nanoseconds.
         """
-        if self.highest < expected or self.asked_until:
+        if self.highest < expected or self.requested_until:
             return False
-        self.asked_until = min(self._parked, default=self.highest + 1) - 1
-        self._asked_from = self._asked_from or expected
+        self.requested_until = min(self._queue, default=self.highest + 1) - 1
+        self._requested_from = self._requested_from or expected
         self.progress_at = now
         return True
 
-    def is_covered_again(self, msg_seq_num: int) -> bool:
-        """Whether the peer was asked for this number though it had come ahead of its turn.
+    def was_requested(self, msg_seq_num: int) -> bool:
+        """Whether our ResendRequests covered this MsgSeqNum.
 
-        A ResendRequest asks for all up to the last message, and so for those that are kept, too.
+        The requests are open-ended, so they also cover messages that were already queued.
         """
-        return self._asked_from <= msg_seq_num <= self._came_early
+        return self._requested_from <= msg_seq_num <= self._highest_queued
 
-    def came_the_same(self, msg_seq_num: int, fields: Fields) -> bool:
-        """Whether this very message had come ahead of its turn, in the last gap."""
-        return self._taken.get(msg_seq_num) == _digest(fields)
+    def is_duplicate(self, msg_seq_num: int, fields: Fields) -> bool:
+        """Whether an identical message was queued and then processed during the last gap."""
+        return self._processed_digests.get(msg_seq_num) == _digest(fields)
 
 
 def _digest(fields: Fields) -> int:
-    return hash(frozenset(field for field in fields.items() if field[0] not in _OF_ONE_SENDING))
+    return hash(frozenset(field for field in fields.items() if field[0] not in _TRANSMISSION_TAGS))

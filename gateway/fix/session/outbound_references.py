@@ -1,15 +1,15 @@
-"""What each outbound number stood for: references to messages, not the messages (architecture, sessions)."""
+"""Maps outbound sequence numbers to message references (architecture, sessions)."""
 
 from array import array
 from collections.abc import Sequence
 from typing import NamedTuple
 
 ADMINISTRATIVE = -1
-"""Stream of a number that carried a session message, which is never sent again (FIX 4.4 vol. 2, Resend Request)."""
+"""The stream value for an administrative message, which is never resent (FIX 4.4 vol. 2, Resend Request)."""
 
 
 class OutboundReference(NamedTuple):
-    """An application message's number, where its record lies, and when it was first sent (nanoseconds, UTC)."""
+    """An application message's MsgSeqNum, record location and original sending time (nanoseconds UTC)."""
 
     msg_seq_num: int
     stream: int
@@ -18,11 +18,11 @@ class OutboundReference(NamedTuple):
 
 
 class OutboundReferences:
-    """The newest `kept` outbound numbers in 28 bytes each. Numbers are added in order, from `first` on."""
+    """References for the latest `capacity` outbound messages, 28 bytes each. They are added in sequence, from 1."""
 
     __slots__ = (
+        "_capacity",
         "_first",
-        "_kept",
         "_last_application",
         "_last_applications",
         "_positions",
@@ -30,12 +30,12 @@ class OutboundReferences:
         "_streams",
     )
 
-    def __init__(self, kept: int) -> None:
-        self._kept = kept
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
         self.clear()
 
     def clear(self) -> None:
-        """Forget everything: numbers begin again at 1."""
+        """Discard all references after a sequence reset."""
         self._first = 1
         self._streams = array("i")
         self._positions = array("q")
@@ -44,18 +44,18 @@ class OutboundReferences:
         self._last_applications = array("q")
 
     def add(self, stream: int, position: int, sending_time: int) -> None:
-        """The next number carried this; ADMINISTRATIVE for a session message."""
+        """Add the reference for the next MsgSeqNum. Pass ADMINISTRATIVE as `stream` for an administrative message."""
         self._streams.append(stream)
         self._positions.append(position)
         self._sending_times.append(sending_time)
         if stream != ADMINISTRATIVE:
             self._last_application = self._first + len(self._streams) - 1
         self._last_applications.append(self._last_application)
-        if len(self._streams) >= 2 * self._kept:
+        if len(self._streams) >= 2 * self._capacity:
             self._drop_oldest()
 
     def add_applications(self, stream: int, positions: Sequence[int], sending_time: int) -> None:
-        """The next numbers carried application messages of one stream, all sent at one time."""
+        """Add references for consecutive application messages that share a stream and a sending time."""
         first = self.last + 1
         count = len(positions)
         self._last_application = first + count - 1
@@ -63,12 +63,12 @@ class OutboundReferences:
         self._positions.extend(positions)
         self._sending_times.extend((sending_time,) * count)
         self._last_applications.extend(range(first, first + count))
-        if len(self._streams) >= 2 * self._kept:
+        if len(self._streams) >= 2 * self._capacity:
             self._drop_oldest()
 
     def _drop_oldest(self) -> None:
-        # Half at a time, so that an addition costs the same however long the session lives.
-        surplus = len(self._streams) - self._kept
+        # Dropping half at a time keeps the amortized cost of an addition constant.
+        surplus = len(self._streams) - self._capacity
         del self._streams[:surplus]
         del self._positions[:surplus]
         del self._sending_times[:surplus]
@@ -77,26 +77,23 @@ class OutboundReferences:
 
     @property
     def last(self) -> int:
-        """The newest number; 0 when there is none."""
+        """The latest MsgSeqNum; 0 if there is none."""
         return self._first + len(self._streams) - 1
 
     @property
     def oldest(self) -> int:
-        """The oldest number that is still known."""
-        return max(self._first, self.last - self._kept + 1)
+        """The oldest retained MsgSeqNum."""
+        return max(self._first, self.last - self._capacity + 1)
 
     def last_application(self, begin: int, end: int) -> int:
-        """The last number from `begin` to `end`, both included, that carried an application message; 0 for none.
-
-        Numbers that are no longer kept count as none.
-        """
+        """Return the MsgSeqNum of the last retained application message in [begin, end]; 0 if there is none."""
         if end < self._first:
             return 0
         last = self._last_applications[end - self._first]
         return last if last >= max(begin, self._first) else 0
 
     def at(self, msg_seq_num: int) -> OutboundReference | None:
-        """The application message of a known number; None when it carried a session message."""
+        """Return the reference for a retained MsgSeqNum; None for an administrative message."""
         index = msg_seq_num - self._first
         stream = self._streams[index]
         if stream == ADMINISTRATIVE:

@@ -1,18 +1,18 @@
-"""The peer's ResendRequests on their way to full cover (FIX 4.4 vol. 2, Resend Request)."""
+"""Tracks progress through the peer's ResendRequests (FIX 4.4 vol. 2, Resend Request)."""
 
 from collections import deque
 from typing import NamedTuple
 
 
 class GapFill(NamedTuple):
-    """Numbers [begin, following) that are not sent again."""
+    """The sequence numbers [begin, new_seq_no), which are skipped instead of resent."""
 
     begin: int
-    following: int
+    new_seq_no: int
 
 
 class Resends:
-    """Ranges to cover, one after the other: what is sent again in order, everything between as gap fills."""
+    """A queue of requested ranges. Messages are resent in order, with gap fills between them."""
 
     __slots__ = ("_ranges",)
 
@@ -21,36 +21,36 @@ class Resends:
 
     @property
     def active(self) -> bool:
-        """Whether a range is not covered yet."""
+        """Whether any range is incomplete."""
         return bool(self._ranges)
 
     @property
     def waiting(self) -> int:
-        """How many ranges wait behind the one being covered."""
+        """The number of ranges queued after the current one."""
         return max(0, len(self._ranges) - 1)
 
     @property
-    def asked(self) -> tuple[int, int] | None:
-        """What is left of the range being covered: its first and last number."""
+    def current(self) -> tuple[int, int] | None:
+        """The first and last MsgSeqNum remaining in the current range."""
         return self._ranges[0] if self._ranges else None
 
     def clear(self) -> None:
-        """Nobody waits any more: the connection is gone, or the numbers began again."""
+        """Discard all ranges after a disconnect or a sequence reset."""
         self._ranges.clear()
 
     def add(self, begin: int, end: int) -> None:
-        """One more range, both ends included and used."""
+        """Queue an inclusive range of sequence numbers that have been sent."""
         self._ranges.append((begin, end))
 
-    def before(self, msg_seq_num: int) -> GapFill | None:
-        """The gap fill that must precede this message, if any: it is covered with it."""
+    def advance_past(self, msg_seq_num: int) -> GapFill | None:
+        """Advance past `msg_seq_num`, and return the gap fill that must precede the message, if any."""
         begin, end = self._ranges[0] if self._ranges else (1, 0)
         if not begin <= msg_seq_num <= end:
-            raise ValueError(f"message {msg_seq_num} is not the next one to send again")
+            raise ValueError(f"message {msg_seq_num} is not the next one to resend")
         self._ranges[0] = (msg_seq_num + 1, end)
         return GapFill(begin, msg_seq_num) if begin < msg_seq_num else None
 
     def finish(self) -> GapFill | None:
-        """Nothing more of this range is sent again: the gap fill over its rest, if there is one."""
+        """Complete the current range, and return the gap fill for its remainder, if any."""
         begin, end = self._ranges.popleft()
         return GapFill(begin, end + 1) if begin <= end else None

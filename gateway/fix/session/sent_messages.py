@@ -1,26 +1,26 @@
-"""What outbound numbers were used for: whoever remembers it can send the same again (architecture, sessions)."""
+"""Describes the use of each outbound MsgSeqNum, so that the driver can serve resends (architecture, sessions)."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
 
 class ReportsSent(NamedTuple):
-    """Messages made from records of one stream, numbered without a gap from `msg_seq_num` on.
+    """Messages rendered from records of one stream, numbered consecutively from `msg_seq_num`.
 
-    `stream` and `positions` are numbers of the driver's choosing. `repeated`: they carried PossResend(97)=Y.
-    `replayed`: the peer had asked for these records. `sending_time` in nanoseconds UTC.
+    The driver defines `stream` and `positions`. `poss_resend` means that the messages carried PossResend(97)=Y, and
+    `replayed` that the peer requested these records. `sending_time` is in nanoseconds UTC.
     """
 
     msg_seq_num: int
     sending_time: int
     stream: int
     positions: Sequence[int]
-    repeated: bool
+    poss_resend: bool
     replayed: bool = False
 
 
-class MessageMade(NamedTuple):
-    """A message that stands in no record, such as a Reject: only its bytes can be sent again."""
+class StoredMessageSent(NamedTuple):
+    """A message without a source record, such as a Reject. Its bytes must be stored for a resend."""
 
     msg_seq_num: int
     sending_time: int
@@ -29,17 +29,17 @@ class MessageMade(NamedTuple):
 
 
 class AdministrativeSent(NamedTuple):
-    """A message that is never sent again (FIX 4.4 vol. 2, Resend Request)."""
+    """A message that is gap-filled instead of resent (FIX 4.4 vol. 2, Resend Request)."""
 
     msg_seq_num: int
     sending_time: int
 
 
-class NumberingBegan(NamedTuple):
-    """Both numberings have begun again at 1, under a new epoch. The peer had proven to have all up to `proven`."""
+class SeqNumsReset(NamedTuple):
+    """Both sequence numbers were reset to 1. `acked_seq_num` is the peer's last acknowledgement before the reset."""
 
-    epoch: int
-    proven: int
+    sequence_index: int
+    acked_seq_num: int
 
 
-UsedNumbers = ReportsSent | MessageMade | AdministrativeSent | NumberingBegan
+SentEntry = ReportsSent | StoredMessageSent | AdministrativeSent | SeqNumsReset

@@ -1,7 +1,7 @@
 """A FIX session without I/O: bytes and now in, events and bytes out. Acceptor and initiator share it.
 
-A driver does this, and in this order: `receive`, write `data_to_send()`, act on the events, close if `close_expected`;
-and calls `on_time` when `next_deadline` has passed.
+The driver calls `receive`, writes `data_to_send()`, handles the events and closes the socket if `close_expected`, in
+that order. It calls `on_time` when `next_deadline` has passed.
 
 Acceptor, per connection:
     connection = UnidentifiedConnection(limits, now)
@@ -10,35 +10,39 @@ Acceptor, per connection:
     session.connect(connection, logon, now)            # stop reading the socket
     ... check logon.username and logon.password in a thread ...
     events = session.accept_logon(now)                 # or session.reject_logon(text, now)
-    events += session.receive(b"", now)                # what came behind the Logon; then read on
+    events += session.receive(b"", now)                # process buffered input, then resume reading
 Initiator, per connection:
     session.start(now, heart_bt_int=30, username=..., password=..., reset=True)
-Both: `disconnected()` when the socket is gone, whoever closed it.
-
-A rejected logon changes nothing but our own next number, which its Logout takes.
-
-What outbound numbers were used for is handed out by `take_used`: whoever drives the session remembers it, and serves
-the peer's ResendRequests with it.
+Both call `disconnected()` when either side closes the socket.
+A rejected Logon changes only the next outbound sequence number, because the Logout consumes one.
+The driver stores the entries from `drain_sent` and uses them to serve the peer's ResendRequests.
 """
 
 from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from gateway.fix.codec.fields import FieldFault, Fields, parse_timestamp, split_fields, whole_number, whole_seconds
+from gateway.fix.codec.fields import (
+    Fields,
+    FieldViolation,
+    parse_timestamp,
+    parse_unsigned,
+    split_fields,
+    whole_seconds,
+)
 from gateway.fix.codec.framing import Framing
 from gateway.fix.codec.layouts import Layouts
 from gateway.fix.codec.message_rules import (
     RULES,
     describe_invalid_option,
     describe_invalid_value,
-    duplicate_fault,
-    logon_fault,
+    validate_logon_fields,
+    validate_poss_dup,
 )
 from gateway.fix.codec.messages import SlowPathRequest
 from gateway.fix.codec.order_tags import application_message
-from gateway.fix.codec.outbound_frames import FrameParts
-from gateway.fix.codec.routing import routed_back
+from gateway.fix.codec.outbound_frames import FrameEncoder
+from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.codec.translation import translation_to
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import (
@@ -60,7 +64,7 @@ from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRejectReason, cod
 from gateway.fix.session.ack_tracker import AckTracker
 from gateway.fix.session.events import (
     Event,
-    ExpectedNumberMoved,
+    ExpectedSeqNumAdvanced,
     LoggedOn,
     LoggedOut,
     LogonReceived,
@@ -72,8 +76,14 @@ from gateway.fix.session.events import (
 )
 from gateway.fix.session.inbound_gap import InboundGap, QueuedMessage
 from gateway.fix.session.resends import GapFill, Resends
-from gateway.fix.session.sent_messages import AdministrativeSent, MessageMade, NumberingBegan, ReportsSent, UsedNumbers
-from gateway.fix.session.transitions import TAKES_MESSAGES, SessionTrigger, State, after
+from gateway.fix.session.sent_messages import (
+    AdministrativeSent,
+    ReportsSent,
+    SentEntry,
+    SeqNumsReset,
+    StoredMessageSent,
+)
+from gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 
 __all__ = ["Session", "UnidentifiedConnection"]
@@ -83,44 +93,45 @@ _REF_MSG_TYPE_BYTES = 8
 """A longer MsgType(35) is not repeated in RefMsgType(372)."""
 _SESSION_MSG_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, REJECT, SEQUENCE_RESET, LOGOUT, LOGON})
 
-_SAY_WHAT_CAME = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
-"""In the extended dialect with LastMsgSeqNumProcessed(369). What is sent again must not say another one then."""
-_SENT_AGAIN = frozenset({REJECT, BUSINESS_MESSAGE_REJECT})
-"""Rejections are answers: whoever lost one would wait for it (FIX 4.4 vol. 2, Resend Request)."""
+_ACKNOWLEDGING_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
+"""Types that carry LastMsgSeqNumProcessed(369) in the extended dialect. None is resent: the value would change."""
+_RESENDABLE_TYPES = frozenset({REJECT, BUSINESS_MESSAGE_REJECT})
+"""Rejects are resent, because the peer would otherwise wait for a reply forever (FIX 4.4 vol. 2, Resend Request)."""
 
-# What an event's constructor does, without the call around it.
+# Builds an event without the overhead of the NamedTuple constructor.
 _event = tuple.__new__
 
 
-class Numbers(NamedTuple):
-    """Where a session stands: which numbering, and the numbers that are expected and to be used next.
+class SequenceState(NamedTuple):
+    """A session's sequence index and its next inbound and outbound sequence numbers.
 
-    `proven` is the last number that the peer has proven to have, `last_application` the last of an application message.
+    `acked_seq_num` is the last MsgSeqNum that the peer acknowledged. `last_application` is the MsgSeqNum of the last
+    application message sent.
     """
 
-    epoch: int = 0
+    sequence_index: int = 0
     next_in: int = 1
     next_out: int = 1
-    proven: int = 0
+    acked_seq_num: int = 0
     last_application: int = 0
 
 
 class SessionSettings(NamedTuple):
-    """What is agreed with the peer of one session, beside the limits that hold for all.
+    """Per-session settings, in addition to the venue-wide limits.
 
-    `ignored_tags` may stand in its messages though FIX has them not there. `may_set_numbers`: by SequenceReset in reset
-    mode.
+    `ignored_tags` are accepted even in messages for which FIX does not define them. `allow_sequence_reset` permits
+    SequenceReset in reset mode.
     """
 
     ignored_tags: frozenset[bytes] = frozenset()
-    may_set_numbers: bool = True
+    allow_sequence_reset: bool = True
 
 
 class Session:
-    """One FIX session: its numbers, and at most one connection at a time.
+    """One FIX session, with at most one connection at a time.
 
-    `next_in` and `next_out` are the numbers expected and to be used next; `epoch` says which numbering they belong to
-    and grows by one with each reset. Numbers outlive connections but not this object.
+    `next_in` and `next_out` are the next inbound and outbound sequence numbers. `sequence_index` increases by one with
+    each reset. They survive a reconnect, but this class does not persist them.
     """
 
     def __init__(
@@ -128,43 +139,43 @@ class Session:
         our_comp_id: bytes,
         their_comp_id: bytes,
         application_types: frozenset[bytes],
-        numbers: Numbers = Numbers(),  # noqa: B008
+        numbers: SequenceState = SequenceState(),  # noqa: B008
         limits: Limits = DEFAULT_LIMITS,
         wire_format: WireFormat = CANONICAL,
-        terms: SessionSettings = SessionSettings(),  # noqa: B008
+        settings: SessionSettings = SessionSettings(),  # noqa: B008
     ) -> None:
-        self.epoch, self.next_in, self.next_out, proven, self._last_application = numbers
-        self.asked_until = 0
-        """The last number that the peer was asked to send again, on any connection of this object."""
+        self.sequence_index, self.next_in, self.next_out, acked_seq_num, self._last_application = numbers
+        self.requested_until = 0
+        """The last missing MsgSeqNum of our latest ResendRequest, on any connection of this object."""
         self.close_expected = False
         self.close_reason = ""
         self.rejections: Counter[str] = Counter()
-        """How often the peer was told what, by code; rejected logons are left to the driver to count."""
+        """Counts of rejects and disconnects by code. The driver counts rejected Logons."""
 
         self._our_comp_id = our_comp_id
         self._their_comp_id = their_comp_id
         self.wire_format = wire_format
-        """How the peer is sent its messages, which says in which version it speaks."""
+        """The FIX version, dialect and timestamp precision of outbound messages."""
         self._begin_string = begin_string = wire_format.begin_string.encode()
         self._rules = RULES[begin_string]
-        self._ignored_tags = terms.ignored_tags
-        self._may_set_numbers = terms.may_set_numbers
+        self._ignored_tags = settings.ignored_tags
+        self._allow_sequence_reset = settings.allow_sequence_reset
         self._is_extended = wire_format.dialect == Dialect.EXTENDED
         self._translation = translation_to(wire_format)
-        application_types &= self._rules.taken_types
+        application_types &= self._rules.inbound_types
         self._application_types = application_types
         self._known_types = application_types | _SESSION_MSG_TYPES
-        self._plain_tags = {msg_type: self._rules.plain_tags(msg_type) for msg_type in application_types}
+        self._fast_path_getters = {msg_type: self._rules.fast_path_getter(msg_type) for msg_type in application_types}
         self._limits = limits
         self._sending_time_skew = limits.sending_time_skew_s * NANOSECONDS_PER_SECOND
 
         self._state = State.DISCONNECTED
-        self._takes_messages = False
+        self._is_receiving = False
         self._framing: Framing | None = None
         self._garbled_before = 0
         self._logon: LogonReceived | None = None
         self._cancel_on_disconnect: bytes | None = None
-        self._reset_asked = False
+        self._reset_requested = False
         self._generation = 0
         self._heart_bt_int = 0
         self._heartbeat_interval = 0
@@ -172,18 +183,18 @@ class Session:
         self._last_received = 0
         self._test_request_at = -1
         self._state_deadline = 0
-        self._probed_until = 0
-        """When a peer that was asked for a sign of life must have given one; 0: it was not asked."""
+        self._probe_deadline = 0
+        """The deadline for the reply to a probe; 0 if no probe is outstanding."""
 
         self._layouts = Layouts(begin_string, {b"49": their_comp_id, b"56": our_comp_id})
-        self._frames = FrameParts(begin_string, our_comp_id, their_comp_id, wire_format.decimals)
+        self._frames = FrameEncoder(begin_string, our_comp_id, their_comp_id, wire_format.decimals)
         self._out: list[bytes] = []
-        self._used: list[UsedNumbers] = []
+        self._sent: list[SentEntry] = []
         self._resends = Resends()
-        self._receipt = AckTracker(proven)
+        self._acks = AckTracker(acked_seq_num)
         self._gap = InboundGap(limits.parked_messages, limits.parked_bytes)
 
-    # What a driver may ask.
+    # State queries.
 
     @property
     def connected(self) -> bool:
@@ -202,7 +213,7 @@ class Session:
 
     @property
     def resending(self) -> bool:
-        """Whether a resend is under way: the driver holds live application messages back until it is over."""
+        """Whether a resend is in progress. The driver holds back live application messages until it completes."""
         return self._resends.active
 
     @property
@@ -212,11 +223,11 @@ class Session:
 
     @property
     def garbled(self) -> int:
-        """Garbled messages of the present connection."""
+        """The number of garbled messages on the current connection."""
         return self._framing.garbled if self._framing else 0
 
     def data_to_send(self) -> bytes:
-        """The bytes to write now. They are handed out once; bytes of a lost connection are gone with it."""
+        """Return and clear the output buffer. A disconnect discards the buffer."""
         if not self._out:
             return b""
         data = b"".join(self._out)
@@ -224,46 +235,48 @@ class Session:
         return data
 
     @property
-    def proven(self) -> int:
-        """The last number that the peer has proven to have received; 0 for none."""
-        return self._receipt.proven
+    def acked_seq_num(self) -> int:
+        """The last MsgSeqNum that the peer acknowledged; 0 if there is none."""
+        return self._acks.acked_seq_num
 
     @property
-    def lacks_receipt(self) -> bool:
-        """Whether the peer may lack an application message of this numbering."""
-        return self._last_application > self._receipt.proven
+    def has_unacked_messages(self) -> bool:
+        """Whether any application message sent since the last reset is unacknowledged."""
+        return self._last_application > self._acks.acked_seq_num
 
-    def take_used(self) -> list[UsedNumbers]:
-        """What the numbers since last asked were used for, in order and without a gap, but for resets."""
-        used, self._used = self._used, []
-        return used
+    def drain_sent(self) -> list[SentEntry]:
+        """Return the messages sent and the resets since the last call, in order and without gaps."""
+        sent_entries, self._sent = self._sent, []
+        return sent_entries
 
-    # The life of a connection.
+    # Connection lifecycle.
 
     def connect(self, connection: UnidentifiedConnection, logon: LogonReceived, now: Instant) -> None:
-        """Take over an accepted connection whose Logon names this session. Nothing is judged or answered yet.
+        """Attach an accepted connection whose Logon names this session, without validating or answering the Logon.
 
-        Raises IllegalTriggerError when the session has a connection already.
+        Raises IllegalTriggerError if the session is already connected.
         """
         self._attach(connection.framing, now)
         self._logon = logon
         self._cancel_on_disconnect = logon.fields.get(CANCEL_ON_DISCONNECT)
         self._state_deadline = connection.next_deadline
-        self._go(SessionTrigger.LOGON_RECEIVED)
+        self._transition(SessionTrigger.LOGON_RECEIVED)
 
-    def fault_of(self, logon: LogonReceived, now: Instant) -> str:
-        """Why this Logon is to be rejected; empty: it is not."""
-        return logon_fault(self._limits, logon.begin_string, logon.fields, now) or self._logon_number_fault(logon)
+    def validate_logon(self, logon: LogonReceived, now: Instant) -> str:
+        """Return the reject text for a Logon; empty if the Logon is valid."""
+        return validate_logon_fields(
+            self._limits, logon.begin_string, logon.fields, now
+        ) or self._validate_logon_seq_nums(logon)
 
     def accept_logon(self, now: Instant) -> list[Event]:
-        """The peer is who it says. Judge the Logon and answer it; `receive` then reads what came behind it.
+        """Validate and answer an authenticated Logon. Call `receive` afterwards to process buffered input.
 
-        An empty list: rejected as `reject_logon` does, or the connection was lost meanwhile.
+        Return no events if the Logon is rejected (see `reject_logon`) or the connection has closed.
         """
         logon = self._logon
         if self._state is not State.LOGON_RECEIVED or logon is None:
             return []
-        reject_reason = self.fault_of(logon, now)
+        reject_reason = self.validate_logon(logon, now)
         if reject_reason:
             self.reject_logon(reject_reason, now)
             return []
@@ -278,18 +291,18 @@ class Session:
         return self._logon is not None and self._logon.reset_seq_num
 
     def reject_logon(self, text: str, now: Instant) -> None:
-        """Reject the Logon with a Logout that carries `text`. Only our own number moves: the Logout takes one.
+        """Reject the Logon with a Logout that carries `text`. The Logout consumes an outbound MsgSeqNum.
 
         A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
         of a missed message. The exceptions are LOGOUT_REQUIRED and a peer that is resetting its sequence numbers.
         """
         if self._state is not State.LOGON_RECEIVED:
             return
-        if self.lacks_receipt and not self.logon_requests_reset and code_of(text) not in LOGOUT_REQUIRED:
+        if self.has_unacked_messages and not self.logon_requests_reset and code_of(text) not in LOGOUT_REQUIRED:
             self._fail(text)
             return
         self._send(LOGOUT, _text_field(text), now)
-        self._go(SessionTrigger.LOGOUT_SENT)
+        self._transition(SessionTrigger.LOGOUT_SENT)
         self._expect_close(text)
 
     def start(
@@ -300,12 +313,12 @@ class Session:
         password: bytes | None = None,
         reset: bool = False,
     ) -> None:
-        """Begin the initiator's side of a new connection with a Logon; `reset` starts both numberings at 1."""
+        """Send the initiator's Logon on a new connection. `reset` restarts both sequence numbers at 1."""
         self._attach(Framing(self._begin_string, self._limits.message_bytes, self._limits.garbled_messages), now)
         self._state_deadline = now.monotonic + self._limits.logon_timeout_s * NANOSECONDS_PER_SECOND
         if reset:
-            self._reset_numbers()
-        self._reset_asked = reset
+            self._reset_seq_nums()
+        self._reset_requested = reset
         self._set_heart_bt_int(heart_bt_int)
         body = b"98=0\x01108=%d\x01" % heart_bt_int
         if reset:
@@ -315,11 +328,11 @@ class Session:
         if password is not None:
             body += b"554=%b\x01" % password
         self._send(LOGON, body, now)
-        self._go(SessionTrigger.LOGON_SENT)
+        self._transition(SessionTrigger.LOGON_SENT)
 
     def disconnected(self) -> None:
-        """The connection is gone, whoever closed it. Numbers stay."""
-        self._go(SessionTrigger.CONNECTION_LOST)
+        """Clear the connection state after either side has closed the socket. Sequence numbers are kept."""
+        self._transition(SessionTrigger.CONNECTION_LOST)
         self._generation += 1
         self._framing = None
         self._logon = None
@@ -330,23 +343,28 @@ class Session:
         self.close_reason = ""
         self._heart_bt_int = 0
 
-    def logout(self, text: str, now: Instant, receipt: bool = False) -> None:
-        """Say Logout and wait for the answer: `close_expected` when it has come or is overdue.
+    def logout(self, text: str, now: Instant, acknowledge: bool = False) -> None:
+        """Send a Logout. `close_expected` is set when the reply arrives or times out.
 
-        With `receipt` it carries LastMsgSeqNumProcessed(369), which proves to the peer what we have.
-        Without an established session there is nobody to say it to, and the connection is to be closed at once.
+        With `acknowledge`, the Logout carries LastMsgSeqNumProcessed(369). Before the session is established, and
+        during a resend, the connection closes immediately without a Logout.
         """
-        if self._state is State.ESTABLISHED and self._lacks_messages:
-            self._leave(text)
+        if self._state is State.ESTABLISHED and self._is_recovering:
+            self._close_silently(text)
         elif self._state is State.ESTABLISHED:
-            says_so_anyway = self._is_extended
-            self._tell(LOGOUT, b"369=%d\x01" % (self.next_in - 1) if receipt and not says_so_anyway else b"", text, now)
+            always_acknowledges = self._is_extended
+            self._send_with_text(
+                LOGOUT,
+                b"369=%d\x01" % (self.next_in - 1) if acknowledge and not always_acknowledges else b"",
+                text,
+                now,
+            )
             self._state_deadline = now.monotonic + self._limits.logout_timeout_s * NANOSECONDS_PER_SECOND
-            self._go(SessionTrigger.LOGOUT_SENT)
+            self._transition(SessionTrigger.LOGOUT_SENT)
         elif self._state in (State.CONNECTED, State.LOGON_SENT, State.LOGON_RECEIVED):
             self._fail("logout before the logon was complete")
 
-    # What goes out.
+    # Outbound messages.
 
     def send_applications(
         self,
@@ -354,31 +372,31 @@ class Session:
         positions: Sequence[int],
         messages: Sequence[tuple[bytes, bytes]],
         now: Instant,
-        repeated: bool = False,
+        poss_resend: bool = False,
         replayed: bool = False,
     ) -> None:
-        """Number and write application messages, (MsgType, body) each.
+        """Send application messages, given as (MsgType, body) pairs. A body is everything after the header.
 
-        A body is everything behind the header; `stream` and its positions say where the records lie, for a resend.
-        `repeated` says that the bodies carry PossResend(97)=Y, `replayed` that the peer has asked for these records.
-        While the peer is away the numbers are used all the same: the peer finds the gap at its next logon and asks.
+        `stream` and `positions` locate the source records for a resend. `poss_resend` means that the bodies carry
+        PossResend(97)=Y, and `replayed` that the peer requested these records. Sequence numbers are consumed even while
+        the peer is disconnected: it detects the gap at its next Logon and requests a resend.
         """
         if not messages:
             return
         first = self.next_out
         self.next_out = first + len(messages)
-        self._used.append(ReportsSent(first, now.wall, stream, positions, repeated, replayed))
+        self._sent.append(ReportsSent(first, now.wall, stream, positions, poss_resend, replayed))
         self._write_messages(first, messages, now)
 
     def send_stored(self, msg_type: bytes, body: bytes, now: Instant) -> None:
-        """Number and write an application message that stands in no record: it is remembered as it is."""
-        self._used.append(MessageMade(self.next_out, now.wall, msg_type, body))
+        """Send an application message that has no source record. Its bytes are stored for a resend."""
+        self._sent.append(StoredMessageSent(self.next_out, now.wall, msg_type, body))
         self.next_out += 1
         self._write_messages(self.next_out - 1, ((msg_type, body),), now)
 
     def send_transient(self, msg_type: bytes, body: bytes, now: Instant) -> None:
-        """Number and write an application message that is out of date as soon as the next is sent: never sent again."""
-        self._used.append(AdministrativeSent(self.next_out, now.wall))
+        """Send an application message that is never resent, because the next one supersedes it."""
+        self._sent.append(AdministrativeSent(self.next_out, now.wall))
         self.next_out += 1
         self._write_messages(self.next_out - 1, ((msg_type, body),), now)
 
@@ -386,18 +404,18 @@ class Session:
         self._last_application = self.next_out - 1
         if self._state is State.ESTABLISHED:
             if self._translation is not None:
-                messages = [self._translation.translated(*message) for message in messages]
+                messages = [self._translation.translate(*message) for message in messages]
             self._frames.add_frames(self._out, first, now.wall, messages)
             self._last_sent = now.monotonic
-            if not self._receipt.ask_at:
-                self._ask_for_receipt(now)
+            if not self._acks.request_at:
+                self._schedule_ack_request(now)
 
     def next_resend(self) -> ResendRange | None:
-        """What the peer waits to be sent again; None: nothing."""
-        asked = self._resends.asked
-        return None if asked is None else ResendRange(self._generation, *asked)
+        """Return the remainder of the range being resent; None if no resend is in progress."""
+        requested = self._resends.current
+        return None if requested is None else ResendRange(self._generation, *requested)
 
-    def send_again(
+    def resend(
         self,
         generation: int,
         msg_seq_num: int,
@@ -407,23 +425,23 @@ class Session:
         now: Instant,
         wire_format: WireFormat | None = None,
     ) -> bool:
-        """Write one message of the range that `next_resend` gave once more, with the gap fill before it.
+        """Resend one message of the range from `next_resend`, preceded by a gap fill if needed.
 
-        `sending_time` and `wire_format` are those of its first sending, None for that of now. False: the connection that
-        asked is gone, and so is the resend. Raises ValueError for a message out of order.
+        `sending_time` and `wire_format` are those of the original transmission; None selects the current format. Return
+        False if the requesting connection has closed. Raises ValueError if the message is out of order.
         """
         if generation != self._generation or not self._resends.active:
             return False
-        self._write_gap_fill(self._resends.before(msg_seq_num), now)
+        self._write_gap_fill(self._resends.advance_past(msg_seq_num), now)
         translation = self._translation if wire_format is None else translation_to(wire_format)
         if translation is not None:
-            msg_type, body = translation.translated(msg_type, body)
-        self._out.append(self._frames.frame_again(msg_type, msg_seq_num, now.wall, body, sending_time))
+            msg_type, body = translation.translate(msg_type, body)
+        self._out.append(self._frames.encode_resend(msg_type, msg_seq_num, now.wall, body, sending_time))
         self._last_sent = now.monotonic
         return True
 
     def end_resend(self, generation: int, now: Instant) -> None:
-        """Nothing more of the range that `next_resend` gave is sent again: cover its rest."""
+        """Complete the range from `next_resend` by gap-filling its remainder."""
         if generation == self._generation and self._resends.active:
             self._write_gap_fill(self._resends.finish(), now)
 
@@ -436,9 +454,9 @@ class Session:
         detail: str,
         now: Instant,
     ) -> MessageRejected:
-        """Reject(3) of the peer's message of these fields. `tag` is RefTagID(371), or empty; so may `detail` be."""
+        """Send a Reject(3) for an inbound message. `tag` is RefTagID(371). `tag` and `detail` may be empty."""
         msg_type = fields.get(b"35", b"")
-        body = routed_back(fields) + b"45=%d\x01" % msg_seq_num
+        body = encode_reply_routing(fields) + b"45=%d\x01" % msg_seq_num
         if tag:
             body += b"371=%b\x01" % tag
         if 0 < len(msg_type) <= _REF_MSG_TYPE_BYTES:
@@ -450,51 +468,51 @@ class Session:
         ):
             detail = describe_invalid_value(tag, fields)
         text = reject_reason.text(detail=detail)
-        self._tell(REJECT, body + b"373=%d\x01" % reject_reason.reason, text, now)
+        self._send_with_text(REJECT, body + b"373=%d\x01" % reject_reason.reason, text, now)
         return MessageRejected(msg_seq_num, msg_type, reject_reason.reason, tag or None, text, fields)
 
     def probe(self, now: Instant) -> None:
-        """Somebody else wants the session: if the peer has been silent for a while, find out whether it is gone."""
+        """Send a TestRequest if the peer is idle. Call this when another connection tries to log on to the session."""
         silence = now.monotonic - self._last_received
         if (
             self.established
-            and not self._probed_until
+            and not self._probe_deadline
             and silence >= self._limits.probe_after_s * NANOSECONDS_PER_SECOND
         ):
-            self._probed_until = now.monotonic + self._limits.probe_answer_s * NANOSECONDS_PER_SECOND
-            self._test(now)
+            self._probe_deadline = now.monotonic + self._limits.probe_answer_s * NANOSECONDS_PER_SECOND
+            self._send_test_request(now)
 
-    # Time.
+    # Timers.
 
     @property
     def next_deadline(self) -> int | None:
-        """When `on_time` is due, in monotonic nanoseconds; None: not before something else happens."""
+        """When `on_time` is due, in monotonic nanoseconds; None if no timer is running."""
         if self._state is State.DISCONNECTED or self._state is State.CLOSING:
             return None
         if self._state is not State.ESTABLISHED:
             return self._state_deadline
-        silent_until = self._last_received + self._heartbeat_interval * (12 if self._is_tested else 6) // 5
+        silent_until = self._last_received + self._heartbeat_interval * (12 if self._awaits_test_reply else 6) // 5
         deadline = min(
-            silent_until if self._is_tested else self._last_sent + self._heartbeat_interval,
+            silent_until if self._awaits_test_reply else self._last_sent + self._heartbeat_interval,
             silent_until,
-            self._receipt.ask_at or silent_until,
-            self._probed_until or silent_until,
+            self._acks.request_at or silent_until,
+            self._probe_deadline or silent_until,
         )
-        return min(deadline, self._gap_deadline()) if self._gap.asked_until else deadline
+        return min(deadline, self._gap_deadline()) if self._gap.requested_until else deadline
 
     @property
-    def _is_tested(self) -> bool:
-        """Whether the peer has said nothing since it was asked for a sign of life."""
+    def _awaits_test_reply(self) -> bool:
+        """Whether no message has arrived since our last TestRequest."""
         return self._test_request_at > self._last_received
 
-    def excuse_silence(self, now: Instant) -> None:
-        """We ourselves do not read the peer at present: its silence is no sign that it is gone."""
+    def restart_inbound_timer(self, now: Instant) -> None:
+        """Restart the inbound heartbeat timer. Call this while the driver has paused reading from the peer."""
         self._last_received = now.monotonic
 
     def on_time(self, now: Instant) -> list[Event]:
-        """Do what is due: heartbeat, TestRequest, Logout of a dead peer, end of a handshake that took too long.
+        """Run the timers that are due: Heartbeat, TestRequest, and the peer, resend and handshake timeouts.
 
-        Events are returned as by `receive`; time alone has caused none so far.
+        The return type matches `receive`, but timers currently produce no events.
         """
         if self._state is State.ESTABLISHED:
             self._keep_alive(now)
@@ -505,121 +523,126 @@ class Session:
 
     def _keep_alive(self, now: Instant) -> None:
         silence = now.monotonic - self._last_received
-        if self._last_received > self._probed_until - self._limits.probe_answer_s * NANOSECONDS_PER_SECOND:
-            self._probed_until = 0
-        if self._resends.active and self._receipt.ask_at:
-            self._ask_for_receipt(now)  # not before the resend is over: it is what the peer lacks
-        # HeartBtInt and a fifth for the way, and the same again for the answer (FIX 4.4 vol. 2, Test Request).
+        if self._last_received > self._probe_deadline - self._limits.probe_answer_s * NANOSECONDS_PER_SECOND:
+            self._probe_deadline = 0
+        if self._resends.active and self._acks.request_at:
+            self._schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
+        # Allow HeartBtInt plus 20% for transmission, and the same again for the reply (FIX 4.4 vol. 2, Test Request).
         if silence >= self._heartbeat_interval * 12 // 5:
-            self._leave(SessionRejectReason.PEER_SILENT.text(self._heart_bt_int))
-        elif 0 < self._probed_until <= now.monotonic:
-            self._leave(SessionRejectReason.PROBE_UNANSWERED.text(self._limits.probe_answer_s))
-        elif self._gap.asked_until and now.monotonic >= self._gap_deadline():
-            if self._gap.asked_in:
-                self._end(SessionRejectReason.RESEND_UNANSWERED.text(self.next_in), now)
+            self._close_silently(SessionRejectReason.PEER_SILENT.text(self._heart_bt_int))
+        elif 0 < self._probe_deadline <= now.monotonic:
+            self._close_silently(SessionRejectReason.PROBE_UNANSWERED.text(self._limits.probe_answer_s))
+        elif self._gap.requested_until and now.monotonic >= self._gap_deadline():
+            if self._gap.request_seq_num:
+                self._logout_and_close(SessionRejectReason.RESEND_UNANSWERED.text(self.next_in), now)
             else:
-                self._ask_for_gap(now)
+                self._send_resend_request(now)
         elif (
-            silence >= self._heartbeat_interval * 6 // 5 and not self._is_tested
-        ) or 0 < self._receipt.ask_at <= now.monotonic:
-            self._test(now)
-        elif now.monotonic - self._last_sent >= self._heartbeat_interval and not self._is_tested:
+            silence >= self._heartbeat_interval * 6 // 5 and not self._awaits_test_reply
+        ) or 0 < self._acks.request_at <= now.monotonic:
+            self._send_test_request(now)
+        elif now.monotonic - self._last_sent >= self._heartbeat_interval and not self._awaits_test_reply:
             self._send(HEARTBEAT, b"", now)
 
-    def _test(self, now: Instant) -> None:
-        """Ask for a sign of life, which also proves what has arrived if there is anything to prove."""
+    def _send_test_request(self, now: Instant) -> None:
+        """Send a TestRequest. The reply also acknowledges any unacknowledged messages."""
         self._test_request_at = now.monotonic
-        test_req_id = self._receipt.ask(self.next_out)
-        self._send(TEST_REQUEST, b"112=%b\x01" % (test_req_id if self.lacks_receipt else b"TEST"), now)
+        test_req_id = self._acks.start_request(self.next_out)
+        self._send(TEST_REQUEST, b"112=%b\x01" % (test_req_id if self.has_unacked_messages else b"TEST"), now)
 
-    def _ask_for_receipt(self, now: Instant) -> None:
-        """A heartbeat interval from now."""
-        self._receipt.ask_at = now.monotonic + self._heartbeat_interval
+    def _schedule_ack_request(self, now: Instant) -> None:
+        """Schedule a TestRequest one heartbeat interval from now, to obtain an acknowledgement."""
+        self._acks.request_at = now.monotonic + self._heartbeat_interval
 
     def _gap_deadline(self) -> int:
-        if self._gap.may_be_mended:
+        if self._gap.is_request_deferred:
             return self._gap.progress_at + self._limits.mend_ms * 1_000_000
-        patience_s = self._limits.resend_answer_s if self._gap.asked_in else self._limits.resend_again_s
-        return self._gap.progress_at + patience_s * NANOSECONDS_PER_SECOND
+        timeout_s = self._limits.resend_answer_s if self._gap.request_seq_num else self._limits.resend_again_s
+        return self._gap.progress_at + timeout_s * NANOSECONDS_PER_SECOND
 
-    # What comes in.
+    # Inbound messages.
 
     def receive(self, data: bytes, now: Instant) -> list[Event]:
-        """Take bytes of the connection. While a Logon waits to be accepted they are only kept, up to `held_bytes`."""
+        """Process received bytes. While a Logon awaits `accept_logon`, only buffer them, up to `held_bytes`."""
         events: list[Event] = []
         framing = self._framing
         if framing is None or self.close_expected:
             return events
         framing.receive(data)
         if self._state is State.LOGON_RECEIVED:
-            # Until the answer is written nothing is read and nothing takes a number.
+            # No input is processed yet, so that no reply can precede our Logon.
             if framing.unread_bytes > self._limits.held_bytes:
-                self._fail(f"more than {self._limits.held_bytes} bytes behind a Logon")
+                self._fail(f"more than {self._limits.held_bytes} bytes received before the Logon reply")
             return events
-        self._take_frames(framing, now, events)
+        self._process_frames(framing, now, events)
         return events
 
-    def _take_frames(self, framing: Framing, now: Instant, events: list[Event]) -> None:
+    def _process_frames(self, framing: Framing, now: Instant, events: list[Event]) -> None:
         while not self.close_expected and self._state is not State.LOGON_RECEIVED:
-            if self._takes_messages and not self._gap.highest and self._take_plain_frames(framing, now, events):
+            if self._is_receiving and not self._gap.highest and self._process_fast_path(framing, now, events):
                 continue
             body = framing.next_frame()
             if body is None:
                 break
-            # Any complete frame shows that the peer lives, in sequence or not (FIX 4.4 vol. 2, Heartbeat).
+            # Any complete frame, in sequence or not, shows that the peer is alive (FIX 4.4 vol. 2, Heartbeat).
             self._last_received = now.monotonic
             if type(body) is not bytes:
-                # FIX 4.4 vol. 2, standard header: another BeginString on an established session ends it.
-                self._end(SessionRejectReason.INCORRECT_BEGIN_STRING.text(), now)
+                # A different BeginString ends the session (FIX 4.4 vol. 2, standard header).
+                self._logout_and_close(SessionRejectReason.INCORRECT_BEGIN_STRING.text(), now)
                 return
             parsed = split_fields(body)
-            if type(parsed) is dict and self._is_plain(parsed, now):
+            if type(parsed) is dict and self._is_fast_path(parsed, now):
                 msg_type = parsed[b"35"]
-                events.append(application_message(self.next_in, msg_type, parsed, self.epoch, self._ignored_tags))
+                events.append(
+                    application_message(self.next_in, msg_type, parsed, self.sequence_index, self._ignored_tags)
+                )
                 self.next_in += 1
                 if type(events[-1]) is not SlowPathRequest:
-                    self._layouts.seen(parsed, self._rules.timestamp_tag(msg_type))
+                    self._layouts.observe(parsed, self._rules.timestamp_tag(msg_type))
                 if self._gap.highest:
-                    self._follow_gap(now, events)
+                    self._process_gap(now, events)
                 else:
                     self._garbled_before = framing.garbled
             else:
-                self._take_message(parsed, now, events)
+                self._on_message(parsed, now, events)
         if framing.failure and not self.close_expected:
-            self._end(framing.failure, now)
+            self._logout_and_close(framing.failure, now)
 
-    def _take_plain_frames(self, framing: Framing, now: Instant, events: list[Event]) -> bool:
-        """As many plain messages of known layouts as come next, with the outcome that `_is_plain` would have.
+    def _process_fast_path(self, framing: Framing, now: Instant, events: list[Event]) -> bool:
+        """Process consecutive messages that match a learned layout, with the same outcome as `_is_fast_path`.
 
-        True when the last one was not plain after all: anything may have changed.
+        Return True if the last one needed the slow path, which may have changed the session's state.
         """
-        timely = sound = b""
+        valid_time = checked_timestamp = b""
         expected = self.next_in
         for layout, match in framing.matched_frames(self._layouts.learned):
             self._last_received = now.monotonic
             values = match.groups()
             number, sending_time, timestamp = layout.pick(values)
             # Messages that arrive together mostly have the same times.
-            if sending_time != timely or timestamp != sound:
-                timely, sound = (sending_time if self._is_timely(sending_time, timestamp, now) else b""), timestamp
+            if sending_time != valid_time or timestamp != checked_timestamp:
+                valid_time, checked_timestamp = (
+                    (sending_time if self._has_valid_times(sending_time, timestamp, now) else b""),
+                    timestamp,
+                )
             msg_seq_num = self.next_in
-            if not timely or int(number) != msg_seq_num:
-                self._take_message(split_fields(match.string[match.start(1) - len(b"35=") : match.end()]), now, events)
+            if not valid_time or int(number) != msg_seq_num:
+                self._on_message(split_fields(match.string[match.start(1) - len(b"35=") : match.end()]), now, events)
                 return True
             self.next_in = msg_seq_num + 1
             fields = dict(zip(layout.tags, values, strict=True))
-            events.append(_event(layout.event, (msg_seq_num, layout.msg_type, fields, self.epoch)))
+            events.append(_event(layout.event, (msg_seq_num, layout.msg_type, fields, self.sequence_index)))
         if self.next_in > expected:
             self._garbled_before = framing.garbled
         return False
 
-    def _is_plain(self, fields: Fields, now: Instant) -> bool:
-        """Whether this is the usual case: an application message in sequence about which nothing is to be decided.
+    def _is_fast_path(self, fields: Fields, now: Instant) -> bool:
+        """Whether this is a valid, in-sequence application message that needs no special handling.
 
-        Says no rather than yes: what it declines, `_take_message` decides, with the same outcome for a plain message.
+        A false negative is harmless: `_on_message` produces the same outcome.
         """
-        fetch = self._plain_tags.get(fields[b"35"])
-        if fetch is None or b"43" in fields or b"1128" in fields or not self._takes_messages:
+        fetch = self._fast_path_getters.get(fields[b"35"])
+        if fetch is None or b"43" in fields or b"1128" in fields or not self._is_receiving:
             return False
         try:
             found = fetch(fields)
@@ -635,340 +658,347 @@ class Session:
         ):
             return False
         return (
-            self._is_timely(found[3], found[4], now)
-            and self._rules.body_fault(fields[b"35"], fields, self._ignored_tags) is None
+            self._has_valid_times(found[3], found[4], now)
+            and self._rules.validate_body(fields[b"35"], fields, self._ignored_tags) is None
         )
 
-    def _is_timely(self, sending_time: bytes, timestamp: bytes, now: Instant) -> bool:
-        """Whether SendingTime is near our clock and the timestamp of the body is one.
+    def _has_valid_times(self, sending_time: bytes, timestamp: bytes, now: Instant) -> bool:
+        """Whether SendingTime is close to our clock and the body's timestamp is well formed.
 
-        A second nearer than the limit: what its fraction would decide is decided elsewhere.
+        Only whole seconds are compared, so values within a second of the limit are left to the slow path.
         """
         age = whole_seconds(sending_time) * NANOSECONDS_PER_SECOND - now.wall
         return abs(age) <= self._sending_time_skew - NANOSECONDS_PER_SECOND and (
             timestamp == sending_time or whole_seconds(timestamp) >= 0
         )
 
-    def _take_message(self, parsed: Fields | FieldFault, now: Instant, events: list[Event]) -> None:
-        """Any message: who sent it, when, and whether its turn has come (FIX 4.4 vol. 2, session protocol)."""
-        fields = parsed.fields if isinstance(parsed, FieldFault) else parsed
-        if isinstance(parsed, FieldFault) and parsed.reject_reason is None:
-            # A second BeginString, BodyLength or MsgType: garbled, ignored, no number used.
+    def _on_message(self, parsed: Fields | FieldViolation, now: Instant, events: list[Event]) -> None:
+        """Check a message's CompIDs, SendingTime and MsgSeqNum, and process it (FIX 4.4 vol. 2, session protocol)."""
+        fields = parsed.fields if isinstance(parsed, FieldViolation) else parsed
+        if isinstance(parsed, FieldViolation) and parsed.reject_reason is None:
+            # A repeated BeginString, BodyLength or MsgType is garbled input, which consumes no MsgSeqNum.
             if self._framing is not None:
                 self._framing.count_garbled()
             return
         if self._state is State.LOGON_SENT:
-            self._take_logon_answer(parsed, now, events)
+            self._on_logon_reply(parsed, now, events)
             return
-        if not self._takes_messages:
+        if not self._is_receiving:
             return
-        msg_seq_num = whole_number(fields.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
+        msg_seq_num = parse_unsigned(fields.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
         if msg_seq_num < 0:
-            self._end(SessionRejectReason.MSG_SEQ_NUM_MISSING.text(), now)
+            self._logout_and_close(SessionRejectReason.MSG_SEQ_NUM_MISSING.text(), now)
             return
-        if self._end_for_identity(msg_seq_num, fields, now, events):
+        if self._reject_bad_header(msg_seq_num, fields, now, events):
             return
         msg_type, expected = fields.get(b"35", b""), self.next_in
         if msg_type == SEQUENCE_RESET and fields.get(b"123", b"N") == b"N":
-            self._take_reset_mode(msg_seq_num, parsed, now, events)
+            self._on_sequence_reset(msg_seq_num, parsed, now, events)
         elif msg_type == LOGON and msg_seq_num == 1 and fields.get(b"141") == b"Y" and fields.get(b"43") != b"Y":
-            if self._is_unconfirmed:
-                self.next_in = 2  # it answers ours, and an answer is not answered
+            if self._is_reset_unconfirmed:
+                self.next_in = 2  # this Logon confirms our reset and needs no reply
             else:
-                self._take_logon_again(parsed, now, events)
+                self._on_reset_logon(parsed, now, events)
         elif msg_seq_num > self.next_in:
-            self._take_early(msg_seq_num, msg_type, parsed, now, events)
+            self._on_seq_num_too_high(msg_seq_num, msg_type, parsed, now, events)
         elif msg_seq_num < self.next_in:
-            self._take_late(msg_seq_num, msg_type, fields, now, events)
+            self._on_seq_num_too_low(msg_seq_num, msg_type, fields, now, events)
         else:
             self.next_in += 1
             self._dispatch(msg_seq_num, parsed, now, events)
-        self._follow_gap(now, events)
+        self._process_gap(now, events)
         if self.next_in > expected and not self._gap.highest:
-            self._garbled_before = self.garbled  # whatever that was has come since
+            self._garbled_before = self.garbled  # any garbled message has been recovered
 
-    def _end_for_identity(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> bool:
-        """Wrong CompIDs or a SendingTime far from our clock: Reject 373=9 or 10, then Logout (FIX 4.4 vol. 2)."""
+    def _reject_bad_header(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> bool:
+        """Send Reject 373=9 or 10 and a Logout for a wrong CompID or SendingTime (FIX 4.4 vol. 2).
+
+        Return whether the message was rejected.
+        """
         sending_time = parse_timestamp(fields.get(b"52", b""))
         if (
             fields.get(b"49", self._their_comp_id) != self._their_comp_id
             or fields.get(b"56", self._our_comp_id) != self._our_comp_id
         ):
-            fault = FieldFault(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
+            violation = FieldViolation(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
         elif sending_time >= 0 and abs(sending_time - now.wall) > self._sending_time_skew:
-            fault = FieldFault(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
+            violation = FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
         else:
             return False
         if msg_seq_num == self.next_in:
             self.next_in += 1
-        self._reject_fault(msg_seq_num, fault, now, events)
+        self._reject_violation(msg_seq_num, violation, now, events)
         return True
 
-    def _take_reset_mode(
-        self, msg_seq_num: int, parsed: Fields | FieldFault, now: Instant, events: list[Event]
+    def _on_sequence_reset(
+        self, msg_seq_num: int, parsed: Fields | FieldViolation, now: Instant, events: list[Event]
     ) -> None:
-        """SequenceReset in reset mode: its own number is ignored, the expected one may only go up (FIX 4.4 vol. 2)."""
-        fault = self._fault_of(SEQUENCE_RESET, parsed)
-        fields = parsed.fields if isinstance(parsed, FieldFault) else parsed
-        new_seq_no = whole_number(fields.get(b"36", b""), _MSG_SEQ_NUM_DIGITS)
-        if fault is None and not self._may_set_numbers:
-            fault = FieldFault(SessionRejectReason.RESET_NOT_ALLOWED, b"", "", fields)
-        elif fault is None and new_seq_no < 0:
-            fault = FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, b"36", "", fields)
-        elif fault is None and new_seq_no < self.next_in:
+        """Handle SequenceReset-Reset. Its MsgSeqNum is ignored, and NewSeqNo may not go back (FIX 4.4 vol. 2)."""
+        violation = self._validate(SEQUENCE_RESET, parsed)
+        fields = parsed.fields if isinstance(parsed, FieldViolation) else parsed
+        new_seq_no = parse_unsigned(fields.get(b"36", b""), _MSG_SEQ_NUM_DIGITS)
+        if violation is None and not self._allow_sequence_reset:
+            violation = FieldViolation(SessionRejectReason.RESET_NOT_ALLOWED, b"", "", fields)
+        elif violation is None and new_seq_no < 0:
+            violation = FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, b"36", "", fields)
+        elif violation is None and new_seq_no < self.next_in:
             detail = f"{new_seq_no} is below the expected {self.next_in}"
-            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"", detail, fields)
-        if fault is not None:
-            self._reject_fault(msg_seq_num, fault, now, events)
+            violation = FieldViolation(SessionRejectReason.VALUE_INCORRECT, b"", detail, fields)
+        if violation is not None:
+            self._reject_violation(msg_seq_num, violation, now, events)
         elif new_seq_no > self.next_in:
-            events.append(ExpectedNumberMoved(self.next_in, new_seq_no))
+            events.append(ExpectedSeqNumAdvanced(self.next_in, new_seq_no))
             self.next_in = new_seq_no
-            self._gap.jumped(new_seq_no)
+            self._gap.discard_before(new_seq_no)
 
-    def _take_early(
-        self, msg_seq_num: int, msg_type: bytes, parsed: Fields | FieldFault, now: Instant, events: list[Event]
+    def _on_seq_num_too_high(
+        self, msg_seq_num: int, msg_type: bytes, parsed: Fields | FieldViolation, now: Instant, events: list[Event]
     ) -> None:
-        """Ahead of its turn: kept until the gap before it is closed (FIX 4.4 vol. 2, message recovery).
+        """Queue a message until the gap before it closes (FIX 4.4 vol. 2, message recovery).
 
-        Two types are answered at once, or two sides with gaps would wait for each other for ever: ResendRequest, and
-        Logout, whose sender will not answer ours; the gap is found again at the next logon.
+        A ResendRequest is processed immediately, or two sides with gaps would deadlock. So is a Logout, whose sender
+        will not answer our ResendRequest; the gap is detected again at the next Logon.
         """
-        served = False
-        if isinstance(parsed, dict) and self._fault_of(msg_type, parsed) is None:
+        handled = False
+        if isinstance(parsed, dict) and self._validate(msg_type, parsed) is None:
             if msg_type == LOGOUT:
-                self._take_logout(parsed, now, events)
+                self._on_logout(parsed, now, events)
                 return
-            if self._is_unconfirmed and msg_seq_num > 2 and not self._gap.highest:
-                # It goes on with its old numbers: asked for what it lacks, it would enter old orders again.
-                self._end(SessionRejectReason.SESSION_RESET.text(), now)
+            if self._is_reset_unconfirmed and msg_seq_num > 2 and not self._gap.highest:
+                # The peer ignored the reset. A ResendRequest would make it enter old orders again.
+                self._logout_and_close(SessionRejectReason.SESSION_RESET.text(), now)
                 return
             if msg_type == RESEND_REQUEST:
-                self._take_resend_request(msg_seq_num, parsed, now, events)
-                served = True
-        self._gap.park(msg_seq_num, QueuedMessage(parsed, served))
+                self._on_resend_request(msg_seq_num, parsed, now, events)
+                handled = True
+        self._gap.enqueue(msg_seq_num, QueuedMessage(parsed, handled))
 
-    def _take_late(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant, events: list[Event]) -> None:
-        """Below the expected number: a duplicate that says so is ignored, anything else ends the session."""
+    def _on_seq_num_too_low(
+        self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant, events: list[Event]
+    ) -> None:
+        """Handle a MsgSeqNum that is too low: ignore a duplicate, and otherwise end the session."""
         if fields.get(b"43") != b"Y":
-            # Whoever leaves has an answer, whatever it has counted, and so has who asks for what it lacks.
+            # Process Logout and ResendRequest even if MsgSeqNum is too low.
             if msg_type == LOGOUT:
-                self._take_logout(fields, now, events)
+                self._on_logout(fields, now, events)
                 return
-            if msg_type == RESEND_REQUEST and self._fault_of(msg_type, fields) is None:
-                self._take_resend_request(msg_seq_num, fields, now, events)
+            if msg_type == RESEND_REQUEST and self._validate(msg_type, fields) is None:
+                self._on_resend_request(msg_seq_num, fields, now, events)
                 return
-            if msg_type == SEQUENCE_RESET and self._gap.is_covered_again(msg_seq_num):
-                return  # asyncfix, for one, does not say with 43=Y that a gap fill is a duplicate
-            if self._gap.came_the_same(msg_seq_num, fields):
-                return  # sent again behind one that was garbled, as if it had been lost, too
-            self._end(SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num), now)
+            if msg_type == SEQUENCE_RESET and self._gap.was_requested(msg_seq_num):
+                return  # some engines, such as asyncfix, omit 43=Y from gap fills
+            if self._gap.is_duplicate(msg_seq_num, fields):
+                return  # the peer resent a garbled message and everything after it
+            self._logout_and_close(SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num), now)
             return
-        fault = duplicate_fault(msg_type, fields)
-        if fault is not None:
-            self._reject_fault(msg_seq_num, fault, now, events)
+        violation = validate_poss_dup(msg_type, fields)
+        if violation is not None:
+            self._reject_violation(msg_seq_num, violation, now, events)
 
-    def _follow_gap(self, now: Instant, events: list[Event]) -> None:
-        """The expected number may have reached parked messages; what is still missing is asked for, once."""
+    def _process_gap(self, now: Instant, events: list[Event]) -> None:
+        """Process queued messages that are now in sequence, and request any remaining gap once."""
         gap = self._gap
         while gap.highest:
-            message = gap.take(self.next_in)
+            message = gap.pop(self.next_in)
             if message is None:
                 break
             msg_seq_num = self.next_in
             self.next_in += 1
-            if not message.served:
+            if not message.handled:
                 self._dispatch(msg_seq_num, message.parsed, now, events)
-        gap.passed(self.next_in, now.monotonic)
-        if self._takes_messages and gap.ask_from(self.next_in, now.monotonic):
-            gap.may_be_mended = self.garbled > self._garbled_before
+        gap.advance(self.next_in, now.monotonic)
+        if self._is_receiving and gap.start_request(self.next_in, now.monotonic):
+            gap.is_request_deferred = self.garbled > self._garbled_before
             self._garbled_before = self.garbled
-            if gap.may_be_mended:
-                gap.asked_in = 0
+            if gap.is_request_deferred:
+                gap.request_seq_num = 0
             else:
-                self._ask_for_gap(now)
+                self._send_resend_request(now)
 
-    def _ask_for_gap(self, now: Instant) -> None:
-        self.asked_until = self._gap.asked_until
-        self._gap.may_be_mended = False
-        self._gap.asked_in = self.next_out
+    def _send_resend_request(self, now: Instant) -> None:
+        self.requested_until = self._gap.requested_until
+        self._gap.is_request_deferred = False
+        self._gap.request_seq_num = self.next_out
         self._gap.progress_at = now.monotonic
         self._send(RESEND_REQUEST, b"7=%d\x0116=0\x01" % self.next_in, now)
 
-    def _dispatch(self, msg_seq_num: int, parsed: Fields | FieldFault, now: Instant, events: list[Event]) -> None:
-        """A message whose turn it is; its number has been used."""
-        fields = parsed.fields if isinstance(parsed, FieldFault) else parsed
+    def _dispatch(self, msg_seq_num: int, parsed: Fields | FieldViolation, now: Instant, events: list[Event]) -> None:
+        """Process an in-sequence message whose MsgSeqNum has already been consumed."""
+        fields = parsed.fields if isinstance(parsed, FieldViolation) else parsed
         msg_type = fields.get(b"35", b"")
         if msg_type and msg_type not in self._known_types:
             self._reject_msg_type(msg_seq_num, msg_type, fields, now, events)
             return
-        fault = self._fault_of(msg_type, parsed)
-        if fault is not None:
-            self._reject_fault(msg_seq_num, fault, now, events)
+        violation = self._validate(msg_type, parsed)
+        if violation is not None:
+            self._reject_violation(msg_seq_num, violation, now, events)
             return
-        # An order read in one step proves nothing by its 369: the next Heartbeat does.
-        self._take_receipt(whole_number(fields.get(b"369", b""), _MSG_SEQ_NUM_DIGITS))
+        # The fast path ignores tag 369; the next Heartbeat supplies the acknowledgement.
+        self._on_ack(parse_unsigned(fields.get(b"369", b""), _MSG_SEQ_NUM_DIGITS))
         if msg_type in self._application_types:
-            events.append(application_message(msg_seq_num, msg_type, fields, self.epoch, self._ignored_tags))
+            events.append(application_message(msg_seq_num, msg_type, fields, self.sequence_index, self._ignored_tags))
         elif msg_type == HEARTBEAT:
-            self._receipt.answered(fields.get(b"112", b""))
+            self._acks.on_heartbeat(fields.get(b"112", b""))
         elif msg_type == TEST_REQUEST:
             self._send(HEARTBEAT, b"112=%b\x01" % fields[b"112"], now)
         elif msg_type == RESEND_REQUEST:
-            self._take_resend_request(msg_seq_num, fields, now, events)
+            self._on_resend_request(msg_seq_num, fields, now, events)
         elif msg_type == SEQUENCE_RESET:
-            self._take_gap_fill(msg_seq_num, fields, now, events)
+            self._on_gap_fill(msg_seq_num, fields, now, events)
         elif msg_type == LOGOUT:
-            self._take_logout(fields, now, events)
+            self._on_logout(fields, now, events)
         elif msg_type == REJECT:
             events.append(RejectReceived(msg_seq_num, fields))
         elif msg_type == LOGON:
-            self._reject_fault(
-                msg_seq_num, FieldFault(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now, events
+            self._reject_violation(
+                msg_seq_num, FieldViolation(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now, events
             )
 
-    def _fault_of(self, msg_type: bytes, parsed: Fields | FieldFault) -> FieldFault | None:
-        """What is wrong with a message, whatever its number; None: nothing."""
-        if isinstance(parsed, FieldFault):
+    def _validate(self, msg_type: bytes, parsed: Fields | FieldViolation) -> FieldViolation | None:
+        """Return a message's first violation, disregarding its MsgSeqNum; None if it is valid."""
+        if isinstance(parsed, FieldViolation):
             return parsed
-        return self._rules.fault(msg_type, parsed, self._ignored_tags) or duplicate_fault(msg_type, parsed)
+        return self._rules.validate(msg_type, parsed, self._ignored_tags) or validate_poss_dup(msg_type, parsed)
 
-    def _take_receipt(self, processed: int) -> None:
-        """The peer says that it has everything up to this number; below 1 it says nothing."""
+    def _on_ack(self, processed: int) -> None:
+        """Record an acknowledgement up to `processed`. Values below 1 or above the last MsgSeqNum sent are ignored."""
         if processed < self.next_out:
-            self._receipt.processed(processed)
+            self._acks.acknowledge(processed)
 
     def _reject_msg_type(
         self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant, events: list[Event]
     ) -> None:
         if msg_type == BUSINESS_MESSAGE_REJECT:
-            # An answer is not answered.
+            # Rejecting a reject could cause a loop.
             events.append(RejectReceived(msg_seq_num, fields))
         elif msg_type in self._rules.application_types:
             reject_reason = SessionRejectReason.UNSUPPORTED_MESSAGE_TYPE
             body = b"%b45=%d\x01372=%b\x01380=%d\x01" % (
-                routed_back(fields),
+                encode_reply_routing(fields),
                 msg_seq_num,
                 msg_type,
                 reject_reason.reason,
             )
-            self._tell(BUSINESS_MESSAGE_REJECT, body, reject_reason.text(), now)
+            self._send_with_text(BUSINESS_MESSAGE_REJECT, body, reject_reason.text(), now)
         else:
-            # FIX 4.4 vol. 2, Reject: a MsgType that the version does not have.
-            fault = FieldFault(SessionRejectReason.INVALID_MSG_TYPE, b"", "", fields)
-            self._reject_fault(msg_seq_num, fault, now, events)
+            # This FIX version does not define the MsgType (FIX 4.4 vol. 2, Reject).
+            violation = FieldViolation(SessionRejectReason.INVALID_MSG_TYPE, b"", "", fields)
+            self._reject_violation(msg_seq_num, violation, now, events)
 
-    def _take_resend_request(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> None:
-        """Cover [BeginSeqNo .. EndSeqNo], 0 and anything beyond the last number meaning the last (FIX 4.4 vol. 2)."""
-        begin = whole_number(fields[b"7"], _MSG_SEQ_NUM_DIGITS)
-        end = whole_number(fields[b"16"], _MSG_SEQ_NUM_DIGITS)
+    def _on_resend_request(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> None:
+        """Queue the requested range. An EndSeqNo of 0 or beyond the last message means the last (FIX 4.4 vol. 2)."""
+        begin = parse_unsigned(fields[b"7"], _MSG_SEQ_NUM_DIGITS)
+        end = parse_unsigned(fields[b"16"], _MSG_SEQ_NUM_DIGITS)
         last = self.next_out - 1
-        fault: FieldFault | None = None
+        violation: FieldViolation | None = None
         if begin < 0 or end < 0:
             tag = b"7" if begin < 0 else b"16"
-            fault = FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
+            violation = FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
         elif not 1 <= begin <= last:
-            detail = f"{begin} is not between 1 and the last number sent, {last}"
-            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"7", detail, fields)
+            detail = f"{begin} is not between 1 and the last MsgSeqNum sent, {last}"
+            violation = FieldViolation(SessionRejectReason.VALUE_INCORRECT, b"7", detail, fields)
         elif 0 < end < begin:
-            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"16", "below BeginSeqNo(7)", fields)
-        if fault is not None:
-            self._reject_fault(msg_seq_num, fault, now, events)
+            violation = FieldViolation(SessionRejectReason.VALUE_INCORRECT, b"16", "below BeginSeqNo(7)", fields)
+        if violation is not None:
+            self._reject_violation(msg_seq_num, violation, now, events)
             return
         if self._resends.waiting >= self._limits.resend_requests:
-            self._end(SessionRejectReason.TOO_MANY_RESEND_REQUESTS.text(self._limits.resend_requests), now)
+            self._logout_and_close(SessionRejectReason.TOO_MANY_RESEND_REQUESTS.text(self._limits.resend_requests), now)
             return
-        self._receipt.lacks(begin)
-        self._ask_for_receipt(now)
+        self._acks.on_resend_request(begin)
+        self._schedule_ack_request(now)
         end = min(end, last) if end else last
         self._resends.add(begin, end)
         events.append(ResendRequested(begin, end))
 
-    def _take_gap_fill(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> None:
-        """SequenceReset-GapFill in its turn: its numbers are covered up to NewSeqNo (FIX 4.4 vol. 2)."""
-        new_seq_no = whole_number(fields[b"36"], _MSG_SEQ_NUM_DIGITS)
-        fault: FieldFault | None = None
+    def _on_gap_fill(self, msg_seq_num: int, fields: Fields, now: Instant, events: list[Event]) -> None:
+        """Advance to the NewSeqNo of an in-sequence SequenceReset-GapFill (FIX 4.4 vol. 2)."""
+        new_seq_no = parse_unsigned(fields[b"36"], _MSG_SEQ_NUM_DIGITS)
+        violation: FieldViolation | None = None
         if fields.get(b"123") != b"Y":
-            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"123", "neither Y nor N", fields)
+            violation = FieldViolation(SessionRejectReason.VALUE_INCORRECT, b"123", "neither Y nor N", fields)
         elif new_seq_no < 0:
-            fault = FieldFault(SessionRejectReason.INCORRECT_DATA_FORMAT, b"36", "", fields)
+            violation = FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, b"36", "", fields)
         elif new_seq_no <= msg_seq_num:
             detail = f"{new_seq_no} is not above MsgSeqNum {msg_seq_num}"
-            fault = FieldFault(SessionRejectReason.VALUE_INCORRECT, b"36", detail, fields)
-        if fault is not None:
-            self._reject_fault(msg_seq_num, fault, now, events)
+            violation = FieldViolation(SessionRejectReason.VALUE_INCORRECT, b"36", detail, fields)
+        if violation is not None:
+            self._reject_violation(msg_seq_num, violation, now, events)
             return
         self.next_in = new_seq_no
-        self._gap.jumped(new_seq_no)
+        self._gap.discard_before(new_seq_no)
 
-    def _take_logout(self, fields: Fields, now: Instant, events: list[Event]) -> None:
-        """The peer says Logout, or answers ours. Whoever said it first closes (FIX 4.4 vol. 2, Logout)."""
+    def _on_logout(self, fields: Fields, now: Instant, events: list[Event]) -> None:
+        """Handle a Logout or a Logout reply. The side that initiated it closes (FIX 4.4 vol. 2, Logout)."""
         events.append(LoggedOut(fields.get(b"58", b"")))
         if self._state is State.LOGOUT_SENT:
-            self._go(SessionTrigger.LOGOUT_RECEIVED)
+            self._transition(SessionTrigger.LOGOUT_RECEIVED)
             self._expect_close("Logouts exchanged")
             return
         self._send(LOGOUT, b"", now)
         self._state_deadline = now.monotonic + self._limits.logout_timeout_s * NANOSECONDS_PER_SECOND
-        self._go(SessionTrigger.LOGOUT_ANSWERED)
+        self._transition(SessionTrigger.LOGOUT_ANSWERED)
         self._resends.clear()
 
     # Logons.
 
-    def _take_logon_answer(self, parsed: Fields | FieldFault, now: Instant, events: list[Event]) -> None:
-        """An initiator's first message must be a Logon, or a Logout that rejects ours (FIX 4.4 vol. 2, Logon)."""
-        if isinstance(parsed, FieldFault):
-            self._fail(f"first message is faulty: {_text_of(parsed)}")
+    def _on_logon_reply(self, parsed: Fields | FieldViolation, now: Instant, events: list[Event]) -> None:
+        """Handle the reply to an initiator's Logon, which must be a Logon or a Logout (FIX 4.4 vol. 2, Logon)."""
+        if isinstance(parsed, FieldViolation):
+            self._fail(f"first message is invalid: {_format_violation(parsed)}")
             return
-        msg_seq_num = whole_number(parsed.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
-        if msg_seq_num < 1 or self._rules.header_fault(parsed) or self._is_foreign(parsed, now):
-            self._fail("first message has a wrong header")
+        msg_seq_num = parse_unsigned(parsed.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
+        if msg_seq_num < 1 or self._rules.validate_header(parsed) or self._has_bad_header(parsed, now):
+            self._fail("first message has an invalid header")
             return
         if parsed[b"35"] == LOGOUT:
             events.append(LoggedOut(parsed.get(b"58", b"")))
-            self._go(SessionTrigger.LOGOUT_RECEIVED)
+            self._transition(SessionTrigger.LOGOUT_RECEIVED)
             self._expect_close("logon rejected")
             return
         if parsed[b"35"] != LOGON:
             self._fail("first message is not a Logon")
             return
-        is_news = parsed.get(b"141") == b"Y" and not self._reset_asked
-        reject_reason = logon_fault(self._limits, self._begin_string, parsed, now)
-        if not reject_reason and not is_news and msg_seq_num < self.next_in:
+        is_unsolicited_reset = parsed.get(b"141") == b"Y" and not self._reset_requested
+        reject_reason = validate_logon_fields(self._limits, self._begin_string, parsed, now)
+        if not reject_reason and not is_unsolicited_reset and msg_seq_num < self.next_in:
             reject_reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num)
         if reject_reason:
             self._send(LOGOUT, _text_field(reject_reason), now)
             self._fail(reject_reason)
             return
-        self._go(SessionTrigger.LOGON_RECEIVED)
+        self._transition(SessionTrigger.LOGON_RECEIVED)
         self._set_heart_bt_int(int(parsed[b"108"]))
-        if is_news:  # the peer has begun again, and waits to hear that we do, too
-            self._reset_numbers()
+        if is_unsolicited_reset:  # the peer reset the sequence numbers and expects a confirming Logon
+            self._reset_seq_nums()
             self._send(LOGON, b"98=0\x01108=%d\x01141=Y\x01" % self._heart_bt_int, now)
-        events.append(LoggedOn(self.epoch, self._reset_asked or is_news, self._heart_bt_int, 0))
-        self._pass_logon(msg_seq_num, parsed)
-        self._follow_gap(now, events)
+        events.append(
+            LoggedOn(self.sequence_index, self._reset_requested or is_unsolicited_reset, self._heart_bt_int, 0)
+        )
+        self._consume_logon_seq_num(msg_seq_num, parsed)
+        self._process_gap(now, events)
 
-    def _is_foreign(self, fields: Fields, now: Instant) -> bool:
+    def _has_bad_header(self, fields: Fields, now: Instant) -> bool:
         return (
             fields[b"49"] != self._their_comp_id
             or fields[b"56"] != self._our_comp_id
             or abs(parse_timestamp(fields[b"52"]) - now.wall) > self._sending_time_skew
         )
 
-    def _take_logon_again(self, parsed: Fields | FieldFault, now: Instant, events: list[Event]) -> None:
-        """Logon with 141=Y and 34=1 on an established session: both numberings begin again (FIX 4.4 vol. 2).
+    def _on_reset_logon(self, parsed: Fields | FieldViolation, now: Instant, events: list[Event]) -> None:
+        """Handle a mid-session Logon with 141=Y and 34=1, which resets both sequence numbers (FIX 4.4 vol. 2).
 
-        From here on it is treated like the first one, which waits for `accept_logon`.
+        Like the first Logon, it waits for `accept_logon`.
         """
-        fault = parsed if isinstance(parsed, FieldFault) else self._rules.header_fault(parsed)
-        if fault is not None:
-            self._end(_text_of(fault), now)
+        violation = parsed if isinstance(parsed, FieldViolation) else self._rules.validate_header(parsed)
+        if violation is not None:
+            self._logout_and_close(_format_violation(violation), now)
             return
         assert isinstance(parsed, dict)
-        reject_reason = logon_fault(self._limits, self._begin_string, parsed, now)
+        reject_reason = validate_logon_fields(self._limits, self._begin_string, parsed, now)
         if self._state is not State.ESTABLISHED:
             reject_reason = SessionRejectReason.LOGON_AFTER_LOGOUT.text()
-        elif NEW_PASSWORD in parsed:  # nobody looks at the old one here
+        elif NEW_PASSWORD in parsed:  # a mid-session Logon is not authenticated
             reject_reason = reject_reason or SessionRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.text(
                 detail="connect again to change it"
             )
@@ -978,9 +1008,9 @@ class Session:
                 "CancelOnDisconnect", CANCEL_ON_DISCONNECT, parsed, allowed
             )
         if reject_reason:
-            self._end(reject_reason, now)
+            self._logout_and_close(reject_reason, now)
             return
-        self._go(SessionTrigger.LOGON_RECEIVED)
+        self._transition(SessionTrigger.LOGON_RECEIVED)
         self._generation += 1
         self._resends.clear()
         self._logon = LogonReceived(
@@ -989,161 +1019,164 @@ class Session:
         self._state_deadline = now.monotonic + self._limits.logon_timeout_s * NANOSECONDS_PER_SECOND
         events.append(ResetReceived())
 
-    def _logon_number_fault(self, logon: LogonReceived) -> str:
-        """What is wrong with the number of a Logon; empty: nothing. Judged after who sent it, and changing nothing."""
+    def _validate_logon_seq_nums(self, logon: LogonReceived) -> str:
+        """Return the reject text for an authenticated Logon's sequence numbers, or empty. Changes no state."""
         if logon.reset_seq_num and logon.msg_seq_num != 1:
             return SessionRejectReason.RESET_NEEDS_34_1.text()
         if not logon.reset_seq_num and logon.msg_seq_num < self.next_in:
             return SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, logon.msg_seq_num)
-        expected = whole_number(logon.fields.get(b"789", b""), _MSG_SEQ_NUM_DIGITS)
+        expected = parse_unsigned(logon.fields.get(b"789", b""), _MSG_SEQ_NUM_DIGITS)
         if not logon.reset_seq_num and expected > self.next_out:
             return SessionRejectReason.NEXT_EXPECTED_TOO_HIGH.text(self.next_out, expected)
         return ""
 
     def _establish(self, msg_seq_num: int, fields: Fields, reset: bool, now: Instant, events: list[Event]) -> None:
-        """Answer an acceptable Logon. The answer comes before a ResendRequest for a gap before it (FIX 4.4 vol. 2).
+        """Answer a valid Logon, then request any gap before it (FIX 4.4 vol. 2).
 
-        A peer that goes on with numbers from before a reset is told of it in the answer, and has said nothing yet.
+        If the peer still uses sequence numbers from before a reset, the reply has 141=Y and the peer's Logon consumes
+        no sequence number.
         """
-        proven = 0
-        is_news = self._is_unconfirmed and not reset and msg_seq_num > 1
-        reset |= is_news
+        acked_seq_num = 0
+        is_unsolicited_reset = self._is_reset_unconfirmed and not reset and msg_seq_num > 1
+        reset |= is_unsolicited_reset
         if reset:
-            proven = self._reset_numbers()
+            acked_seq_num = self._reset_seq_nums()
         else:
-            self._take_receipt(whole_number(fields.get(b"369", b""), _MSG_SEQ_NUM_DIGITS))
-            self._take_receipt(whole_number(fields.get(b"789", b""), _MSG_SEQ_NUM_DIGITS) - 1)
+            self._on_ack(parse_unsigned(fields.get(b"369", b""), _MSG_SEQ_NUM_DIGITS))
+            self._on_ack(parse_unsigned(fields.get(b"789", b""), _MSG_SEQ_NUM_DIGITS) - 1)
         self._set_heart_bt_int(int(fields[b"108"]))
         body = b"98=0\x01108=%d\x01" % self._heart_bt_int
         if reset:
             body += b"141=Y\x01"
         if b"789" in fields:
             body += b"789=%d\x01" % (self.next_in + (msg_seq_num == self.next_in))
-        logon_number = self.next_out
+        logon_seq_num = self.next_out
         self._send(LOGON, body, now)
-        self._go(SessionTrigger.LOGON_SENT)
-        if self.lacks_receipt:
-            self._ask_for_receipt(now)
-        events.append(LoggedOn(self.epoch, reset, self._heart_bt_int, proven))
-        if is_news:
+        self._transition(SessionTrigger.LOGON_SENT)
+        if self.has_unacked_messages:
+            self._schedule_ack_request(now)
+        events.append(LoggedOn(self.sequence_index, reset, self._heart_bt_int, acked_seq_num))
+        if is_unsolicited_reset:
             return
-        self._pass_logon(msg_seq_num, fields)
+        self._consume_logon_seq_num(msg_seq_num, fields)
         if b"789" in fields and not reset:
-            self._send_expected(whole_number(fields[b"789"], _MSG_SEQ_NUM_DIGITS), logon_number, events)
-            self._gap.ask_from(self.next_in, now.monotonic)  # the peer knows what we expect, and sends it unasked
-        self._follow_gap(now, events)
+            self._queue_implicit_resend(parse_unsigned(fields[b"789"], _MSG_SEQ_NUM_DIGITS), logon_seq_num, events)
+            self._gap.start_request(self.next_in, now.monotonic)  # our tag 789 acts as the ResendRequest
+        self._process_gap(now, events)
 
-    def _send_expected(self, expected: int, logon_number: int, events: list[Event]) -> None:
-        """What the peer lacks by its NextExpectedMsgSeqNum(789) it is sent unasked, our Logon covered too."""
-        if 0 < expected < logon_number:
-            self._receipt.lacks(expected)
-            self._resends.add(expected, logon_number)
-            events.append(ResendRequested(expected, logon_number))
+    def _queue_implicit_resend(self, expected: int, logon_seq_num: int, events: list[Event]) -> None:
+        """Queue a resend from the peer's NextExpectedMsgSeqNum(789) up to and including our Logon."""
+        if 0 < expected < logon_seq_num:
+            self._acks.on_resend_request(expected)
+            self._resends.add(expected, logon_seq_num)
+            events.append(ResendRequested(expected, logon_seq_num))
 
     @property
-    def _is_unconfirmed(self) -> bool:
-        """Whether the numbers have begun again without the peer, which has said nothing under the new ones."""
-        return self.epoch > 1 and self.next_in == 1
+    def _is_reset_unconfirmed(self) -> bool:
+        """Whether we reset the sequence numbers and the peer has not yet used the new ones."""
+        return self.sequence_index > 1 and self.next_in == 1
 
-    def _pass_logon(self, msg_seq_num: int, fields: Fields) -> None:
-        """The Logon's own number: used when it is the expected one, else it waits behind the gap, already answered."""
+    def _consume_logon_seq_num(self, msg_seq_num: int, fields: Fields) -> None:
+        """Consume the Logon's MsgSeqNum if it is in sequence. Otherwise queue the Logon as already handled."""
         if msg_seq_num == self.next_in:
             self.next_in += 1
         else:
-            self._gap.park(msg_seq_num, QueuedMessage(fields, served=True))
+            self._gap.enqueue(msg_seq_num, QueuedMessage(fields, handled=True))
 
-    def _reset_numbers(self) -> int:
-        """Begin again at 1. What the peer has not proven to have is owed: the last number that it has."""
-        proven = self._receipt.proven
+    def _reset_seq_nums(self) -> int:
+        """Reset both sequence numbers to 1. Return the last MsgSeqNum that the peer acknowledged."""
+        acked_seq_num = self._acks.acked_seq_num
         self.next_in = 1
         self.next_out = 1
         self._last_application = 0
-        self.epoch += 1
+        self.sequence_index += 1
         self._generation += 1
-        self._receipt.clear()
+        self._acks.clear()
         self._resends.clear()
         self._gap = InboundGap(self._limits.parked_messages, self._limits.parked_bytes)
-        self._used.append(NumberingBegan(self.epoch, proven))
-        return proven
+        self._sent.append(SeqNumsReset(self.sequence_index, acked_seq_num))
+        return acked_seq_num
 
-    # Leaves.
+    # Helpers.
 
     def _attach(self, framing: Framing, now: Instant) -> None:
-        self._go(SessionTrigger.CONNECTION_MADE)
+        self._transition(SessionTrigger.CONNECTION_MADE)
         self._framing = framing
         self._garbled_before = framing.garbled
         self._last_received = now.monotonic
-        self._probed_until = 0
-        self._receipt.connected()
+        self._probe_deadline = 0
+        self._acks.on_connected()
 
-    def _go(self, occurrence: SessionTrigger) -> None:
-        self._state = after(self._state, occurrence)
-        self._takes_messages = self._state in TAKES_MESSAGES
+    def _transition(self, trigger: SessionTrigger) -> None:
+        self._state = next_state(self._state, trigger)
+        self._is_receiving = self._state in RECEIVING_STATES
 
     def _set_heart_bt_int(self, seconds: int) -> None:
         self._heart_bt_int = seconds
         self._heartbeat_interval = seconds * NANOSECONDS_PER_SECOND
 
     def _send(self, msg_type: bytes, body: bytes, now: Instant) -> None:
-        """Number and write a message of the session's own. Of those only rejections are ever sent again."""
-        if msg_type in _SENT_AGAIN:
-            self._used.append(MessageMade(self.next_out, now.wall, msg_type, body))
+        """Send a session-level message. Only rejects are stored for a resend."""
+        if msg_type in _RESENDABLE_TYPES:
+            self._sent.append(StoredMessageSent(self.next_out, now.wall, msg_type, body))
         else:
-            self._used.append(AdministrativeSent(self.next_out, now.wall))
-        if self._is_extended and msg_type in _SAY_WHAT_CAME:
+            self._sent.append(AdministrativeSent(self.next_out, now.wall))
+        if self._is_extended and msg_type in _ACKNOWLEDGING_TYPES:
             body = b"369=%d\x01%b" % (self.next_in - 1, body)
         if self._translation is not None:
-            msg_type, body = self._translation.translated(msg_type, body)
+            msg_type, body = self._translation.translate(msg_type, body)
         self._out.append(self._frames.frame(msg_type, self.next_out, now.wall, body))
         self.next_out += 1
         self._last_sent = now.monotonic
 
-    def _write_gap_fill(self, fill: GapFill | None, now: Instant) -> None:
-        if fill is not None:
-            if fill.begin <= self._gap.asked_in < fill.following:
-                self._gap.asked_in = 0
-            self._out.append(self._frames.gap_fill(fill.begin, fill.following, now.wall))
+    def _write_gap_fill(self, gap_fill: GapFill | None, now: Instant) -> None:
+        if gap_fill is not None:
+            if gap_fill.begin <= self._gap.request_seq_num < gap_fill.new_seq_no:
+                self._gap.request_seq_num = 0
+            self._out.append(self._frames.gap_fill(gap_fill.begin, gap_fill.new_seq_no, now.wall))
             self._last_sent = now.monotonic
 
-    def _tell(self, msg_type: bytes, body: bytes, text: str, now: Instant) -> None:
-        """Send a message that rejects something or ends the session, with the rejection's text behind `body`."""
+    def _send_with_text(self, msg_type: bytes, body: bytes, text: str, now: Instant) -> None:
+        """Send a reject or Logout with Text(58) appended to `body`, and count its code."""
         if text:
             self.rejections[code_of(text)] += 1
         self._send(msg_type, body + _text_field(text), now)
 
-    def _reject_fault(self, msg_seq_num: int, fault: FieldFault, now: Instant, events: list[Event]) -> None:
-        """Reject(3) of a faulty message, and Logout where the fault is one of the peer and not of the message."""
-        assert fault.reject_reason is not None, "garbled messages are not answered"
-        rejected = self.reject(msg_seq_num, fault.fields, fault.reject_reason, fault.tag, fault.detail, now)
+    def _reject_violation(self, msg_seq_num: int, violation: FieldViolation, now: Instant, events: list[Event]) -> None:
+        """Send a Reject(3), and end the session if a CompID or the SendingTime is wrong."""
+        assert violation.reject_reason is not None, "garbled messages are not answered"
+        rejected = self.reject(
+            msg_seq_num, violation.fields, violation.reject_reason, violation.tag, violation.detail, now
+        )
         events.append(rejected)
-        if fault.reject_reason in (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY):
-            if self._state is State.ESTABLISHED and not self._lacks_messages:
-                self._send(LOGOUT, b"", now)  # the Reject has said why
+        if violation.reject_reason in (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY):
+            if self._state is State.ESTABLISHED and not self._is_recovering:
+                self._send(LOGOUT, b"", now)  # the Reject carries the reason
             self._fail(rejected.text)
 
-    def _end(self, text: str, now: Instant) -> None:
-        """Tell the peer why, once, and close without waiting for its answer. Before a logon there is nobody to tell.
+    def _logout_and_close(self, text: str, now: Instant) -> None:
+        """Send a Logout with the reason, if the session is established, and close without waiting for the reply.
 
-        While one end lacks messages nothing is said: a Logout would take a number that the peer cannot place.
+        No Logout is sent during a resend in either direction, because the peer could not process it in sequence.
         """
-        if self._state is State.ESTABLISHED and not self._lacks_messages:
-            self._tell(LOGOUT, b"", text, now)
+        if self._state is State.ESTABLISHED and not self._is_recovering:
+            self._send_with_text(LOGOUT, b"", text, now)
             self._fail(text)
         else:
-            self._leave(text)
+            self._close_silently(text)
 
-    def _leave(self, text: str) -> None:
-        """Close without a word."""
+    def _close_silently(self, text: str) -> None:
+        """Close without a Logout, and count the code."""
         self.rejections[code_of(text)] += 1
         self._fail(text)
 
     @property
-    def _lacks_messages(self) -> bool:
+    def _is_recovering(self) -> bool:
         """Whether a resend is under way, in either direction."""
         return self._resends.active or self._gap.highest > 0
 
     def _fail(self, reason: str) -> None:
-        self._go(SessionTrigger.FAILED)
+        self._transition(SessionTrigger.FAILED)
         self._expect_close(reason)
 
     def _expect_close(self, reason: str) -> None:
@@ -1152,11 +1185,11 @@ class Session:
         self.close_reason = reason
 
 
-def _text_of(fault: FieldFault) -> str:
-    assert fault.reject_reason is not None
-    return fault.reject_reason.text(detail=fault.detail)
+def _format_violation(violation: FieldViolation) -> str:
+    assert violation.reject_reason is not None
+    return violation.reject_reason.text(detail=violation.detail)
 
 
 def _text_field(text: str) -> bytes:
-    """Text(58), or nothing: an empty field is never sent."""
+    """Encode Text(58). Return no bytes for an empty text, because FIX forbids empty fields."""
     return b"58=%b\x01" % text.replace("\x01", " ").encode("latin-1", "replace") if text else b""

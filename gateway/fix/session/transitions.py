@@ -1,19 +1,18 @@
-"""The states of a FIX session on one connection, as a table.
+"""The state machine of a FIX session on one connection, as a table.
 
-Two rules. Everything that decides what may follow what lives in this file. And this file does not know which side we
-are: each of the two Logons and each of the two Logouts is an occurrence of its own, so whoever sends first passes
-through one state and whoever receives first through the other, and both are held to the same law.
+All transitions are defined here. Sending and receiving a Logon or Logout are separate triggers, so the same table
+serves the acceptor and the initiator.
 
-A connection is opened; both sides say Logon, in either order; the session is established; both sides say Logout, in
-either order; the connection is closed. A Logon on an established session is a reset of its numbers (FIX 4.4 vol. 2,
-ResetSeqNumFlag) and is answered like the first one. At any point either side may reject, or the connection may break.
+A connection opens, both sides send Logon in either order, and the session is established. Both sides then send Logout
+in either order, and the connection closes. A Logon on an established session resets the sequence numbers (FIX 4.4 vol.
+2, ResetSeqNumFlag) and is answered like the first. The session can fail or lose its connection at any point.
 """
 
 from enum import Enum, auto
 
 
 class State(Enum):
-    """Where a session stands."""
+    """The protocol state of a session."""
 
     DISCONNECTED = auto()
     CONNECTED = auto()
@@ -26,7 +25,7 @@ class State(Enum):
 
 
 class SessionTrigger(Enum):
-    """What happened to it."""
+    """An input to the state machine."""
 
     CONNECTION_MADE = auto()
     LOGON_SENT = auto()
@@ -39,7 +38,7 @@ class SessionTrigger(Enum):
 
 
 class IllegalTriggerError(Exception):
-    """Our side did what the table does not allow: a fault of the driver, never of the peer."""
+    """The trigger is not valid in the current state. This is a bug in the driver; the peer cannot cause it."""
 
 
 TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
@@ -55,7 +54,7 @@ TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
     },
     State.LOGON_SENT: {
         SessionTrigger.LOGON_RECEIVED: State.ESTABLISHED,
-        # A rejected logon is answered with Logout or with nothing; there is no session yet that could be ended.
+        # This Logout rejects our Logon. No session was established, so it needs no reply.
         SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
         SessionTrigger.FAILED: State.CLOSING,
         SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
@@ -74,7 +73,7 @@ TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
         SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
     },
     State.LOGOUT_SENT: {
-        # Whoever said Logout first closes the connection (FIX 4.4 vol. 2, Logout).
+        # The side that initiated the Logout closes the connection (FIX 4.4 vol. 2, Logout).
         SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
         SessionTrigger.FAILED: State.CLOSING,
         SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
@@ -89,13 +88,13 @@ TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
 }
 
 
-def after(state: State, occurrence: SessionTrigger) -> State:
-    """The state that follows. Raises IllegalTriggerError for what the table does not hold."""
-    following = TRANSITIONS[state].get(occurrence)
+def next_state(state: State, trigger: SessionTrigger) -> State:
+    """Return the next state. Raises IllegalTriggerError if the table has no such transition."""
+    following = TRANSITIONS[state].get(trigger)
     if following is None:
-        raise IllegalTriggerError(f"{occurrence.name} in {state.name}")
+        raise IllegalTriggerError(f"{trigger.name} in {state.name}")
     return following
 
 
-TAKES_MESSAGES = frozenset({State.ESTABLISHED, State.LOGOUT_SENT})
-"""States in which the peer's messages are read in sequence. After our Logout the peer may still ask for resends."""
+RECEIVING_STATES = frozenset({State.ESTABLISHED, State.LOGOUT_SENT})
+"""States in which inbound messages are processed. The peer may still request resends after our Logout."""

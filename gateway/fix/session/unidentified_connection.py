@@ -1,6 +1,6 @@
-"""An accepted connection until its first message says whose session it is."""
+"""An accepted connection whose Logon has not yet identified its session."""
 
-from gateway.fix.codec.fields import FieldFault, parse_timestamp, split_fields, whole_number
+from gateway.fix.codec.fields import FieldViolation, parse_timestamp, parse_unsigned, split_fields
 from gateway.fix.codec.framing import Framing, OtherBeginString
 from gateway.fix.codec.message_rules import DEFAULT_APPL_VER_ID, FIXT, RULES
 from gateway.fix.dictionary.tags import LOGON
@@ -10,15 +10,15 @@ from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import LogonReceived
 
-_A_DAY = 24 * 3600 * NANOSECONDS_PER_SECOND
-"""No clock is so far off: such a Logon was made at another time, and whoever sends it now is not told anything."""
+_MAX_LOGON_SKEW = 24 * 3600 * NANOSECONDS_PER_SECOND
+"""A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""
 
 
 class UnidentifiedConnection:
-    """Reads the first message, which must be a Logon; anything else is answered with silence (FIX 4.4 vol. 2, Logon).
+    """Reads the first message. Anything but a Logon causes a disconnect without a reply (FIX 4.4 vol. 2, Logon).
 
-    `close_expected` is set when the connection is to be closed without a word, and `close_reason` says why, for the
-    log. Bytes behind the Logon stay unread for the session that takes the connection over.
+    `close_expected` is set when the driver must close the connection, and `close_reason` gives the reason to log. Bytes
+    after the Logon stay buffered for the session.
     """
 
     def __init__(self, limits: Limits, now: Instant) -> None:
@@ -26,11 +26,11 @@ class UnidentifiedConnection:
         self.close_reason = ""
         self.framing = Framing(CANONICAL.begin_string.encode(), limits.message_bytes, limits.garbled_messages)
         self.next_deadline = now.monotonic + limits.logon_timeout_s * NANOSECONDS_PER_SECOND
-        """When the logon is overdue, in monotonic nanoseconds."""
+        """The logon deadline, in monotonic nanoseconds."""
         self._logon_timeout_s = limits.logon_timeout_s
 
     def receive(self, data: bytes, now: Instant) -> LogonReceived | None:
-        """Take bytes. None: more are needed, or `close_expected`."""
+        """Process received bytes and return the Logon; None if it is incomplete or `close_expected` is set."""
         if self.close_expected:
             return None
         self.framing.receive(data)
@@ -38,35 +38,35 @@ class UnidentifiedConnection:
         if self.framing.failure:
             self._close(self.framing.failure)
         elif body is not None:
-            logon = self._read_logon(self._body_of(body), now)
+            logon = self._read_logon(self._adopt_version(body), now)
             if isinstance(logon, LogonReceived):
                 return logon
             self._close(SessionRejectReason.NO_LOGON.text(detail=logon))
         return None
 
-    def _body_of(self, frame: bytes | OtherBeginString) -> bytes:
-        """What a first frame says; the connection is of its version from here on. Empty: the venue has not that."""
+    def _adopt_version(self, frame: bytes | OtherBeginString) -> bytes:
+        """Adopt the first frame's FIX version and return its body; empty if the version is unsupported."""
         if isinstance(frame, bytes):
             return frame
         if frame.begin_string not in RULES:
             return b""
-        self.framing.speak(frame.begin_string)
+        self.framing.set_begin_string(frame.begin_string)
         return frame.body
 
     def _read_logon(self, body: bytes, now: Instant) -> LogonReceived | str:
-        """The Logon, or what is wrong with it."""
+        """Return the parsed Logon, or the reason why it is invalid."""
         if not body:
-            return "another BeginString(8)"
+            return "unsupported BeginString(8)"
         fields = split_fields(body)
-        if isinstance(fields, FieldFault):
+        if isinstance(fields, FieldViolation):
             return "garbled" if fields.reject_reason is None else fields.reject_reason.name
         if fields[b"35"] != LOGON:
-            return "another MsgType(35)"
-        msg_seq_num = whole_number(fields.get(b"34", b""), 18)
+            return "MsgType(35) is not A"
+        msg_seq_num = parse_unsigned(fields.get(b"34", b""), 18)
         if msg_seq_num < 1 or b"49" not in fields or b"56" not in fields:
             return "no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34)"
-        if abs(parse_timestamp(fields.get(b"52", b"")) - now.wall) > _A_DAY:
-            return "SendingTime(52) absent, malformed or of another day"
+        if abs(parse_timestamp(fields.get(b"52", b"")) - now.wall) > _MAX_LOGON_SKEW:
+            return "SendingTime(52) is missing, malformed or over a day off"
         if self.framing.begin_string == FIXT and DEFAULT_APPL_VER_ID not in fields:
             return "no DefaultApplVerID(1137)"
         return LogonReceived(
@@ -81,7 +81,7 @@ class UnidentifiedConnection:
         )
 
     def on_time(self, now: Instant) -> None:
-        """To be called when `next_deadline` has passed."""
+        """Enforce the logon timeout. Call this when `next_deadline` has passed."""
         if now.monotonic >= self.next_deadline and not self.close_expected:
             self._close(SessionRejectReason.LOGON_OVERDUE.text(self._logon_timeout_s))
 

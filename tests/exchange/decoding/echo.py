@@ -1,4 +1,4 @@
-"""A decoder small enough to see through."""
+"""A minimal decoder for tests."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -44,7 +44,7 @@ class Echo:
 
 
 class LaterEcho(Echo):
-    """Another version, which does not read the snapshots of the one before it."""
+    """A later version that cannot read Echo's snapshots."""
 
     version = "later"
 

@@ -1,11 +1,11 @@
-"""A sequencer in this process with one copy of a small decoder, which takes a checkpoint every ten records."""
+"""An in-process sequencer and a test decoder replica that takes a checkpoint every ten records."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from exchange.decoding.decisions import UNDECIDED, Decisions
+from exchange.decoding.decisions import NO_DECISIONS, Decisions
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
@@ -26,11 +26,11 @@ from tests.exchange.streams.local.harness import until
 
 PARTITIONS = ("sym-1", "user-1", "command", "state")
 ACCESS = [Access(process, partition, ("*",), ("*",)) for process in ("operator", "decoder") for partition in PARTITIONS]
-NAMES = "checkpoints/echo/sym-1/a"
+CHECKPOINT_STREAM = "checkpoints/echo/sym-1/a"
 
 
 class EchoVenue:
-    """What the tests drive. Every record is a block of its own, so that cuts lie where they are expected."""
+    """The test fixture. Each record is its own block, so that cut positions are predictable."""
 
     def __init__(self, data: Path, running: Sequencer) -> None:
         self.sequencer = running
@@ -38,11 +38,11 @@ class EchoVenue:
         self.operator = StreamClient(self._address, "operator", StreamLimits())
 
     def client(self) -> StreamClient:
-        """A new connection of the decoder's process."""
+        """Return a new client with the decoder process's identity."""
         return StreamClient(self._address, "decoder", StreamLimits())
 
-    async def spoil(self, *checkpoints: Checkpoint, names: str = NAMES) -> None:
-        """Write checkpoints as the copy would, which must not run."""
+    async def write_checkpoints(self, *checkpoints: Checkpoint, names: str = CHECKPOINT_STREAM) -> None:
+        """Write checkpoint records on behalf of the replica, which must not be running."""
         client = self.client()
         client.start()
         writer = client.writer("command", names, None, from_end=True)
@@ -52,32 +52,32 @@ class EchoVenue:
         await client.close()
 
     async def sequence(self, payload: bytes) -> StreamWriter:
-        """The next record of the decoder's input."""
+        """Publish one input record without waiting for it to settle."""
         writer = self.operator.writer("sym-1", "in", None, from_end=True)
         await self.operator.opened(writer)
         self.operator.stage(writer, [payload])
         return writer
 
     async def publish(self, count: int, payload: bytes = b"x") -> None:
-        """So many records of the decoder's input, each settled before the next."""
+        """Publish `count` input records, waiting for each to settle."""
         for _ in range(count):
             await self.operator.settled(await self.sequence(payload))
 
     def payloads(self, partition: str, stream: str) -> list[bytes]:
-        """What is on disk of a stream."""
+        """Return a stream's payloads on disk."""
         log = self.sequencer.log.reader
         if partition not in log.partitions:
             return []
         return [record.payload for record in log.records(partition) if record.stream == stream]
 
     def checkpoints(self) -> list[Checkpoint]:
-        """The checkpoints on disk."""
-        return [Checkpoint(*decode(payload)) for payload in self.payloads("command", NAMES)]
+        """Return the checkpoints on disk."""
+        return [Checkpoint(*decode(payload)) for payload in self.payloads("command", CHECKPOINT_STREAM)]
 
 
 @asynccontextmanager
 async def echo_venue(data: Path, disk: Disk = DISK) -> AsyncIterator[EchoVenue]:
-    """A sequencer of all the partitions that a decoder needs."""
+    """Run a sequencer with all the partitions that a decoder needs."""
     limits = StreamLimits(prompt_sync_bytes=1, recent_bytes=1)
     running = Sequencer(open_own_log(data, limits, disk), PARTITIONS, AccessTable(ACCESS), limits, None)
     venue = EchoVenue(data, running)
@@ -94,10 +94,10 @@ async def echo_venue(data: Path, disk: Disk = DISK) -> AsyncIterator[EchoVenue]:
 
 
 @asynccontextmanager
-async def echo_copy(
-    venue: EchoVenue, make_decoder: Callable[[], Decoder] = Echo, tag: str = "a", decisions: Decisions = UNDECIDED
+async def echo_replica(
+    venue: EchoVenue, make_decoder: Callable[[], Decoder] = Echo, tag: str = "a", decisions: Decisions = NO_DECISIONS
 ) -> AsyncIterator[DecoderDriver]:
-    """A copy of the decoder, or of another one, started."""
+    """Run a decoder replica, by default of Echo."""
     client = venue.client()
     client.start()
     driver = DecoderDriver(

@@ -8,14 +8,14 @@ from exchange.decoding.snapshot import Part
 
 
 def open_files() -> bytes:
-    """What this process has open beside its standard streams, but for the directory that is being read here."""
+    """List this process's open files, except the standard streams and the directory being listed."""
     found = [
         str(file.readlink()) for file in Path("/proc/self/fd").iterdir() if int(file.name) > 2 and file.is_symlink()
     ]
     return "\n".join(name.split(":")[0] for name in found if not name.startswith("/proc/")).encode()
 
 
-async def test_the_child_holds_nothing_of_its_parent_that_would_outlive_it_but_the_pipe_it_writes_to(
+async def test_child_closes_all_inherited_files_except_its_pipe(
     tmp_path: Path,
 ) -> None:
     with (tmp_path / "held by the parent").open("wb"):

@@ -1,22 +1,22 @@
-"""Quarantined positions: rejected unread by whoever derives anything, in whatever pieces and from wherever it reads."""
+"""Quarantined positions are rejected identically by every reader, wherever it starts."""
 
 from pathlib import Path
 
 import pytest
 
-from exchange.decoding.decisions import UNDECIDED, Decisions, Stretch, decisions_about
+from exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
 from exchange.decoding.quarantine import under_quarantine
 from exchange.decoding.rederive import rederive
 from exchange.records.platform.decoder_commands import decoder_activated, decoder_suspended, position_quarantined
 from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from tests.exchange.decoding.echo import Echo
-from tests.exchange.decoding.echo_venue import echo_copy, echo_venue
+from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.exchange.streams.local.harness import until
 
 RECORDS = [
-    Record(Position(place), "in", StreamPosition(place), Nanoseconds(1), Nanoseconds(2), payload)
-    for place, payload in enumerate((b"a", b"b", b"crash", b"d", b"crash", b"f", b"g"))
+    Record(Position(index), "in", StreamPosition(index), Nanoseconds(1), Nanoseconds(2), payload)
+    for index, payload in enumerate((b"a", b"b", b"crash", b"d", b"crash", b"f", b"g"))
 ]
 DERIVED = [b"1 a", b"2 b", b"unread 2", b"3 d", b"unread 4", b"4 f", b"5 g"]
 
@@ -34,39 +34,46 @@ def test_a_decoder_that_is_restored_anywhere_rejects_the_same_records(end: int) 
     assert first + [draft.payload for record in RECORDS[end:] for draft in restored.apply(record)] == DERIVED
 
 
-def test_a_decoder_obeys_what_was_decided_about_its_kind_and_its_partition() -> None:
-    decided = [
+def test_decisions_are_filtered_by_decoder_kind_and_partition() -> None:
+    history = [
         position_quarantined("echo", "sym-1", 7, "ana", ""),
         position_quarantined("echo", "sym-2", 8, "ana", ""),
         position_quarantined("matcher", "sym-1", 9, "ana", ""),
         decoder_activated("echo", "sym-2", 10, "one", "0f", "ana", ""),
         position_quarantined("echo", "sym-1", 11, "ana", ""),
     ]
-    assert decisions_about("echo", "sym-1", decided) == Decisions(frozenset((7, 11)))
+    assert decisions_about("echo", "sym-1", history) == Decisions(frozenset((7, 11)))
 
 
-def test_each_version_has_its_stretch_and_none_is_active_while_a_decoder_is_suspended() -> None:
-    decided = [
+def test_versions_have_ranges_and_none_is_active_while_suspended() -> None:
+    history = [
         decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", ""),
         decoder_suspended("echo", "sym-1", "ana", ""),
-        decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", "goes on"),
+        decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", "resumed"),
         decoder_activated("echo", "sym-1", 40, "two", "1e", "ana", ""),
     ]
-    stretches = (Stretch(End(0), "one", "0f"), Stretch(End(40), "two", "1e"))
-    active = decisions_about("echo", "sym-1", decided)
-    assert (active, active.version, active.since) == (Decisions(stretches=stretches), "two", 40)
+    version_ranges = (VersionRange(End(0), "one", "0f"), VersionRange(End(40), "two", "1e"))
+    active = decisions_about("echo", "sym-1", history)
+    assert (active, active.version, active.since) == (Decisions(version_ranges=version_ranges), "two", 40)
     assert [active.version_at(position) for position in (0, 39, 40)] == ["one", "one", "two"]
-    suspended = decisions_about("echo", "sym-1", decided[:2])
-    assert (suspended.version, suspended.since, UNDECIDED.version, UNDECIDED.version_at(0)) == (None, 0, None, None)
-    back = decisions_about("echo", "sym-1", [*decided, decoder_activated("echo", "sym-1", 70, "one", "0f", "ana", "")])
-    assert (back.version_at(69), back.version_at(70)) == ("two", "one")
+    suspended = decisions_about("echo", "sym-1", history[:2])
+    assert (suspended.version, suspended.since, NO_DECISIONS.version, NO_DECISIONS.version_at(0)) == (
+        None,
+        0,
+        None,
+        None,
+    )
+    rolled_back = decisions_about(
+        "echo", "sym-1", [*history, decoder_activated("echo", "sym-1", 70, "one", "0f", "ana", "")]
+    )
+    assert (rolled_back.version_at(69), rolled_back.version_at(70)) == ("two", "one")
 
 
-async def test_a_copy_stands_still_before_the_record_that_crashes_it_and_has_published_all_before(
+async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output(
     tmp_path: Path,
 ) -> None:
     async with echo_venue(tmp_path) as venue:
-        async with echo_copy(venue) as driver:
+        async with echo_replica(venue) as driver:
             await venue.publish(2)
             await venue.operator.settled(await venue.sequence(b"crash"))
             await venue.publish(2)
@@ -76,12 +83,12 @@ async def test_a_copy_stands_still_before_the_record_that_crashes_it_and_has_pub
                 "crashed by sym-1 position 3 of in (ValueError: cannot): "
                 "ordinal admin CONFIG quarantine sym-1 3 --decoder echo --why TEXT"
             )
-            assert driver.must_obey(position_quarantined("echo", "sym-1", 3, "ana", ""))
-            assert not driver.must_obey(position_quarantined("echo", "sym-1", 2, "ana", ""))
-            assert not driver.must_obey(position_quarantined("echo", "sym-2", 3, "ana", ""))
-            assert not driver.must_obey(position_quarantined("matcher", "sym-1", 3, "ana", ""))
+            assert driver.is_affected_by(position_quarantined("echo", "sym-1", 3, "ana", ""))
+            assert not driver.is_affected_by(position_quarantined("echo", "sym-1", 2, "ana", ""))
+            assert not driver.is_affected_by(position_quarantined("echo", "sym-2", 3, "ana", ""))
+            assert not driver.is_affected_by(position_quarantined("matcher", "sym-1", 3, "ana", ""))
         assert venue.payloads("user-1", "even") + venue.payloads("user-1", "odd") == [b"2 x", b"1 x"]
-        async with echo_copy(venue, decisions=Decisions(frozenset((3,)))) as driver:
+        async with echo_replica(venue, decisions=Decisions(frozenset((3,)))) as driver:
             await until(lambda: driver.status()["position"] == 6)
             assert driver.status()["stopped"] == ""
             await until(lambda: len(venue.payloads("user-1", "even")) == 3)

@@ -1,4 +1,4 @@
-"""The runner core and re-derivation, with a decoder small enough to see through."""
+"""The runner core and re-derivation, tested with a minimal decoder."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def run(position: int, first: int, *payloads: bytes) -> ReadRun:
     return ReadRun("in", Position(position), StreamPosition(first), Nanoseconds(1), Nanoseconds(2), list(payloads))
 
 
-def test_an_output_position_counts_what_was_emitted_to_that_stream() -> None:
+def test_output_position_counts_the_records_emitted_to_the_stream() -> None:
     runner = Runner(Echo)
     runner.receive(run(0, 0, b"a", b"b", b"quiet", b"d"))
     assert runner.to_publish() == [
@@ -26,21 +26,21 @@ def test_an_output_position_counts_what_was_emitted_to_that_stream() -> None:
     assert runner.to_publish() == [Output("user-1", "odd", StreamPosition(2), [b"5 e"])]
 
 
-def test_output_positions_do_not_depend_on_how_input_was_cut_into_runs() -> None:
-    payloads = [b"%d" % place for place in range(20)]
+def test_output_positions_do_not_depend_on_run_boundaries() -> None:
+    payloads = [b"%d" % index for index in range(20)]
     whole = Runner(Echo)
     whole.receive(run(0, 0, *payloads))
-    expected = placed(whole)
+    expected = outputs_by_position(whole)
     for size in (1, 3, 7):
         runner = Runner(Echo)
         outputs: dict[tuple[str, int], bytes] = {}
         for start in range(0, 20, size):
             runner.receive(run(start, start, *payloads[start : start + size]))
-            outputs |= placed(runner)
+            outputs |= outputs_by_position(runner)
         assert outputs == expected
 
 
-def placed(runner: Runner) -> dict[tuple[str, int], bytes]:
+def outputs_by_position(runner: Runner) -> dict[tuple[str, int], bytes]:
     return {
         (output.stream, output.first + offset): payload
         for output in runner.to_publish()
@@ -48,13 +48,13 @@ def placed(runner: Runner) -> dict[tuple[str, int], bytes]:
     }
 
 
-def test_a_runner_that_goes_back_to_a_cut_emits_the_same_again_from_there() -> None:
+def test_rewound_runner_repeats_its_output() -> None:
     runner = Runner(Echo)
     runner.receive(run(0, 0, b"a", b"b"))
     cut = runner.cut_at(Position(2))
     parts = {part.name: part.encode() for part in runner.decoder.snapshot()}
     runner.receive(run(2, 2, b"c", b"d"))
-    runner.passed(End(4))
+    runner.advance_to(End(4))
     assert cut == (2, {("user-1", "even"): 1, ("user-1", "odd"): 1})
     runner.resume(cut, parts)
     assert (runner.applied, runner.to_publish()) == (2, [])
@@ -65,7 +65,7 @@ def test_a_runner_that_goes_back_to_a_cut_emits_the_same_again_from_there() -> N
     ]
 
 
-def test_a_crash_names_its_record_and_what_came_before_it_is_still_published() -> None:
+def test_crash_identifies_its_record_and_keeps_earlier_output() -> None:
     runner = Runner(Echo)
     with pytest.raises(DecoderCrashedError, match="ValueError: cannot") as crash:
         runner.receive(run(4, 0, b"a", b"b", b"crash", b"d"))
@@ -76,7 +76,7 @@ def test_a_crash_names_its_record_and_what_came_before_it_is_still_published() -
     ]
 
 
-def test_rederivation_skips_what_the_decoder_does_not_read_and_names_the_cause() -> None:
+def test_rederivation_skips_other_streams_and_reports_the_cause() -> None:
     def record(position: int, stream: str, payload: bytes) -> Record:
         return Record(Position(position), stream, StreamPosition(0), Nanoseconds(1), Nanoseconds(2), payload)
 

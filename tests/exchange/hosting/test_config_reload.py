@@ -1,4 +1,4 @@
-"""A process follows its config file: what it cannot follow ends it, saying why, and no file is no news."""
+"""Config reload: an invalid config stops the process with the reason, and a missing file changes nothing."""
 
 import asyncio
 import json
@@ -23,35 +23,35 @@ async def running_sequencer(data: Path, stop: Stop) -> tuple[ProcessConfig, "asy
     write_process_config(config)
     running = asyncio.ensure_future(run_sequencer(config, stop))
     async with asyncio.timeout(30):
-        while not config.status_path.exists():  # noqa: ASYNC110 - a socket announces itself by being there
+        while not config.status_path.exists():  # noqa: ASYNC110 - there is no event for a new socket file
             await asyncio.sleep(0.01)
     return config, running
 
 
-async def test_a_sequencer_that_cannot_read_its_config_ends_with_the_reason(tmp_path: Path) -> None:
+async def test_sequencer_exits_with_the_reason_on_invalid_config(tmp_path: Path) -> None:
     config, running = await running_sequencer(tmp_path, Stop())
     config.path.write_text("{")
     with pytest.raises(json.JSONDecodeError):
         await asyncio.wait_for(running, 10)
 
 
-async def test_a_process_whose_config_is_taken_away_goes_on_and_follows_the_next_one(
+async def test_process_survives_a_missing_config_and_loads_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said: asyncio.Queue[str] = asyncio.Queue()
-    log = SimpleNamespace(warning=lambda event, **_: said.put_nowait(event), info=said.put_nowait)
+    events: asyncio.Queue[str] = asyncio.Queue()
+    log = SimpleNamespace(warning=lambda event, **_: events.put_nowait(event), info=events.put_nowait)
     monkeypatch.setattr("exchange.hosting.process.log", log)
     stop = Stop()
     config, running = await running_sequencer(tmp_path, stop)
     config.path.unlink()
-    assert await asyncio.wait_for(said.get(), 10) == "config is gone"
+    assert await asyncio.wait_for(events.get(), 10) == "config file missing"
     write_process_config(replace(config, port_base=config.port_base + 100))
-    assert await asyncio.wait_for(said.get(), 10) == "config has grown"
+    assert await asyncio.wait_for(events.get(), 10) == "config changed"
     stop.requested.set_result(None)
     assert await running == 0
 
 
-async def test_an_auditor_that_cannot_follow_ends_with_the_reason(tmp_path: Path) -> None:
+async def test_auditor_exits_with_the_reason_when_reload_fails(tmp_path: Path) -> None:
     file = write_demo(tmp_path, append='[process.auditor]\nruns = ["auditor:sym-1"]\n')
     stop = Stop()
     auditor = Auditor(plan_processes(load_venue(file), tmp_path)["auditor"], stop)

@@ -1,4 +1,4 @@
-"""The venue's processes know each other by its certificate, whoever has signed it."""
+"""The venue's processes authenticate each other by its exact certificate, regardless of the CA."""
 
 import asyncio
 import ssl
@@ -11,14 +11,14 @@ from exchange.streams.tls import TlsEntry, check_streams_certificate, streams_co
 
 
 def certificate(authority: trustme.CA, file: Path) -> TlsEntry:
-    """With the authority's behind it, as files of certificates have them."""
+    """Issue a certificate and write it to `file`, followed by the CA's certificate."""
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(file)
     authority.cert_pem.write_to_path(file, append=True)
     return TlsEntry(str(file), str(file))
 
 
 async def reach(ours: TlsEntry, theirs: TlsEntry) -> None:
-    """Connect to a port that shows `theirs`, as a process whose venue has `ours`."""
+    """Connect with the certificate `ours` to a server that presents `theirs`."""
     server_side = streams_context(theirs, server_side=True)
     async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=server_side) as server:
         address = server.sockets[0].getsockname()
@@ -27,7 +27,7 @@ async def reach(ours: TlsEntry, theirs: TlsEntry) -> None:
         assert await reader.read() == b""
 
 
-def test_a_process_speaks_to_no_sequencer_of_another_certificate(tmp_path: Path) -> None:
+def test_sequencer_with_a_different_certificate_is_rejected(tmp_path: Path) -> None:
     authority = trustme.CA()
     ours, theirs = certificate(authority, tmp_path / "ours.pem"), certificate(authority, tmp_path / "theirs.pem")
     check_streams_certificate(ours)

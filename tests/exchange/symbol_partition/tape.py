@@ -1,10 +1,10 @@
-"""A symbol partition for tests: requests go in one by one, and the tape's records come back as their classes."""
+"""A test harness that feeds requests to a matcher one at a time and returns the decoded tape records."""
 
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from exchange.decoding.snapshot import parts_of, whole
+from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
 from exchange.records.record import Draft, Record
@@ -19,7 +19,7 @@ BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2
 DAY, GTC, IOC, FOK = 0, 1, 3, 4
 UNITS = (1, 2, 1, 0)
-EPOCH = 7
+SEQ_INDEX = 7
 
 _CLASSES = {
     Kind.ORDER_ACCEPTED: trade_tape.OrderAccepted,
@@ -43,12 +43,12 @@ _CLASSES = {
 
 
 def time_of(position: int) -> int:
-    """The sequencing time that tests give to a position."""
+    """Return the sequencing time that tests assign to a position."""
     return 1_750_000_000_000_000_000 + 1_000 * position
 
 
 def tape_record(payload: bytes) -> Any:
-    """A payload of the tape as its record class."""
+    """Decode a tape payload into its record class."""
     fields = decode_fields(payload)
     if fields[0] == Kind.TRADE:
         trade = Trade(*fields)
@@ -57,13 +57,13 @@ def tape_record(payload: bytes) -> Any:
 
 
 class EmptyPartition:
-    """One matcher behind a sequence without reference data. Time passes by itself, 1 µs a record, and by `passed`."""
+    """A matcher with no reference data. Time advances by 1 µs per record, plus `time_offset`."""
 
     def __init__(self) -> None:
         self.matcher = Matcher("sym-1")
         self.next_position = 0
-        self.passed = 0
-        """Nanoseconds on top of what `time_of` says."""
+        self.time_offset = 0
+        """Nanoseconds added to `time_of`."""
         self.delay = 0
         """Nanoseconds from the event time of a record to its sequencing."""
         self._stream_ends: Counter[str] = Counter()
@@ -71,31 +71,31 @@ class EmptyPartition:
     @property
     def now(self) -> int:
         """The sequencing time of the next record."""
-        return time_of(self.next_position) + self.passed
+        return time_of(self.next_position) + self.time_offset
 
     def put_bytes(self, stream: str, payload: bytes) -> Sequence[Draft]:
-        """Sequence one payload; the drafts as they are."""
+        """Sequence one payload and return the raw drafts."""
         record = Record(self.next_position, stream, self._stream_ends[stream], self.now - self.delay, self.now, payload)
         self.next_position += 1
         self._stream_ends[stream] += 1
         return self.matcher.apply(record)
 
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
-        """Sequence one record, or a tick for None; what it causes, as record classes in their own bytes."""
+        """Sequence one record (None for a clock tick) and return its decoded tape records."""
         drafts = self.put_bytes(stream, b"" if request is None else encode(request))
         drafts = [draft for draft in drafts if draft.stream != "heartbeat"]
-        caused = [tape_record(draft.payload) for draft in drafts]
-        for draft, record in zip(drafts, caused, strict=True):
+        outputs = [tape_record(draft.payload) for draft in drafts]
+        for draft, record in zip(drafts, outputs, strict=True):
             assert type(draft) is Draft
             assert draft == ("sym-1", "tape", encode(record))
-        return caused
+        return outputs
 
     def restart(self) -> None:
-        """Another matcher takes over from a snapshot."""
-        snapshot = whole(self.matcher.snapshot())
+        """Replace the matcher with one restored from a snapshot."""
+        snapshot = encode_snapshot(self.matcher.snapshot())
         self.matcher = Matcher("sym-1")
-        self.matcher.restore(parts_of(snapshot))
-        assert whole(self.matcher.snapshot()) == snapshot
+        self.matcher.restore(decode_snapshot(snapshot))
+        assert encode_snapshot(self.matcher.snapshot()) == snapshot
 
 
 class SymbolPartition(EmptyPartition):
@@ -125,9 +125,9 @@ class SymbolPartition(EmptyPartition):
         time_in_force: int = DAY,
         account: str | None = None,
     ) -> list[Any]:
-        """A NewOrder from a session such as ACME-1; its MsgSeqNum is its position."""
+        """Send a NewOrder from a session such as ACME-1; its MsgSeqNum is its position."""
         request = new_order(
-            EPOCH, self.next_position, cl_ord_id, account, symbol, side, order_type, time_in_force, quantity, price
+            SEQ_INDEX, self.next_position, cl_ord_id, account, symbol, side, order_type, time_in_force, quantity, price
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
@@ -141,8 +141,8 @@ class SymbolPartition(EmptyPartition):
         order_position: int | None = None,
         symbol: str = "ALFA",
     ) -> list[Any]:
-        """A CancelOrder from a session such as ACME-1."""
-        request = cancel_order(EPOCH, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, symbol, side)
+        """Send a CancelOrder from a session such as ACME-1."""
+        request = cancel_order(SEQ_INDEX, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, symbol, side)
         return self.put(order_stream(session.split("-")[0], session), request)
 
     def replace(
@@ -160,47 +160,47 @@ class SymbolPartition(EmptyPartition):
         time_in_force: int | None = None,
         account: str | None = None,
     ) -> list[Any]:
-        """A ReplaceOrder from a session such as ACME-1."""
+        """Send a ReplaceOrder from a session such as ACME-1."""
         request = replace_order(
-            EPOCH, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, account, symbol, side, order_type,
+            SEQ_INDEX, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, account, symbol, side, order_type,
             time_in_force, quantity, price,
         )  # fmt: skip
         return self.put(order_stream(session.split("-")[0], session), request)
 
     def status(self, session: str, cl_ord_id: str, side: int, *, order_position: int | None = None) -> Any:
-        """What a StatusRequest from a session such as ACME-1 is answered."""
-        request = status_request(EPOCH, self.next_position, "Q", cl_ord_id, order_position, "ALFA", side)
-        (answer,) = self.put(order_stream(session.split("-")[0], session), request)
-        return answer
+        """Send a StatusRequest from a session such as ACME-1 and return the response."""
+        request = status_request(SEQ_INDEX, self.next_position, "Q", cl_ord_id, order_position, "ALFA", side)
+        (response,) = self.put(order_stream(session.split("-")[0], session), request)
+        return response
 
     def halt(self, symbol: str = "ALFA") -> Any:
-        """What the operator's halt is answered."""
+        """Halt an instrument and return the tape record."""
         return self.put("operator", instrument_halted(symbol, "jane", "news"))[0]
 
     def resume(self, symbol: str = "ALFA") -> Any:
-        """What the operator's end of a halt is answered."""
+        """Resume an instrument and return the tape record."""
         return self.put("operator", instrument_resumed(symbol, "jane", "news"))[0]
 
     def cancel_on_behalf(self, order_position: int) -> Any:
-        """What the operator's cancel is answered."""
+        """Cancel an order as the operator and return the tape record."""
         return self.put("operator", cancel_on_behalf(order_position, "jane", "by phone"))[0]
 
     def tick(self) -> list[Any]:
-        """A clock's tick."""
+        """Sequence a clock tick."""
         return self.put("clock", None)
 
     def book(self, symbol: str = "ALFA") -> tuple[list[tuple[str, int, int]], list[tuple[str, int, int]]]:
-        """Bids and asks in the order of trading: ClOrdID, price, leaves."""
+        """Return the bids and asks in priority order, as (ClOrdID, price, leaves)."""
         sides = self.matcher.instruments[symbol].book
         bids, asks = (
-            [(order.terms[3], order.price, order.leaves) for order in side.orders()]
+            [(order.attributes[3], order.price, order.leaves) for order in side.orders()]
             for side in (sides.bids, sides.asks)
         )
         return bids, asks
 
 
 def trades(records: Sequence[Any]) -> list[tuple[str, str, int, int]]:
-    """The trades among records: maker's ClOrdID, taker's, price, quantity."""
+    """Return (maker ClOrdID, taker ClOrdID, price, quantity) for each trade."""
     return [
         (record.maker.cl_ord_id, record.taker.cl_ord_id, record.price, record.quantity)
         for record in records
@@ -209,5 +209,5 @@ def trades(records: Sequence[Any]) -> list[tuple[str, str, int, int]]:
 
 
 def outcomes(records: Sequence[Any]) -> list[str]:
-    """The class names of records."""
+    """Return the class name of each record."""
     return [type(record).__name__ for record in records]

@@ -1,23 +1,23 @@
-"""Two clocks are as harmless as one."""
+"""Two clock replicas produce the same ticks as one."""
 
 from exchange.records.positions import StreamEnd
 from exchange.symbol_partition.clock_pair import Clock
 
 
-def test_a_clock_that_has_learned_no_end_does_not_tick() -> None:
+def test_clock_does_not_tick_before_observing_the_stream_end() -> None:
     assert Clock().tick(StreamEnd(0)) is None
 
 
-def test_replicas_tick_at_one_position_although_one_sees_the_other_s_tick_first() -> None:
+def test_replicas_publish_a_tick_at_the_same_position() -> None:
     first, second = Clock(), Clock()
     for clock in (first, second):
         clock.between_ticks(StreamEnd(7))
     assert first.tick(StreamEnd(7)) == 7
-    # The first one's tick has filled position 7 and the second has been told so just before its own tick.
+    # The first replica's tick was appended at position 7, and the second sees it just before its own tick.
     assert second.tick(StreamEnd(8)) == 7
 
 
-def test_a_clock_that_fell_behind_goes_on_where_its_replica_is() -> None:
+def test_lagging_clock_resumes_at_the_stream_end() -> None:
     clock = Clock()
     clock.between_ticks(StreamEnd(7))
     assert clock.tick(StreamEnd(7)) == 7
@@ -25,7 +25,7 @@ def test_a_clock_that_fell_behind_goes_on_where_its_replica_is() -> None:
     assert clock.tick(StreamEnd(40)) == 40
 
 
-def test_a_clock_does_not_tick_behind_a_gap_when_an_epoch_has_taken_back_what_it_learned() -> None:
+def test_clock_skips_a_tick_after_truncation() -> None:
     clock = Clock()
     clock.between_ticks(StreamEnd(7))
     assert clock.tick(StreamEnd(5)) is None

@@ -1,4 +1,4 @@
-"""One row per rejection, and one per way in which a payload is not a gateway's."""
+"""Stateless validation: one case per reject reason and per kind of malformed payload."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -19,8 +19,8 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.order_rules import (
-    LARGEST_INT,
-    LONGEST_PAYLOAD,
+    MAX_INT,
+    MAX_PAYLOAD_BYTES,
     decode_input,
     is_cancel_order,
     is_invalid_order,
@@ -28,9 +28,9 @@ from exchange.symbol_partition.order_rules import (
     is_new_order,
     is_replace_order,
     is_status_request,
-    validate_replacement_terms,
-    validate_terms,
-    validate_the_moment,
+    validate_market_state,
+    validate_order_attributes,
+    validate_replace_attributes,
 )
 
 ORDER = decode_input(encode(new_order(1, 2, "A1", "HOUSE", "ALFA", 1, 2, 0, 10, 990)))
@@ -83,10 +83,10 @@ class Limits:
         (1, 4, None, 10, None),
     ],
 )
-def test_terms_are_rejected_for_the_first_reason_that_holds(
+def test_order_reject_reasons_follow_precedence(
     order_type: int, time_in_force: int, price: int | None, quantity: int, reject_reason: RejectReason | None
 ) -> None:
-    assert validate_terms(order_type, time_in_force, price, quantity, Limits()) is reject_reason
+    assert validate_order_attributes(order_type, time_in_force, price, quantity, Limits()) is reject_reason
 
 
 @pytest.mark.parametrize(
@@ -104,10 +104,10 @@ def test_terms_are_rejected_for_the_first_reason_that_holds(
         (2, 1, 1, 1, None),
     ],
 )
-def test_new_terms_must_be_able_to_rest(
+def test_replace_must_be_valid_for_a_resting_order(
     order_type: int, time_in_force: int | None, price: int | None, quantity: int, reject_reason: RejectReason | None
 ) -> None:
-    assert validate_replacement_terms(order_type, time_in_force, price, quantity, Limits()) is reject_reason
+    assert validate_replace_attributes(order_type, time_in_force, price, quantity, Limits()) is reject_reason
 
 
 @pytest.mark.parametrize(
@@ -123,21 +123,21 @@ def test_new_terms_must_be_able_to_rest(
         (None, True, RejectReason.INSTRUMENT_HALTED),
     ],
 )
-def test_a_halt_comes_before_the_band_and_a_market_order_has_no_price_to_judge(
+def test_halt_precedes_price_band_and_market_orders_skip_the_band(
     price: int | None, halted: bool, reject_reason: RejectReason | None
 ) -> None:
-    assert validate_the_moment(price, Limits(halted=halted)) is reject_reason
+    assert validate_market_state(price, Limits(halted=halted)) is reject_reason
 
 
 @pytest.mark.parametrize(("fields", "check", "optional"), CHECKS)
-def test_a_gateways_record_passes(fields: tuple[Any, ...], check: Any, optional: set[int]) -> None:
+def test_well_formed_record_passes(fields: tuple[Any, ...], check: Any, optional: set[int]) -> None:
     assert check(fields)
     for at in optional:
         assert check((*fields[:at], None, *fields[at + 1 :]))
 
 
 @pytest.mark.parametrize(("fields", "check", "optional"), CHECKS)
-def test_no_field_may_be_of_another_type(fields: tuple[Any, ...], check: Any, optional: set[int]) -> None:
+def test_wrong_field_type_fails(fields: tuple[Any, ...], check: Any, optional: set[int]) -> None:
     for at, value in enumerate(fields):
         wrong = [True, 1.0, b"x", (1,), {}] + ([1] if isinstance(value, str) else ["1"])
         if at not in optional:
@@ -155,22 +155,22 @@ def test_no_field_may_be_missing_or_added(fields: tuple[Any, ...], check: Any, o
 
 
 @pytest.mark.parametrize(("fields", "check", "optional"), CHECKS)
-def test_epochs_and_numbers_fit_64_bits(fields: tuple[Any, ...], check: Any, optional: set[int]) -> None:
+def test_sequence_index_and_msg_seq_num_fit_64_bits(fields: tuple[Any, ...], check: Any, optional: set[int]) -> None:
     for at in (1, 2):
-        for value, fits in ((0, True), (LARGEST_INT, True), (-1, False), (LARGEST_INT + 1, False)):
+        for value, fits in ((0, True), (MAX_INT, True), (-1, False), (MAX_INT + 1, False)):
             assert check((*fields[:at], value, *fields[at + 1 :])) is fits
 
 
 _HOSTILE = st.sampled_from(
     (
-        None, True, False, 0, 1, 2, 3, 10, 1000, -1, LARGEST_INT, LARGEST_INT + 1, -(2**63), 0.0, 1.0, 2.0, 10.0,
+        None, True, False, 0, 1, 2, 3, 10, 1000, -1, MAX_INT, MAX_INT + 1, -(2**63), 0.0, 1.0, 2.0, 10.0,
         "", "A1", b"A1", (), (1,), {}, {1: 2},
     )
 )  # fmt: skip
 
 
 @given(st.dictionaries(st.integers(0, 10), _HOSTILE, max_size=4))
-def test_an_order_passes_if_and_only_if_each_field_is_of_its_type_and_range(changes: dict[int, Any]) -> None:
+def test_order_passes_exactly_when_types_and_ranges_are_valid(changes: dict[int, Any]) -> None:
     fields = tuple(changes.get(at, field) for at, field in enumerate(ORDER))
     expected = (int, int, int, str, str, str, int, int, int, int, int)
     proper = all(
@@ -178,7 +178,7 @@ def test_an_order_passes_if_and_only_if_each_field_is_of_its_type_and_range(chan
         for at, (field, wanted) in enumerate(zip(fields, expected, strict=True))
     )
     assert is_new_order(fields) is (
-        proper and 0 <= fields[1] <= LARGEST_INT and 0 <= fields[2] <= LARGEST_INT and fields[6] in (1, 2, 5, 6)
+        proper and 0 <= fields[1] <= MAX_INT and 0 <= fields[2] <= MAX_INT and fields[6] in (1, 2, 5, 6)
     )
 
 
@@ -189,18 +189,18 @@ def test_a_side_is_buy_or_sell(fields: tuple[Any, ...], check: Any, at: int) -> 
 
 
 @pytest.mark.parametrize(("fields", "check"), [(BAD_ORDER, is_invalid_order), (BAD_CANCEL, is_invalid_request)])
-def test_a_rejection_is_one_of_the_list(fields: tuple[Any, ...], check: Any) -> None:
+def test_reject_reason_must_be_a_known_code(fields: tuple[Any, ...], check: Any) -> None:
     passed = [reject_reason for reject_reason in range(-1, 100) if check((*fields[:-2], reject_reason, fields[-1]))]
     assert passed == sorted(int(reject_reason) for reject_reason in RejectReason)
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xc1", b"\x90", b"\x0a", b"\x81\x01\x02", b"\x92\x0a", b"\x92\x0a\x01\x01"])
-def test_bytes_that_are_no_array_decode_to_no_kind(payload: bytes) -> None:
+def test_malformed_payload_decodes_to_kind_zero(payload: bytes) -> None:
     assert decode_input(payload) == (0,)
 
 
-def test_a_payload_is_read_up_to_its_limit_and_no_further() -> None:
-    longest = encode((10, b"x" * (LONGEST_PAYLOAD - 5)))
-    assert len(longest) == LONGEST_PAYLOAD
+def test_oversized_payload_is_not_decoded() -> None:
+    longest = encode((10, b"x" * (MAX_PAYLOAD_BYTES - 5)))
+    assert len(longest) == MAX_PAYLOAD_BYTES
     assert decode_input(longest)[0] == 10
-    assert decode_input(encode((10, b"x" * (LONGEST_PAYLOAD - 4)))) == (0,)
+    assert decode_input(encode((10, b"x" * (MAX_PAYLOAD_BYTES - 4)))) == (0,)

@@ -1,4 +1,4 @@
-"""What a projection takes from its partition: all that match, as they are, and nothing else."""
+"""A projection republishes exactly the records that match its filter."""
 
 from collections import Counter
 
@@ -42,7 +42,7 @@ RECORDS = {
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "taken"),
+    ("key", "value", "expected"),
     [
         ("instrument", "ALFA", ["order of ALFA", "trade of ALFA", "fill of ACME", "fill of BOLT"]),
         ("instrument", "BETA", ["order of BETA", "cancel in BETA"]),
@@ -52,20 +52,20 @@ RECORDS = {
         ("records", "new_order", ["order of ALFA", "order of BETA"]),
     ],
 )
-def test_a_filter_takes_what_it_names(key: str, value: str, taken: list[str]) -> None:
+def test_filter_selects_matching_records(key: str, value: str, expected: list[str]) -> None:
     projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
     found = []
-    for place, (name, record) in enumerate(RECORDS.items()):
+    for index, (name, record) in enumerate(RECORDS.items()):
         payload = encode(record)
-        given = Record(Position(40 + place), "tape", StreamPosition(place), Nanoseconds(6), Nanoseconds(7), payload)
+        given = Record(Position(40 + index), "tape", StreamPosition(index), Nanoseconds(6), Nanoseconds(7), payload)
         for draft in projection.apply(given):
             assert (draft.partition, draft.stream) == ("user-1", "projection/sym-1/mine")
-            assert Projected(*decode(draft.payload)) == (Kind.PROJECTED, "sym-1", "tape", place, 7, payload)
+            assert Projected(*decode(draft.payload)) == (Kind.PROJECTED, "sym-1", "tape", index, 7, payload)
             found.append(name)
-    assert found == taken
+    assert found == expected
 
 
-def test_a_projection_of_a_market_has_every_record_of_its_instrument() -> None:
+def test_instrument_projection_has_every_trade() -> None:
     records = program(3, 600)
     projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
     drafts = [draft for drafts in apply_all(projection, records) for draft in drafts]
@@ -74,13 +74,13 @@ def test_a_projection_of_a_market_has_every_record_of_its_instrument() -> None:
     assert kinds[Kind.TRADE] == sum(fields[0] == Kind.TRADE and fields[5] == "ALFA" for fields in trades) > 10
 
 
-def test_another_filter_is_another_function() -> None:
+def test_version_depends_on_the_filter() -> None:
     entry = ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")
     versions = {Projection("one", filtered).version for filtered in (entry, entry, entry._replace(value="BETA"))}
     assert len(versions) == 2
 
 
-def test_a_projection_reads_no_projection() -> None:
+def test_projection_skips_projection_streams() -> None:
     projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
     streams = ("tape", "orders/ACME/ACME-1", "clock", "projection/sym-1/alfa", "projection/sym-1/beta")
     assert [stream for stream in streams if projection.reads(stream)] == ["tape", "orders/ACME/ACME-1"]

@@ -1,4 +1,4 @@
-"""Which records of the `refdata` stream a decoder takes."""
+"""Decoding and validation of `refdata` records."""
 
 from typing import Any
 
@@ -17,12 +17,12 @@ from exchange.records.trading.reference_data import (
     session_added,
     session_removed,
 )
-from exchange.symbol_partition.order_rules import LARGEST_INT, LONGEST_PAYLOAD
+from exchange.symbol_partition.order_rules import MAX_INT, MAX_PAYLOAD_BYTES
 from exchange.symbol_partition.reference_data import decode_reference_data
 
 WELL_FORMED = [
     instrument_added("ALFA", (5, 2, 1, 0), 1_000_000),
-    instrument_added("X", (LARGEST_INT, 18, 1, 18), LARGEST_INT),
+    instrument_added("X", (MAX_INT, 18, 1, 18), MAX_INT),
     participant_added("ACME", "user-1"),
     limit_set("remembered_orders", 1),
     instrument_added("BETA", (5, 2, 1, 0), 1_000_000, 1000, "jane", "listing"),
@@ -42,19 +42,19 @@ OPTIONAL = {"InstrumentAdded": {4}}
 
 
 @pytest.mark.parametrize("record", WELL_FORMED)
-def test_an_operators_record_is_taken_as_it_is(record: Any) -> None:
-    taken = decode_reference_data(encode(record))
-    assert taken == record
-    assert type(taken) is type(record)
+def test_well_formed_record_round_trips(record: Any) -> None:
+    decoded = decode_reference_data(encode(record))
+    assert decoded == record
+    assert type(decoded) is type(record)
 
 
-def test_a_session_that_an_earlier_version_has_added_has_the_defaults_of_later_options() -> None:
+def test_older_session_record_gets_defaults_for_newer_options() -> None:
     added = session_added("ACME-3", "ACME", "order_entry", "$argon2id$...", "jane", "", SessionOptions(2, True))
     assert decode_reference_data(encode((*added[:4], added.options[:-1], *added[5:]))) == added
 
 
 @pytest.mark.parametrize("record", WELL_FORMED)
-def test_a_record_with_a_field_of_another_type_is_not_taken(record: Any) -> None:
+def test_wrong_field_type_is_ignored(record: Any) -> None:
     for at in range(1, len(record)):
         for other in (None, True, 1.0, b"x", {}, -1):
             if other is None and at in OPTIONAL.get(type(record).__name__, ()):
@@ -77,13 +77,13 @@ def test_a_record_with_a_field_of_another_type_is_not_taken(record: Any) -> None
         instrument_added("ALFA", (1, 2, 1), 1),  # type: ignore[arg-type]
         instrument_added("ALFA", (1, 2, 1, True), 1),
         instrument_added("ALFA", (1, 2, 1, 0), 0),
-        instrument_added("ALFA", (1, 2, 1, 0), LARGEST_INT + 1),
-        instrument_added("A" * LONGEST_PAYLOAD, (1, 2, 1, 0), 1),
+        instrument_added("ALFA", (1, 2, 1, 0), MAX_INT + 1),
+        instrument_added("A" * MAX_PAYLOAD_BYTES, (1, 2, 1, 0), 1),
         participant_added("", "user-1"),
         participant_added("ACME", ""),
         participant_added("AC/ME", "user-1"),
         instrument_added("ALFA", (1, 2, 1, 0), 1, 0),
-        instrument_added("ALFA", (1, 2, 1, 0), 1, LARGEST_INT + 1),
+        instrument_added("ALFA", (1, 2, 1, 0), 1, MAX_INT + 1),
         day_end_set(86_400),
         session_added("AC/ME-3", "ACME", "order_entry", "hash", "", ""),
         session_added("ACME-3", "AC/ME", "order_entry", "hash", "", ""),
@@ -101,14 +101,14 @@ def test_a_record_with_a_field_of_another_type_is_not_taken(record: Any) -> None
         drop_copy_scope_set("ACME-DC", (), (), (("ACME-1", 1),), "", ""),  # type: ignore[arg-type]
         drop_copy_scope_set("ACME-DC", (), (), (), "", "", (("desk", 1),)),  # type: ignore[arg-type]
         limit_set("remembered_orders", 0),
-        limit_set("remembered_orders", LARGEST_INT + 1),
+        limit_set("remembered_orders", MAX_INT + 1),
         (99, 1),
     ],
 )
-def test_what_no_operator_publishes_is_not_taken(record: Any) -> None:
+def test_invalid_record_is_ignored(record: Any) -> None:
     assert decode_reference_data(encode(record)) is None
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xc1", b"\x14", b"\x92\x14"])
-def test_bytes_that_are_no_record_are_not_taken(payload: bytes) -> None:
+def test_malformed_payload_is_ignored(payload: bytes) -> None:
     assert decode_reference_data(payload) is None

@@ -1,4 +1,4 @@
-"""Copies asked for again by ApplSeqNum: what comes, what is said of what does not, and requests that nobody expects."""
+"""Replay of drop copies by ApplSeqNum: valid ranges, unavailable ranges and invalid requests."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -11,63 +11,77 @@ from hypothesis import strategies as st
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
 from exchange.records.trading.reject_reasons import RejectReason
-from gateway.drop_copy.application_replay import COPIES_PER_READING, ApplicationReplay, ReplayedCopies, ask_for_messages
-from gateway.drop_copy.encoder import CopiedStream
+from gateway.drop_copy.application_replay import (
+    COPIES_PER_READ,
+    ApplicationReplay,
+    ReplayedCopies,
+    create_application_replay,
+)
+from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
-from gateway.fix.codec.fields import FieldFault, split_fields
+from gateway.fix.codec.fields import FieldViolation, split_fields
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.dialect import Dialect
-from gateway.messages.application_sequencing import ApplicationRequestRejection
-from tests.gateway.drop_copy.test_encoder import COPIED, NOT_COPIED, SESSION_2, WHOLE, Later, taken_later
+from gateway.messages.application_sequencing import ApplicationRejectReason
+from tests.gateway.drop_copy.test_encoder import (
+    COPIED,
+    NOT_COPIED,
+    SESSION_2,
+    WHOLE,
+    ExtendedDictionaries,
+    validate_extended,
+)
 from tests.gateway.drop_copy.test_trade_replay import STREAMS
 from tests.gateway.fix.wire import soh, text
 from tests.gateway.messages.test_execution_report import CANCEL_REJECTED, FILL, REJECTED, TIME
 
 THROTTLED = REJECTED._replace(reject_reason=RejectReason.THROTTLED)
-"""Never was an order."""
+"""Rejected at admission, so it never became an order."""
 Streams = Mapping[str, Sequence[bytes]]
 
 
 def request(body: str) -> ApplicationMessage:
-    """An ApplicationMessageRequest as a session hands it over: number 9 of its third numbering."""
+    """Build a parsed ApplicationMessageRequest with MsgSeqNum 9 and sequence index 3."""
     fields = split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|{body}"))
-    assert not isinstance(fields, FieldFault), fields
+    assert not isinstance(fields, FieldViolation), fields
     return ApplicationMessage(9, b"BW", fields, 3)
 
 
-def answer(
+def run_replay(
     body: str, scope: Scope | ScopeHistory = WHOLE, streams: Streams = STREAMS, removed: int = 0
 ) -> list[tuple[str, int | None, Message]]:
-    """What a session is sent: of copies the stream and the position, too. Before `removed` nothing is kept any more."""
+    """Run a replay and return its messages, with each drop copy's stream and position. History starts at `removed`."""
     ends = {name: StreamEnd(len(payloads)) for name, payloads in streams.items()}
-    replay = ask_for_messages(request(body), scope, ends, False)
+    replay = create_application_replay(request(body), scope, ends, False)
     if not isinstance(replay, ApplicationReplay):
         return [("", None, replay)]
-    said = replay.start()
-    while replay.reading is not None:
-        name, first, most = replay.reading
-        said += replay.received(None if first < removed else streams[name][first : first + most])
-    told: list[tuple[str, int | None, Message]] = []
-    for each in said:
+    output = replay.start()
+    while replay.next_read is not None:
+        name, first, most = replay.next_read
+        output += replay.on_records(None if first < removed else streams[name][first : first + most])
+    sent: list[tuple[str, int | None, Message]] = []
+    for each in output:
         if isinstance(each, ReplayedCopies):
-            assert 0 < len(each.positions) == len(each.messages) <= COPIES_PER_READING
-            told += zip([each.stream] * len(each.positions), each.positions, each.messages, strict=True)
+            assert 0 < len(each.positions) == len(each.messages) <= COPIES_PER_READ
+            sent += zip([each.stream] * len(each.positions), each.positions, each.messages, strict=True)
         else:
-            told.append(("", None, each))
-    return told
+            sent.append(("", None, each))
+    return sent
 
 
-def said(body: str, scope: Scope | ScopeHistory = WHOLE, streams: Streams = STREAMS, removed: int = 0) -> list[str]:
-    """`answer` as text: BX and BY whole, behind their type, and of each copy its ApplID and ApplSeqNum."""
+def summarize(
+    body: str, scope: Scope | ScopeHistory = WHOLE, streams: Streams = STREAMS, removed: int = 0
+) -> list[str]:
+    """Run a replay and return it as text: BX and BY in full, and the ApplID and ApplSeqNum of each drop copy."""
     return [
         f"{msg_type.decode()} {text(message)}" if position is None else f"{name} {position + 1}"
-        for name, position, (msg_type, message) in answer(body, scope, streams, removed)
+        for name, position, (msg_type, message) in run_replay(body, scope, streams, removed)
     ]
 
 
-def test_the_whole_answer() -> None:
-    told = answer("1347=0|1351=1|1355=sym-1/ACME|1182=2|1183=3|")
-    assert [(msg_type.decode(), text(body)) for _, _, (msg_type, body) in told] == [
+def test_full_response() -> None:
+    sent = run_replay("1347=0|1351=1|1355=sym-1/ACME|1182=2|1183=3|")
+    assert [(msg_type.decode(), text(body)) for _, _, (msg_type, body) in sent] == [
         ("BX", "1353=3-9|1346=R1|1347=0|1348=0|1349=2|1351=1|1355=sym-1/ACME|1182=2|1183=3|1357=7|"),
         ("8",
          "97=Y|115=CL1|1180=sym-1/ACME|1181=2|1352=Y|37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|1=acc|55=ABC|54=1|"
@@ -86,7 +100,7 @@ END = "BY 1356=3-9|1346=R1|1426=3|"
 
 
 @pytest.mark.parametrize(
-    ("asked", "expected"),
+    ("query", "expected"),
     [
         ("", [f"{OK}1349=6|1351=2|1355=sym-1/ACME|1182=1|1183=0|1357=7|1355=sym-2/ACME|1182=1|1183=0|1357=1|",
               *ACME, "sym-2/ACME 1", f"{END}1351=2|1355=sym-1/ACME|1357=7|1355=sym-2/ACME|1357=1|"]),
@@ -102,26 +116,26 @@ END = "BY 1356=3-9|1346=R1|1426=3|"
          [f"{OK}1349=0|1351=1|1355=sym-1/ACME|1182=5|1183=5|1357=7|", f"{END}1351=1|1355=sym-1/ACME|1357=5|"]),
     ],
 )  # fmt: skip
-def test_a_range_brings_its_copies_and_says_when_it_is_over(asked: str, expected: list[str]) -> None:
-    assert said(f"1347=0|{asked}") == expected
+def test_range_is_replayed_and_completion_is_reported(query: str, expected: list[str]) -> None:
+    assert summarize(f"1347=0|{query}") == expected
 
 
-def test_ranges_that_overlap_bring_each_copy_once() -> None:
+def test_overlapping_ranges_replay_each_message_once() -> None:
     ranges = "1355=sym-1/ACME|1182=6|1355=sym-2/ACME|1355=sym-1/ACME|1183=3|1355=sym-1/ACME|1182=3|1183=4|"
-    told = said(f"1347=0|1351=4|{ranges}")
-    assert told[1:] == [
+    sent = summarize(f"1347=0|1351=4|{ranges}")
+    assert sent[1:] == [
         *ACME, "sym-2/ACME 1", f"{END}1351=2|1355=sym-1/ACME|1357=7|1355=sym-2/ACME|1357=1|",
     ]  # fmt: skip
-    assert "|1349=6|1351=4|" in told[0]
+    assert "|1349=6|1351=4|" in sent[0]
     thousand = "1355=sym-1/ACME|" * 1_000
-    assert said(f"1347=0|1351=1000|{thousand}")[1:-1] == ACME
+    assert summarize(f"1347=0|1351=1000|{thousand}")[1:-1] == ACME
 
 
 @pytest.mark.parametrize(
-    ("asked", "expected"),
+    ("query", "expected"),
     [
         ("1351=1|1355=sym-9/ACME|1182=1|1183=0|", "1348=1|1349=0|1351=1|1355=sym-9/ACME|1182=1|1183=0|1354=0|"),
-        # Of others it is not even said that they exist.
+        # The response must not reveal that another participant's stream exists.
         ("1351=1|1355=sym-1/BETA|", "1348=1|1349=0|1351=1|1355=sym-1/BETA|1182=1|1183=0|1354=0|"),
         ("1351=1|1355=sym-1/ACME|1182=8|1183=0|",
          "1348=2|1349=0|1351=1|1355=sym-1/ACME|1182=8|1183=0|1357=7|1354=1|"),
@@ -129,85 +143,89 @@ def test_ranges_that_overlap_bring_each_copy_once() -> None:
          "1348=2|1349=0|1351=2|1355=sym-1/ACME|1182=8|1183=0|1357=7|1354=1|1355=sym-1/BETA|1182=1|1183=0|1354=0|"),
     ],
 )  # fmt: skip
-def test_of_what_is_not_there_it_is_said_why_and_nothing_follows(asked: str, expected: str) -> None:
-    assert said(f"1347=0|{asked}") == [f"BX 1353=3-9|1346=R1|1347=0|{expected}"]
+def test_unavailable_range_gets_only_an_error(query: str, expected: str) -> None:
+    assert summarize(f"1347=0|{query}") == [f"BX 1353=3-9|1346=R1|1347=0|{expected}"]
 
 
-def test_an_unknown_appl_id_takes_nothing_from_the_others() -> None:
-    assert said("1347=0|1351=2|1355=sym-9/ACME|1355=sym-2/ACME|") == [
+def test_unknown_appl_id_does_not_affect_other_ranges() -> None:
+    assert summarize("1347=0|1351=2|1355=sym-9/ACME|1355=sym-2/ACME|") == [
         f"{OK}1349=1|1351=2|1355=sym-9/ACME|1182=1|1183=0|1354=0|1355=sym-2/ACME|1182=1|1183=0|1357=1|",
         "sym-2/ACME 1", f"{END}1351=1|1355=sym-2/ACME|1357=1|",
     ]  # fmt: skip
 
 
 @pytest.mark.parametrize("request_type", ["2", "3"])
-def test_the_last_numbers_can_be_asked_for_alone(request_type: str) -> None:
-    said_ = f"BX 1353=3-9|1346=R1|1347={request_type}|"
-    assert said(f"1347={request_type}|") == [f"{said_}1348=0|1351=2|1355=sym-1/ACME|1357=7|1355=sym-2/ACME|1357=1|"]
-    assert said(f"1347={request_type}|1351=2|1355=sym-2/ACME|1355=sym-1/BETA|") == [
-        f"{said_}1348=0|1351=2|1355=sym-2/ACME|1357=1|1355=sym-1/BETA|1354=0|"
+def test_last_seq_nums_can_be_requested_without_a_replay(request_type: str) -> None:
+    prefix = f"BX 1353=3-9|1346=R1|1347={request_type}|"
+    assert summarize(f"1347={request_type}|") == [
+        f"{prefix}1348=0|1351=2|1355=sym-1/ACME|1357=7|1355=sym-2/ACME|1357=1|"
     ]
-    assert said(f"1347={request_type}|1351=1|1355=sym-1/BETA|") == [f"{said_}1348=1|1351=1|1355=sym-1/BETA|1354=0|"]
+    assert summarize(f"1347={request_type}|1351=2|1355=sym-2/ACME|1355=sym-1/BETA|") == [
+        f"{prefix}1348=0|1351=2|1355=sym-2/ACME|1357=1|1355=sym-1/BETA|1354=0|"
+    ]
+    assert summarize(f"1347={request_type}|1351=1|1355=sym-1/BETA|") == [
+        f"{prefix}1348=1|1351=1|1355=sym-1/BETA|1354=0|"
+    ]
 
 
 @pytest.mark.parametrize(
-    ("asked", "reject_reason"),
+    ("query", "reject_reason"),
     [
-        ("1347=1|", ApplicationRequestRejection.UNSUPPORTED_APPL_REQ_TYPE),
-        ("1347=00|", ApplicationRequestRejection.UNSUPPORTED_APPL_REQ_TYPE),
-        ("1347=0|55=ABC|", ApplicationRequestRejection.UNSUPPORTED_CRITERION),
-        ("1347=0|1351=1|1355=sym-1/ACME|1433=R0|", ApplicationRequestRejection.UNSUPPORTED_CRITERION),
-        ("1347=0|1351=1|1355=sym-1/ACME|539=1|524=ME|", ApplicationRequestRejection.UNSUPPORTED_CRITERION),
-        ("1347=0|1351=1001|" + "1355=sym-1/ACME|" * 1_001, ApplicationRequestRejection.TOO_MANY_RANGES),
-        (f"1347=0|1351=1|1355=sym-1/{'A' * 59}|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=0|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=3|1183=2|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=-1|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=1|1183=-1|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1183=1e3|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=1|1355=sym-1/ACME|1182=1000000000000000000000|", ApplicationRequestRejection.MALFORMED_RANGE),
-        ("1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|1182=2|1183=1|", ApplicationRequestRejection.MALFORMED_RANGE),
+        ("1347=1|", ApplicationRejectReason.UNSUPPORTED_APPL_REQ_TYPE),
+        ("1347=00|", ApplicationRejectReason.UNSUPPORTED_APPL_REQ_TYPE),
+        ("1347=0|55=ABC|", ApplicationRejectReason.UNSUPPORTED_CRITERION),
+        ("1347=0|1351=1|1355=sym-1/ACME|1433=R0|", ApplicationRejectReason.UNSUPPORTED_CRITERION),
+        ("1347=0|1351=1|1355=sym-1/ACME|539=1|524=ME|", ApplicationRejectReason.UNSUPPORTED_CRITERION),
+        ("1347=0|1351=1001|" + "1355=sym-1/ACME|" * 1_001, ApplicationRejectReason.TOO_MANY_RANGES),
+        (f"1347=0|1351=1|1355=sym-1/{'A' * 59}|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=0|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=3|1183=2|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=-1|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=1|1183=-1|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1183=1e3|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=1|1355=sym-1/ACME|1182=1000000000000000000000|", ApplicationRejectReason.MALFORMED_RANGE),
+        ("1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|1182=2|1183=1|", ApplicationRejectReason.MALFORMED_RANGE),
     ],
 )
-def test_what_cannot_be_asked_is_rejected_as_a_whole(asked: str, reject_reason: ApplicationRequestRejection) -> None:
-    request_type = asked.partition("|")[0]
-    assert said(asked) == [
+def test_invalid_request_is_rejected_entirely(query: str, reject_reason: ApplicationRejectReason) -> None:
+    request_type = query.partition("|")[0]
+    assert summarize(query) == [
         f"BX 1353=3-9|1346=R1|{request_type}|1348=2|58={reject_reason.name}: {reject_reason.sentence}|"
     ]
 
 
 @pytest.mark.parametrize("group", ["1351=2|1355=sym-1/ACME|", "1351=1|1182=1|1355=sym-1/ACME|", "1351=x|"])
-def test_a_group_that_is_none_is_the_session_s_to_reject(group: str) -> None:
+def test_malformed_group_is_a_session_level_error(group: str) -> None:
     assert isinstance(
-        split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|1347=0|{group}")), FieldFault
+        split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|1347=0|{group}")), FieldViolation
     )
 
 
-def test_the_page_on_drop_copies_has_every_reason_to_reject() -> None:
+def test_drop_copy_page_lists_every_reject_reason() -> None:
     page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| [^\d]", page, re.M) == [
-        reject_reason.name for reject_reason in ApplicationRequestRejection
+        reject_reason.name for reject_reason in ApplicationRejectReason
     ]
 
 
-def test_a_session_has_one_replay_at_a_time_but_may_ask_for_last_numbers_meanwhile() -> None:
-    reject_reason = ask_for_messages(request("1347=0|"), WHOLE, {}, under_way=True)
+def test_second_replay_is_rejected_but_last_seq_num_request_is_allowed() -> None:
+    reject_reason = create_application_replay(request("1347=0|"), WHOLE, {}, in_progress=True)
     assert not isinstance(reject_reason, ApplicationReplay)
     assert text(reject_reason[1]) == (
         "1353=3-9|1346=R1|1347=0|1348=2|58=REPLAY_UNDER_WAY: an earlier request is still being answered|"
     )
-    assert isinstance(ask_for_messages(request("1347=2|"), WHOLE, {}, under_way=True), ApplicationReplay)
+    assert isinstance(create_application_replay(request("1347=2|"), WHOLE, {}, in_progress=True), ApplicationReplay)
 
 
-def test_a_replay_has_the_scope_of_each_event_s_time() -> None:
-    assert said("1347=0|1351=1|1355=sym-1/ACME|", SESSION_2)[1:-1] == [ACME[2]]
+def test_replay_uses_the_scope_at_the_time_of_each_event() -> None:
+    assert summarize("1347=0|1351=1|1355=sym-1/ACME|", SESSION_2)[1:-1] == [ACME[2]]
     narrowed = ScopeHistory([(0, WHOLE), (TIME + 1, SESSION_2)])
-    assert said("1347=0|1351=1|1355=sym-1/ACME|", narrowed)[1:-1] == ACME[:3]
-    assert said("1347=0|", ScopeHistory([])) == [f"{OK}1349=0|", END]
+    assert summarize("1347=0|1351=1|1355=sym-1/ACME|", narrowed)[1:-1] == ACME[:3]
+    assert summarize("1347=0|", ScopeHistory([])) == [f"{OK}1349=0|", END]
 
 
 @pytest.mark.parametrize(
-    ("asked", "removed", "expected"),
+    ("query", "removed", "expected"),
     [
         ("1182=2|1183=6|", 3,
          [f"{OK}1349=2|1351=1|1355=sym-1/ACME|1182=2|1183=6|1357=7|1354=1|58=HISTORY_REMOVED: sym-1/ACME 2 to 3|",
@@ -219,29 +237,29 @@ def test_a_replay_has_the_scope_of_each_event_s_time() -> None:
          [f"{OK}1349=1|1351=1|1355=sym-1/ACME|1182=6|1183=6|1357=7|", ACME[3], f"{END}1351=1|1355=sym-1/ACME|1357=6|"]),
     ],
 )  # fmt: skip
-def test_history_that_was_removed_is_named(asked: str, removed: int, expected: list[str]) -> None:
-    assert said(f"1347=0|1351=1|1355=sym-1/ACME|{asked}", removed=removed) == expected
+def test_removed_history_is_reported(query: str, removed: int, expected: list[str]) -> None:
+    assert summarize(f"1347=0|1351=1|1355=sym-1/ACME|{query}", removed=removed) == expected
 
 
-def test_only_the_ranges_that_lack_something_are_said_to() -> None:
+def test_only_ranges_with_removed_history_get_an_error() -> None:
     ranges = "1355=sym-1/ACME|1182=1|1183=2|1355=sym-1/ACME|1182=6|1183=6|"
-    assert said(f"1347=0|1351=2|{ranges}", removed=3)[0] == (
+    assert summarize(f"1347=0|1351=2|{ranges}", removed=3)[0] == (
         f"{OK}1349=1|1351=2|1355=sym-1/ACME|1182=1|1183=2|1357=7|1354=1|1355=sym-1/ACME|1182=6|1183=6|1357=7|"
         "58=HISTORY_REMOVED: sym-1/ACME 1 to 2|"
     )
 
 
-def test_history_that_is_removed_meanwhile_ends_the_replay() -> None:
-    replay = ask_for_messages(request("1347=0|"), WHOLE, {"sym-1/ACME": StreamEnd(1)}, False)
+def test_history_removed_during_a_replay_ends_it() -> None:
+    replay = create_application_replay(request("1347=0|"), WHOLE, {"sym-1/ACME": StreamEnd(1)}, False)
     assert isinstance(replay, ApplicationReplay)
     assert replay.start() == []
-    assert replay.received([encode(FILL)]) == []
-    (reject_reason,) = replay.received(None)
+    assert replay.on_records([encode(FILL)]) == []
+    (reject_reason,) = replay.on_records(None)
     assert not isinstance(reject_reason, ReplayedCopies)
     assert text(reject_reason[1]) == (
         "1353=3-9|1346=R1|1347=0|1348=2|58=HISTORY_REMOVED: the venue's history was removed while it was read|"
     )
-    assert replay.reading is None
+    assert replay.next_read is None
 
 
 _RECORDS = st.sampled_from(
@@ -250,18 +268,20 @@ _RECORDS = st.sampled_from(
 
 
 @given(st.lists(_RECORDS, min_size=1, max_size=250), st.sampled_from([WHOLE, SESSION_2]))
-def test_a_replay_has_what_was_copied_and_announces_as_much(records: list[object], scope: Scope) -> None:
-    stream = CopiedStream("sym-1/ACME", Dialect.EXTENDED)
+def test_replay_matches_the_original_drop_copies_and_its_announced_count(records: list[object], scope: Scope) -> None:
+    stream = DropCopyEncoder("sym-1/ACME", Dialect.EXTENDED)
     copies = [(position, stream.copy(position, record, scope, {})) for position, record in enumerate(records)]
-    told = answer("1347=0|", scope, {"sym-1/ACME": [encode(record) for record in records]})
+    sent = run_replay("1347=0|", scope, {"sym-1/ACME": [encode(record) for record in records]})
     assert [
         (position, (msg_type, body.replace(b"97=Y\x01", b"", 1).replace(b"\x011352=Y", b"", 1)))
-        for _, position, (msg_type, body) in told[1:-1]
+        for _, position, (msg_type, body) in sent[1:-1]
     ] == [(position, copy) for position, copy in copies if copy is not None]
-    assert b"\x011349=%d\x01" % (len(told) - 2) in told[0][2][1]
+    assert b"\x011349=%d\x01" % (len(sent) - 2) in sent[0][2][1]
 
 
-@pytest.mark.parametrize("asked", ["1347=0|", "1347=1|", "1347=2|", "1347=0|1351=2|1355=x|1355=sym-1/ACME|1182=9|"])
-def test_a_stock_dictionary_of_fix_5_takes_each_answer(asked: str, later_dictionaries: Later) -> None:
-    for _, _, message in answer(asked, removed=1):
-        taken_later(later_dictionaries, *message)
+@pytest.mark.parametrize("query", ["1347=0|", "1347=1|", "1347=2|", "1347=0|1351=2|1355=x|1355=sym-1/ACME|1182=9|"])
+def test_responses_are_valid_in_the_stock_fix_5_dictionary(
+    query: str, later_dictionaries: ExtendedDictionaries
+) -> None:
+    for _, _, message in run_replay(query, removed=1):
+        validate_extended(later_dictionaries, *message)

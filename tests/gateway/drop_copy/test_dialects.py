@@ -1,11 +1,11 @@
-"""The dialects of drop copies on real connections: what was sent stays as it was, and comes again by ApplSeqNum."""
+"""Drop-copy dialects over real connections: resends keep the original dialect, and replay works by ApplSeqNum."""
 
 from itertools import groupby
 
 from exchange.records.trading.reference_data import SessionOptions
 from gateway.drop_copy.acceptor import DropCopyConnection
-from gateway.sessions.journal_reader import used_from
-from tests.gateway.drop_copy.test_sessions import HEADER, again, trade
+from gateway.sessions.journal_reader import read_runs_from
+from tests.gateway.drop_copy.test_sessions import HEADER, as_resent, trade
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -13,211 +13,222 @@ EXTENDED = SessionOptions(dialect="extended")
 STRICT = SessionOptions()
 
 
-async def restart(running: Venue, options: SessionOptions, copy: FixClient | None = None) -> FixClient:
-    """Another gateway has the sessions, and other options; ACME-DC logged on there."""
+async def restart(running: Venue, options: SessionOptions, drop_copy: FixClient | None = None) -> FixClient:
+    """Restart the gateway with new drop-copy options and log ACME-DC on."""
     await running.stop_gateway()
     running.copy_options = options
     await running.start_gateway()
-    if copy is None:
+    if drop_copy is None:
         return await running.logged_on("ACME-DC")
-    copy = await running.connect("ACME-DC", copy.number)
-    await copy.log_on()
-    await copy.until("35=A|")
-    return copy
+    drop_copy = await running.connect("ACME-DC", drop_copy.number)
+    await drop_copy.log_on()
+    await drop_copy.until("35=A|")
+    return drop_copy
 
 
 @on_uvloop
-async def test_a_resend_has_each_message_in_the_dialect_in_which_it_was_first_sent() -> None:
+async def test_resend_uses_the_original_dialect() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await running.logged_on("ACME-DC")
-        told: list[str] = []
+        drop_copy = await running.logged_on("ACME-DC")
+        sent: list[str] = []
         for number, options in enumerate((STRICT, EXTENDED, STRICT)):
             if number:
-                copy = await restart(running, options, copy)
+                drop_copy = await restart(running, options, drop_copy)
             acme = await running.logged_on()
             await acme.order(f"A{number}", "buy 10 ALFA 9.90")
-            told += await copy.frames(1)
+            sent += await drop_copy.frames(1)
             if options is EXTENDED:
-                await copy.send(copy.frame("BW", "1346=R1|1347=0|1351=1|1355=sym-1/ACME|1182=1|1183=2|"))
-                told += await copy.frames(4)
+                await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|1351=1|1355=sym-1/ACME|1182=1|1183=2|"))
+                sent += await drop_copy.frames(4)
         strict, extended = "|115=ACME-1|627=1|628=sym-1/ACME|630=", "|115=ACME-1|1180=sym-1/ACME|1181="
-        assert [strict in frame for frame in told] == [True, False, False, False, False, False, True]
-        assert [extended in frame for frame in told] == [False, True, False, True, True, False, False]
-        await copy.send(copy.frame("2", "7=2|16=0|"))
-        resent = await copy.frames(len(told) + 2)
-        assert [frame for frame in resent if not frame.startswith("35=4|")] == again(told)
+        assert [strict in frame for frame in sent] == [True, False, False, False, False, False, True]
+        assert [extended in frame for frame in sent] == [False, True, False, True, True, False, False]
+        await drop_copy.send(drop_copy.frame("2", "7=2|16=0|"))
+        resent = await drop_copy.frames(len(sent) + 2)
+        assert [frame for frame in resent if not frame.startswith("35=4|")] == as_resent(sent)
         owned = running.session("ACME-DC").owned
         assert owned is not None
-        journal = running.gateway.copies.journal_client, "ACME-DC", owned.journal.place, owned.fix.epoch
-        renderings = [run.wire_format async for run in used_from(*journal, 1)]
-        assert [wire_format for wire_format, _ in groupby(renderings)] == [
+        journal = (
+            running.gateway.drop_copy_acceptor.journal_client,
+            "ACME-DC",
+            owned.journal.position,
+            owned.fix.sequence_index,
+        )
+        wire_formats = [run.wire_format async for run in read_runs_from(*journal, 1)]
+        assert [wire_format for wire_format, _ in groupby(wire_formats)] == [
             ("FIX.4.4", "strict", 6), ("FIX.4.4", "extended", 6), ("FIX.4.4", "strict", 6),
         ]  # fmt: skip
 
 
 @on_uvloop
-async def test_copies_come_again_by_their_numbers_and_what_happens_meanwhile_goes_between() -> None:
+async def test_replay_by_appl_seq_num_with_concurrent_requests() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await trade(running, acme, bolt, 2)
-        copied = await copy.frames(4)
-        ask = "1346=R1|1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|"
-        await copy.send(
-            copy.frame("BW", ask) + copy.frame("BW", "1346=R2|1347=0|") + copy.frame("BW", "1346=R3|1347=2|")
+        copied = await drop_copy.frames(4)
+        query = "1346=R1|1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|"
+        await drop_copy.send(
+            drop_copy.frame("BW", query)
+            + drop_copy.frame("BW", "1346=R2|1347=0|")
+            + drop_copy.frame("BW", "1346=R3|1347=2|")
         )
-        answers = await copy.until("|1426=3|")
-        assert [frame[:5] for frame in answers].count("35=BX") == 3
-        assert [frame for frame in answers if "|1346=R2|" in frame and "|58=REPLAY_UNDER_WAY: " in frame]
-        replayed = [frame for frame in answers if frame.startswith("35=8|")]
-        assert values(answers, 1349) == ["4"]
+        responses = await drop_copy.until("|1426=3|")
+        assert [frame[:5] for frame in responses].count("35=BX") == 3
+        assert [frame for frame in responses if "|1346=R2|" in frame and "|58=REPLAY_UNDER_WAY: " in frame]
+        replayed = [frame for frame in responses if frame.startswith("35=8|")]
+        assert values(responses, 1349) == ["4"]
         expected = sorted(values(copied, 17))
         assert sorted(values(replayed, 17)) == expected
         assert all("|52=T|97=Y|115=ACME-1|1180=" in frame and "|1352=Y|37=" in frame for frame in replayed)
-        # The same id once more is a question like any other.
-        await copy.send(copy.frame("BW", ask))
-        second = await copy.until("|1426=3|")
+        # A reused request ID is treated as a new request.
+        await drop_copy.send(drop_copy.frame("BW", query))
+        second = await drop_copy.until("|1426=3|")
         assert sorted(values(second, 17)) == expected
-        await copy.send(copy.frame("2", "7=2|16=0|"))
-        assert await copy.frames(len(copied) + len(answers) + len(second)) == again([*copied, *answers, *second])
+        await drop_copy.send(drop_copy.frame("2", "7=2|16=0|"))
+        assert await drop_copy.frames(len(copied) + len(responses) + len(second)) == as_resent(
+            [*copied, *responses, *second]
+        )
 
 
 @on_uvloop
-async def test_in_the_strict_dialect_there_is_no_such_request() -> None:
+async def test_strict_dialect_rejects_application_message_request() -> None:
     async with venue() as running:
-        copy = await running.logged_on("ACME-DC")
-        await copy.send(copy.frame("BW", "1346=R1|1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|"))
-        assert await copy.frames(1) == [
+        drop_copy = await running.logged_on("ACME-DC")
+        await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|1351=2|1355=sym-1/ACME|1355=sym-2/ACME|"))
+        assert await drop_copy.frames(1) == [
             "35=3|49=ORDINAL|56=ACME-DC|34=2|52=T|45=2|372=BW|373=11|"
-            "58=INVALID_MSG_TYPE: the version has no such MsgType(35)|"
+            "58=INVALID_MSG_TYPE: no such MsgType(35) in this FIX version|"
         ]
 
 
 @on_uvloop
-async def test_the_longest_requests_at_one_moment_are_all_answered() -> None:
+async def test_burst_of_maximum_size_requests_is_answered() -> None:
     async with venue() as running:
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         ranges = "".join(f"1355=sym-1/{number:058d}|" for number in range(900))
-        requests = [copy.frame("BW", f"1346=R{number}|1347=0|1351=900|{ranges}") for number in range(9)]
-        await copy.send(b"".join(requests))
-        answers = await copy.frames(9)
-        assert values(answers, 1346) == [f"R{number}" for number in range(9)]
-        assert all("|1348=1|1349=0|1351=900|" in frame for frame in answers)
+        requests = [drop_copy.frame("BW", f"1346=R{number}|1347=0|1351=900|{ranges}") for number in range(9)]
+        await drop_copy.send(b"".join(requests))
+        responses = await drop_copy.frames(9)
+        assert values(responses, 1346) == [f"R{number}" for number in range(9)]
+        assert all("|1348=1|1349=0|1351=900|" in frame for frame in responses)
         too_long = "R" * 65
-        await copy.send(copy.frame("BW", f"1346={too_long}|1347=0|") + copy.frame("AD", f"568={too_long}|569=0|"))
-        assert [HEADER.sub("", frame) for frame in await copy.frames(2)] == [
+        await drop_copy.send(
+            drop_copy.frame("BW", f"1346={too_long}|1347=0|") + drop_copy.frame("AD", f"568={too_long}|569=0|")
+        )
+        assert [HEADER.sub("", frame) for frame in await drop_copy.frames(2)] == [
             f"45={number}|371={tag}|372={msg_type}|373=5|"
-            "58=VALUE_INCORRECT: the tag does not take this value (longer than 64 bytes)|"
+            "58=VALUE_INCORRECT: value is incorrect for this tag (longer than 64 bytes)|"
             for number, tag, msg_type in ((11, 1346, "BW"), (12, 568, "AD"))
         ]
 
 
 @on_uvloop
-async def test_a_long_replay_does_not_hold_up_what_happens_meanwhile() -> None:
+async def test_long_replay_does_not_delay_live_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         acme = await running.logged_on()
         orders = 3_000
         await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
-        await copy.until(f"|11=A{orders - 1}|")
-        for asked in range(3):
-            await copy.send(copy.frame("BW", f"1346=R{asked}|1347=0|"))
-            await copy.until("|1349=")
-            await acme.order(f"LIVE{asked}", "buy 1 ALFA 9.90")
-            before = await copy.until(f"|11=LIVE{asked}|")
-            rest = await copy.until("|1426=3|")
-            assert len(rest) > orders // 10, "the live copy came in the midst of the replay"
-            assert len(before) + len(rest) == orders + asked + 2
+        await drop_copy.until(f"|11=A{orders - 1}|")
+        for attempt in range(3):
+            await drop_copy.send(drop_copy.frame("BW", f"1346=R{attempt}|1347=0|"))
+            await drop_copy.until("|1349=")
+            await acme.order(f"LIVE{attempt}", "buy 1 ALFA 9.90")
+            before = await drop_copy.until(f"|11=LIVE{attempt}|")
+            rest = await drop_copy.until("|1426=3|")
+            assert len(rest) > orders // 10, "the live drop copy must arrive during the replay"
+            assert len(before) + len(rest) == orders + attempt + 2
             assert numbers(before + rest) == list(range(numbers(before)[0], numbers(rest)[-1] + 1))
         await until(lambda: running.session("ACME-DC").live)
 
 
 @on_uvloop
-async def test_a_replay_is_not_owed_after_a_reset_but_the_copies_themselves_are() -> None:
+async def test_reset_redelivers_drop_copies_but_not_replays() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         acme = await running.logged_on()
         await acme.order("A1", "buy 10 ALFA 9.90")
-        copied = await copy.frames(1)
-        await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
-        await copy.until("|1426=3|")
-        copy.vanish()
+        copied = await drop_copy.frames(1)
+        await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
+        await drop_copy.until("|1426=3|")
+        drop_copy.vanish()
         await running.released("ACME-DC")
-        copy = await running.logged_on("ACME-DC")
-        assert await copy.frames(1) == [copied[0].replace("|52=T|", "|52=T|97=Y|")]
+        drop_copy = await running.logged_on("ACME-DC")
+        assert await drop_copy.frames(1) == [copied[0].replace("|52=T|", "|52=T|97=Y|")]
         await until(lambda: running.session("ACME-DC").live)
-        assert len(await copy.heartbeat("END")) == 1
+        assert len(await drop_copy.heartbeat("END")) == 1
 
 
 @on_uvloop
-async def test_the_beacon_is_the_only_application_message_that_a_resend_passes_over() -> None:
+async def test_resend_gap_fills_feed_heartbeats_but_not_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await restart(running, EXTENDED._replace(beacon_s=1))
+        drop_copy = await restart(running, EXTENDED._replace(beacon_s=1))
         acme = await running.logged_on()
         await acme.order("A1", "buy 10 ALFA 9.90")
-        (copied,) = await copy.frames(1)
-        (beacon,) = await copy.frames(1)
-        assert beacon.startswith("35=BY|49=ORDINAL|56=ACME-DC|34=3|52=T|1356=")
-        assert "|1426=2|1351=1|1355=sym-1/ACME|1357=1|58=sym-1/ACME position 1 day " in beacon
-        await copy.send(copy.frame("2", "7=2|16=3|"))
-        assert (await copy.until("|36="))[-2:] == [
-            *again([copied]), "35=4|49=ORDINAL|56=ACME-DC|34=3|52=T|43=Y|122=T|123=Y|36=4|",
+        (copied,) = await drop_copy.frames(1)
+        (feed_heartbeat,) = await drop_copy.frames(1)
+        assert feed_heartbeat.startswith("35=BY|49=ORDINAL|56=ACME-DC|34=3|52=T|1356=")
+        assert "|1426=2|1351=1|1355=sym-1/ACME|1357=1|58=sym-1/ACME position 1 day " in feed_heartbeat
+        await drop_copy.send(drop_copy.frame("2", "7=2|16=3|"))
+        assert (await drop_copy.until("|36="))[-2:] == [
+            *as_resent([copied]), "35=4|49=ORDINAL|56=ACME-DC|34=3|52=T|43=Y|122=T|123=Y|36=4|",
         ]  # fmt: skip
 
 
 @on_uvloop
-async def test_beacons_come_in_the_midst_of_a_replay() -> None:
+async def test_feed_heartbeats_continue_during_a_replay() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         acme = await running.logged_on()
         orders = 1_000
         await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
-        await copy.until(f"|11=A{orders - 1}|")
-        await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
-        await copy.until("|1349=1000|")
+        await drop_copy.until(f"|11=A{orders - 1}|")
+        await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
+        await drop_copy.until("|1349=1000|")
         session, connection = running.session("ACME-DC"), running.connection("ACME-DC")
         assert isinstance(connection, DropCopyConnection)
         assert not session.live
-        connection._send_beacon(session)
-        before = await copy.until("|1426=2|")
-        rest = await copy.until("|1426=3|")
+        connection._send_feed_heartbeat(session)
+        before = await drop_copy.until("|1426=2|")
+        rest = await drop_copy.until("|1426=3|")
         assert len(before) + len(rest) == orders + 2
         assert len(rest) > 1
 
 
 @on_uvloop
-async def test_a_beacon_that_is_due_while_copies_are_owed_comes_behind_them() -> None:
+async def test_feed_heartbeat_waits_for_the_backlog() -> None:
     async with venue() as running:
         await running.set_scopes()
         acme = await running.logged_on()
         orders = 1_000
         await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
         await acme.frames(orders)
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         connection = running.connection("ACME-DC")
         assert isinstance(connection, DropCopyConnection)
-        connection._send_beacon(running.session("ACME-DC"))
-        told = await copy.frames(orders + 1)
-        assert [frame[:5] for frame in told] == ["35=8|"] * orders + ["35=BY"]
-        assert "|1355=sym-1/ACME|1357=1000|" in told[-1]
+        connection._send_feed_heartbeat(running.session("ACME-DC"))
+        sent = await drop_copy.frames(orders + 1)
+        assert [frame[:5] for frame in sent] == ["35=8|"] * orders + ["35=BY"]
+        assert "|1355=sym-1/ACME|1357=1000|" in sent[-1]
 
 
 @on_uvloop
-async def test_a_mass_cancel_s_report_is_copied_and_its_orders_are_what_is_replayed() -> None:
+async def test_replay_has_the_canceled_orders_but_not_the_mass_cancel_report() -> None:
     async with venue() as running:
         await running.set_scopes()
-        copy = await restart(running, EXTENDED)
+        drop_copy = await restart(running, EXTENDED)
         acme = await running.logged_on()
         await acme.order("A1", "buy 10 ALFA 9.90")
         await acme.send(acme.frame("q", f"11=M1|530=7|60={utc_now()}|"))
-        copied = await copy.until("35=r|")
-        await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
-        replayed = await copy.until("|1426=3|")
+        copied = await drop_copy.until("35=r|")
+        await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
+        replayed = await drop_copy.until("|1426=3|")
         assert values(replayed, 17) == values(copied, 17)
         assert [frame[:5] for frame in replayed] == ["35=BX", "35=8|", "35=8|", "35=BY"]

@@ -1,4 +1,4 @@
-"""A drop copy's records come in blocks, as large as they may be, and some come again after a reset."""
+"""The feed state handles batches of any size, and records repeated after a reset."""
 
 import random
 from collections import defaultdict
@@ -9,8 +9,8 @@ import pytest
 from exchange.records.codec import decode
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.drop_copy_scope import COPIED_KINDS, Scope
-from gateway.drop_copy.encoder import CopiedStream
-from gateway.drop_copy.feed_state import Copies, DropCopyFeedState
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
@@ -20,7 +20,7 @@ from tests.laws.programs import user_program
 
 TIME = 3
 SINCE = 400
-"""The record of a stream with which the second scope begins."""
+"""The stream position at which the second scope takes effect."""
 SECOND = [
     Scope(frozenset({"ACME", "BOLT", "CRUX"})),
     Scope(frozenset({"CRUX"}), frozenset({("HOUSE", "ACME")}), frozenset({("BOLT-1", "BOLT")})),
@@ -28,9 +28,9 @@ SECOND = [
 
 
 def streams(seed: int) -> dict[str, list[tuple[Any, ...]]]:
-    """What happened to participants' orders, some of which are rejected at the gate; with even seeds other records, too.
+    """Generate user streams of order events, including admission rejects. Even seeds add other record kinds.
 
-    Blocks of nothing but events are usual in a venue, and rare in the programs of these tests.
+    Batches containing only events are common in production but rare in generated programs, hence the odd seeds.
     """
     found = defaultdict(list)
     for record in user_program(seed, 3_000):
@@ -45,30 +45,28 @@ def streams(seed: int) -> dict[str, list[tuple[Any, ...]]]:
 
 @pytest.mark.parametrize("second", SECOND)
 @pytest.mark.parametrize("seed", range(4))
-def test_a_record_is_copied_by_the_scope_of_its_time_and_counted_once_whatever_comes_with_it(
-    seed: int, second: Scope
-) -> None:
-    randomly, copied = random.Random(seed), 0
+def test_scope_and_totals_do_not_depend_on_batching(seed: int, second: Scope) -> None:
+    rng, copied = random.Random(seed), 0
     for name, records in streams(seed).items():
         since = records[min(SINCE, len(records) // 2)][TIME]
         scopes = ScopeHistory([(0, Scope(frozenset({"ACME", "BOLT"}))), (since, second)])
-        copies = DropCopyFeedState("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT)
-        stream, totals, expected = CopiedStream(name), RunningTotals(name), dict[int, Message]()
+        feed_state = DropCopyFeedState("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT)
+        stream, totals, expected = DropCopyEncoder(name), RunningTotals(name), dict[int, Message]()
         for position, fields in enumerate(records):
-            told = scopes.on(name).told_as(fields)
-            totals.take(fields, told is not None)
-            if told is not None:
-                expected[position] = stream.copied(position, told, stream.report(fields, told))
+            session = scopes.on(name).reporting_session(fields)
+            totals.add(fields, session is not None)
+            if session is not None:
+                expected[position] = stream.wrap(position, session, stream.report(fields, session))
         end = 0
         while end < len(records):
-            first = max(0, end - randomly.choice((0, 0, 0, 7)))
-            unsent = randomly.choice((first, end))  # after a reset all is sent again, else only what is new
-            end = min(len(records), end + randomly.choice((1, 5, 40)))
+            first = max(0, end - rng.choice((0, 0, 0, 7)))
+            unsent = rng.choice((first, end))  # a reset resends everything; otherwise only new records
+            end = min(len(records), end + rng.choice((1, 5, 40)))
             sent: list[tuple[int, Message]] = []
-            for told_of in copies.take(name, first, records[first:end], [None] * (end - first), unsent):
-                if isinstance(told_of, Copies):
-                    sent += zip(told_of.positions, told_of.messages, strict=True)
+            for output in feed_state.on_records(name, first, records[first:end], [None] * (end - first), unsent):
+                if isinstance(output, DropCopyBatch):
+                    sent += zip(output.positions, output.messages, strict=True)
             assert sent == [(at, expected[at]) for at in range(unsent, end) if at in expected]
             copied += len(sent)
-        assert copies.state()[0] == ((name, tuple(totals.state())),)
+        assert feed_state.state()[0] == ((name, tuple(totals.state())),)
     assert copied > 300

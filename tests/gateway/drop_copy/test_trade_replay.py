@@ -1,4 +1,4 @@
-"""Trades asked for again: which come, how they look, and in how many readings they are found."""
+"""Trade replay: selection, message format and the number of reads needed."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -13,70 +13,70 @@ from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
 from exchange.records.trading.user_feed import not_delivered
 from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.trade_replay import RECORDS_PER_READING, TradeReplay, ask_for_trades
-from gateway.fix.codec.fields import FieldFault, Fields, split_fields
+from gateway.drop_copy.trade_replay import RECORDS_PER_READ, TradeReplay, create_trade_replay
+from gateway.fix.codec.fields import Fields, FieldViolation, split_fields
 from gateway.fix.codec.message_rules import RULES
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
-from gateway.messages.trade_capture import TradeRequestRejection
-from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, taken
-from tests.gateway.fix.codec.test_translation import check, translated
+from gateway.messages.trade_capture import TradeRejectReason
+from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, validate_stock
+from tests.gateway.fix.codec.test_translation import check, translate
 from tests.gateway.fix.wire import soh, text
 from tests.gateway.messages.test_execution_report import ACCEPTED, FILL, LAST_FILL, TIME
 
 SECOND = 1_000_000_000
-OTHER_HALF = LAST_FILL._replace(
+OTHER_SIDE = LAST_FILL._replace(
     cause=57, ordinal=2, liquidity=2, side=2, order_position=57, session="CL2", account=None
 )
 NEXT = FILL._replace(cause=99, ordinal=1, transact_time=TIME + 60 * SECOND, trade_number=1, symbol="XYZ")
 NEXT_DAY = FILL._replace(cause=200, ordinal=3, transact_time=TIME + 86_400 * SECOND, trade_number=1)
-FEED = [not_delivered(40), ACCEPTED, FILL, OTHER_HALF, not_delivered(90), NEXT, NEXT_DAY]
-"""A user stream of ACME; its trades lie at 2, 3, 5 and 6."""
+FEED = [not_delivered(40), ACCEPTED, FILL, OTHER_SIDE, not_delivered(90), NEXT, NEXT_DAY]
+"""A user stream of ACME with fills at positions 2, 3, 5 and 6."""
 Streams = Mapping[str, Sequence[bytes]]
 STREAMS = {"sym-1/ACME": list(map(encode, FEED)), "sym-2/ACME": [encode(FILL)], "sym-1/BETA": [encode(FILL)]}
 
 
 def request(body: str) -> Fields:
-    """A TradeCaptureReportRequest as a session hands it over."""
+    """Build the parsed fields of a TradeCaptureReportRequest."""
     fields = split_fields(soh(f"35=AD|49=DC|56=XCHG|34=2|52=20260105-09:00:00|568=R1|{body}"))
-    assert not isinstance(fields, FieldFault)
+    assert not isinstance(fields, FieldViolation)
     return fields
 
 
-def answer(
-    body: str, scope: Scope = WHOLE, streams: Streams = STREAMS, removed: int = 0, at_once: int = RECORDS_PER_READING
+def run_replay(
+    body: str, scope: Scope = WHOLE, streams: Streams = STREAMS, removed: int = 0, batch_size: int = RECORDS_PER_READ
 ) -> tuple[list[Message], int]:
-    """What a session is sent, and how many readings that took. What lies before `removed` is not kept any more."""
+    """Run a replay and return its messages and the number of reads. History starts at `removed`."""
     ends = {name: StreamEnd(len(payloads)) for name, payloads in streams.items()}
-    replay = ask_for_trades(request(body), scope, ends, False)
+    replay = create_trade_replay(request(body), scope, ends, False)
     if not isinstance(replay, TradeReplay):
         return [replay], 0
     messages = replay.start()
-    readings = 0
-    while replay.reading is not None:
-        name, first, most = replay.reading
-        readings += 1
-        payloads = None if first < removed else streams[name][first : first + min(most, at_once)]
-        messages += replay.received(payloads)
-    return messages, readings
+    reads = 0
+    while replay.next_read is not None:
+        name, first, most = replay.next_read
+        reads += 1
+        payloads = None if first < removed else streams[name][first : first + min(most, batch_size)]
+        messages += replay.on_records(payloads)
+    return messages, reads
 
 
-def said(body: str, scope: Scope = WHOLE, streams: Streams = STREAMS, removed: int = 0) -> list[str]:
-    """`answer` as text: the AQ whole, and of each AE its application sequence, ExecID and whether it is the last."""
-    messages, _ = answer(body, scope, streams, removed)
-    told = []
+def summarize(body: str, scope: Scope = WHOLE, streams: Streams = STREAMS, removed: int = 0) -> list[str]:
+    """Run a replay and return it as text: the AQ in full, and each AE's sequence fields, ExecID and last flag."""
+    messages, _ = run_replay(body, scope, streams, removed)
+    sent = []
     for msg_type, message in messages:
         if msg_type == b"AQ":
-            told.append(text(message))
+            sent.append(text(message))
             continue
         fields = dict(field.split("=", 1) for field in text(message).split("|")[:-1])
-        told.append(f"{fields['628']} {fields['630']} {fields['17']}{' last' if '912' in fields else ''}")
-    return told
+        sent.append(f"{fields['628']} {fields['630']} {fields['17']}{' last' if '912' in fields else ''}")
+    return sent
 
 
-def test_the_whole_answer() -> None:
-    messages, _ = answer("569=1|880=sym-1-57-T2|")
+def test_full_response() -> None:
+    messages, _ = run_replay("569=1|880=sym-1-57-T2|")
     assert [(msg_type.decode(), text(body)) for msg_type, body in messages] == [
         ("AQ", "568=R1|569=1|748=2|749=0|750=0|"),
         ("AE",
@@ -95,7 +95,7 @@ OF_SYM_2 = "sym-2/ACME 1 sym-2-57-1"
 
 
 @pytest.mark.parametrize(
-    ("asked", "trades"),
+    ("query", "trades"),
     [
         ("569=0|", [*ALL, OF_SYM_2]),
         ("569=0|263=0|55=XYZ|", ALL[2:3]),
@@ -114,46 +114,46 @@ OF_SYM_2 = "sym-2/ACME 1 sym-2-57-1"
         ("569=1|580=2|75=20260105|60=20260105-09:00:30|75=20260106|60=20260106-09:00:00|", ALL[2:]),
     ],
 )
-def test_trades_are_found_by_time_by_exec_id_and_by_symbol(asked: str, trades: list[str]) -> None:
-    assert RULES[b"FIX.4.4"].fault(b"AD", request(asked)) is None
+def test_trades_are_found_by_time_by_exec_id_and_by_symbol(query: str, trades: list[str]) -> None:
+    assert RULES[b"FIX.4.4"].validate(b"AD", request(query)) is None
     status = f"748={len(trades)}|749=0|750={0 if trades else 1}|"
-    expected = [f"568=R1|{asked[:6]}{status}", *trades]
+    expected = [f"568=R1|{query[:6]}{status}", *trades]
     if trades:
         expected[-1] += " last"
-    assert said(asked) == expected
+    assert summarize(query) == expected
 
 
 @pytest.mark.parametrize(
-    ("asked", "result", "text_"),
+    ("query", "result", "text_"),
     [
         ("569=2|", 8, "UNSUPPORTED_TRADE_REQUEST_TYPE: TradeRequestType(569) must be 0 or 1"),
         ("569=0|263=1|", 99,
-         "NO_SUBSCRIPTION: SubscriptionRequestType(263) must be 0 or absent, as new trades come by themselves"),
+         "NO_SUBSCRIPTION: SubscriptionRequestType(263) must be 0 or absent; live trades need no subscription"),
         ("569=1|37=sym-1-41|", 99,
-         "UNSUPPORTED_CRITERION: trades are chosen by 580 with 60 or 75, by 17 or 880, and by 55"),
+         "UNSUPPORTED_CRITERION: the supported filters are tags 580 (with 60 or 75), 17, 880 and 55"),
         ("569=1|580=1|60=yesterday|", 99,
          "MALFORMED_DATES: NoDates(580) must be 1 or 2, each with a time in 60 or a date in 75"),
         ("569=1|580=0|", 99, "MALFORMED_DATES: NoDates(580) must be 1 or 2, each with a time in 60 or a date in 75"),
         ("569=1|580=3|75=20260105|75=20260106|75=20260107|", 99,
          "MALFORMED_DATES: NoDates(580) must be 1 or 2, each with a time in 60 or a date in 75"),
-        ("569=1|17=T1|", 99, "MALFORMED_ID: ExecID(17) or TrdMatchID(880) is none of this venue, or both are given"),
+        ("569=1|17=T1|", 99, "MALFORMED_ID: ExecID(17) or TrdMatchID(880) is malformed, or both are given"),
         ("569=1|17=sym-1-57-1|880=sym-1-57-T2|", 99,
-         "MALFORMED_ID: ExecID(17) or TrdMatchID(880) is none of this venue, or both are given"),
+         "MALFORMED_ID: ExecID(17) or TrdMatchID(880) is malformed, or both are given"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_asked_is_rejected_and_says_why(asked: str, result: int, text_: str) -> None:
-    assert said(asked) == [f"568=R1|{asked[:6]}749={result}|750=2|58={text_}|"]
+def test_invalid_request_is_rejected_with_its_reason(query: str, result: int, text_: str) -> None:
+    assert summarize(query) == [f"568=R1|{query[:6]}749={result}|750=2|58={text_}|"]
 
 
-def test_the_page_on_drop_copies_has_every_reason_to_reject() -> None:
+def test_drop_copy_page_lists_every_reject_reason() -> None:
     page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M) == [
-        (reject_reason.name, str(reject_reason.result)) for reject_reason in TradeRequestRejection
+        (reject_reason.name, str(reject_reason.result)) for reject_reason in TradeRejectReason
     ]
 
 
 def test_a_session_has_one_replay_at_a_time() -> None:
-    reject_reason = ask_for_trades(request("569=0|"), WHOLE, {}, under_way=True)
+    reject_reason = create_trade_replay(request("569=0|"), WHOLE, {}, in_progress=True)
     assert not isinstance(reject_reason, TradeReplay)
     assert text(reject_reason[1]) == (
         "568=R1|569=0|749=99|750=2|58=REPLAY_UNDER_WAY: trades are being sent for an earlier request|"
@@ -161,29 +161,30 @@ def test_a_session_has_one_replay_at_a_time() -> None:
 
 
 def test_a_replay_has_the_scope_of_its_session() -> None:
-    assert said("569=1|880=sym-1-57-T2|", SESSION_2) == ["568=R1|569=1|748=1|749=0|750=0|", f"{ALL[1]} last"]
-    assert said("569=1|880=sym-1-57-T2|", ACCOUNT) == ["568=R1|569=1|748=1|749=0|750=0|", f"{ALL[0]} last"]
+    assert summarize("569=1|880=sym-1-57-T2|", SESSION_2) == ["568=R1|569=1|748=1|749=0|750=0|", f"{ALL[1]} last"]
+    assert summarize("569=1|880=sym-1-57-T2|", ACCOUNT) == ["568=R1|569=1|748=1|749=0|750=0|", f"{ALL[0]} last"]
 
 
-def test_history_that_was_removed_is_named() -> None:
-    assert said("569=0|55=ABC|", removed=3, streams={"sym-1/ACME": STREAMS["sym-1/ACME"]}) == [
-        "568=R1|569=0|748=2|749=0|750=0|58=HISTORY_REMOVED: sym-1/ACME is kept from 4 on|", ALL[1], f"{ALL[3]} last",
+def test_removed_history_is_reported() -> None:
+    assert summarize("569=0|55=ABC|", removed=3, streams={"sym-1/ACME": STREAMS["sym-1/ACME"]}) == [
+        "568=R1|569=0|748=2|749=0|750=0|58=HISTORY_REMOVED: sym-1/ACME is retained from 4 on|",
+        ALL[1], f"{ALL[3]} last",
     ]  # fmt: skip
-    assert said("569=1|580=1|75=20260106|", removed=3, streams={"sym-1/ACME": STREAMS["sym-1/ACME"]}) == [
+    assert summarize("569=1|580=1|75=20260106|", removed=3, streams={"sym-1/ACME": STREAMS["sym-1/ACME"]}) == [
         "568=R1|569=1|748=1|749=0|750=0|", f"{ALL[3]} last",
     ]  # fmt: skip
 
 
-def test_history_that_is_removed_meanwhile_ends_the_replay() -> None:
-    replay = ask_for_trades(request("569=0|"), WHOLE, {"sym-1/ACME": StreamEnd(1)}, False)
+def test_history_removed_during_a_replay_ends_it() -> None:
+    replay = create_trade_replay(request("569=0|"), WHOLE, {"sym-1/ACME": StreamEnd(1)}, False)
     assert isinstance(replay, TradeReplay)
     assert replay.start() == []
-    assert replay.received([encode(FILL)]) == []
-    (reject_reason,) = replay.received(None)
+    assert replay.on_records([encode(FILL)]) == []
+    (reject_reason,) = replay.on_records(None)
     assert text(reject_reason[1]) == (
         "568=R1|569=0|749=99|750=2|58=HISTORY_REMOVED: the venue's history was removed while it was read|"
     )
-    assert replay.reading is None
+    assert replay.next_read is None
 
 
 @settings(max_examples=300)
@@ -195,12 +196,12 @@ def test_history_that_is_removed_meanwhile_ends_the_replay() -> None:
     st.integers(1, 7),
 )
 @example([(0, True), (0, False)], 0, 0, 0, 1)
-def test_a_replay_has_all_fills_of_its_time_whatever_was_not_delivered(
-    steps: list[tuple[int, bool]], since: int, length: int, removed: int, at_once: int
+def test_replay_finds_all_fills_in_range_despite_quarantined_records(
+    steps: list[tuple[int, bool]], since: int, length: int, removed: int, batch_size: int
 ) -> None:
     now, feed, expected = 0, [], []
-    for passed, is_delivered in steps:
-        now += passed
+    for elapsed, is_delivered in steps:
+        now += elapsed
         if not is_delivered:
             feed.append(not_delivered(now))
             continue
@@ -209,30 +210,30 @@ def test_a_replay_has_all_fills_of_its_time_whatever_was_not_delivered(
             expected.append(len(feed))
     begin, end = (f"20260105-09:{seconds // 60:02d}:{seconds % 60:02d}" for seconds in (since, since + length))
     streams = {"sym-1/ACME": list(map(encode, feed))}
-    messages, _ = answer(f"569=1|580=2|60={begin}|60={end}|", WHOLE, streams, removed, at_once)
+    messages, _ = run_replay(f"569=1|580=2|60={begin}|60={end}|", WHOLE, streams, removed, batch_size)
     assert [int(body.partition(b"\x01630=")[2].partition(b"\x01")[0]) for _, body in messages[1:]] == expected
     assert b"748=%d\x01" % len(expected) in messages[0][1]
 
 
-def test_a_trade_is_found_in_a_long_history_without_reading_it() -> None:
+def test_trade_is_found_by_binary_search() -> None:
     fills = [encode(FILL._replace(cause=cause, transact_time=TIME + cause)) for cause in range(100_000)]
-    messages, readings = answer("569=1|17=sym-1-77777-1|", streams={"sym-1/ACME": fills})
+    messages, reads = run_replay("569=1|17=sym-1-77777-1|", streams={"sym-1/ACME": fills})
     assert [msg_type for msg_type, _ in messages] == [b"AQ", b"AE"]
-    assert readings == 19
+    assert reads == 19
 
 
-def test_in_the_extended_dialect_a_trade_has_the_tags_of_fix_5_for_its_place() -> None:
+def test_extended_dialect_uses_appl_id_and_appl_seq_num() -> None:
     ends = {"sym-2/ACME": StreamEnd(1)}
-    replay = ask_for_trades(request("569=0|"), WHOLE, ends, False, Dialect.EXTENDED)
+    replay = create_trade_replay(request("569=0|"), WHOLE, ends, False, Dialect.EXTENDED)
     assert isinstance(replay, TradeReplay)
-    told = replay.start()
-    while replay.reading is not None:
-        told += replay.received([encode(FILL)])
-    assert text(told[1][1]).startswith("97=Y|115=CL1|1180=sym-2/ACME|1181=1|571=sym-2-57-1|487=0|568=R1|")
+    sent = replay.start()
+    while replay.next_read is not None:
+        sent += replay.on_records([encode(FILL)])
+    assert text(sent[1][1]).startswith("97=Y|115=CL1|1180=sym-2/ACME|1181=1|571=sym-2-57-1|487=0|568=R1|")
 
 
-@pytest.mark.parametrize("asked", ["569=0|", "569=1|17=sym-1-41-0|", "569=4|", "569=1|580=1|75=20260106|"])
-def test_a_stock_quickfix_dictionary_takes_each_answer(dictionary: quickfix.DataDictionary, asked: str) -> None:
-    for message in answer(asked, removed=1)[0]:
-        taken(dictionary, *message)
-        check(Version.FIX_5_0_SP2, *translated(Version.FIX_5_0_SP2, *message))
+@pytest.mark.parametrize("query", ["569=0|", "569=1|17=sym-1-41-0|", "569=4|", "569=1|580=1|75=20260106|"])
+def test_responses_are_valid_in_the_stock_quickfix_dictionary(dictionary: quickfix.DataDictionary, query: str) -> None:
+    for message in run_replay(query, removed=1)[0]:
+        validate_stock(dictionary, *message)
+        check(Version.FIX_5_0_SP2, *translate(Version.FIX_5_0_SP2, *message))

@@ -1,4 +1,4 @@
-"""Reports as whole bodies, and each of them under the eyes of a stock QuickFIX dictionary."""
+"""Tests rendered reports against literal bodies and a stock QuickFIX dictionary."""
 
 import re
 from fractions import Fraction
@@ -27,8 +27,8 @@ from exchange.records.trading.trade_tape import (
     ReplaceRejected,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import Fill, beacon
-from gateway.fix.codec.outbound_frames import FrameParts
+from exchange.records.trading.user_feed import Fill, feed_heartbeat
+from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.messages import execution_report
 from gateway.messages.execution_report import average_price, render
 from tests.gateway.fix.wire import NINE_O_CLOCK, soh, text
@@ -58,8 +58,8 @@ CANCELED = OrderCanceled(
     4, 3_957, CancelReason.REQUESTED,
 )  # fmt: skip
 BY_ANOTHER = CANCELED._replace(requester="CL2")
-NOBODY = {"requester": None, "session_epoch": None, "msg_seq_num": None, "cl_ord_id": None}
-UNASKED = CANCELED._replace(**NOBODY, cumulative=0, notional=0)
+NO_REQUESTER = {"requester": None, "sequence_index": None, "msg_seq_num": None, "cl_ord_id": None}
+UNSOLICITED = CANCELED._replace(**NO_REQUESTER, cumulative=0, notional=0)
 CANCEL_REJECTED = CancelRejected(
     Kind.CANCEL_REJECTED, 60, 0, TIME, "ACME", "CL1", 7, 9, "C1", "A1", 41, 2, "acc", RejectReason.ORDER_ENDED, ""
 )
@@ -89,7 +89,9 @@ REPLACED = OrderReplaced(
 )  # fmt: skip
 MASS_CANCELED = CANCELED._replace(cl_ord_id="MC1", reason=CancelReason.MASS_CANCEL)
 THROTTLED = REJECTED._replace(reject_reason=RejectReason.THROTTLED, detail="")
-UNASKED_ENDS = [reason for reason in CancelReason if reason not in (CancelReason.REQUESTED, CancelReason.MASS_CANCEL)]
+UNSOLICITED_REASONS = [
+    reason for reason in CancelReason if reason not in (CancelReason.REQUESTED, CancelReason.MASS_CANCEL)
+]
 EXPIRED = OrderExpired(
     Kind.ORDER_EXPIRED, 60, 3, TIME, "ACME", "CL1", 41, "A1", "acc", "ABC", CENT, 1, 2, 1, 10, 990, 4, 3_957
 )
@@ -110,7 +112,7 @@ AT = "60=20260105-09:00:00.123456|"
 
 
 def report(record: tuple[Any, ...], session: str = "CL1") -> tuple[str, str]:
-    """What a session gets for a record that has been written and read."""
+    """Encode and decode a record, then render it for `session`."""
     msg_type, body = render(decode_fields(encode(record)), b"sym-1", session)
     return msg_type.decode(), text(body)
 
@@ -124,7 +126,7 @@ BODIES = [
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|"),
     (TOO_LARGE, "CL1", "8",
      f"37=sym-1-41|17=sym-1-41-0|150=8|39=8|103=3|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
-     "58=QUANTITY_TOO_LARGE: OrderQty(38) is above the largest order|"),
+     "58=QUANTITY_TOO_LARGE: OrderQty(38) exceeds the maximum size|"),
     (FILL, "CL1", "8",
      f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|{AT}"),
     (LAST_FILL, "CL1", "8",
@@ -136,19 +138,19 @@ BODIES = [
      "378=99|58=REQUESTED: canceled by session CL2|"),
     (BY_ANOTHER, "CL2", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=C1|41=A1|{ORDER}151=0|14=4|6=9.8925|{AT}"),
-    (UNASKED._replace(reason=CancelReason.IMMEDIATE_REMAINDER), "CL1", "8",
+    (UNSOLICITED._replace(reason=CancelReason.IMMEDIATE_REMAINDER), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
-     "378=99|58=IMMEDIATE_REMAINDER: what an immediate or cancel order could not trade at once|"),
-    (UNASKED._replace(reason=CancelReason.MARKET_REMAINDER), "CL1", "8",
+     "378=99|58=IMMEDIATE_REMAINDER: unfilled quantity of an immediate-or-cancel order|"),
+    (UNSOLICITED._replace(reason=CancelReason.MARKET_REMAINDER), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
-     "378=99|58=MARKET_REMAINDER: what a market order could not trade at once|"),
-    (UNASKED._replace(reason=CancelReason.FILL_OR_KILL), "CL1", "8",
+     "378=99|58=MARKET_REMAINDER: unfilled quantity of a market order|"),
+    (UNSOLICITED._replace(reason=CancelReason.FILL_OR_KILL), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=FILL_OR_KILL: the whole quantity could not trade at once|"),
-    (UNASKED._replace(reason=CancelReason.OPERATOR), "CL1", "8",
+    (UNSOLICITED._replace(reason=CancelReason.OPERATOR), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=OPERATOR: canceled by the operator of the venue|"),
-    (UNASKED._replace(reason=CancelReason.CANCEL_ON_DISCONNECT), "CL1", "8",
+    (UNSOLICITED._replace(reason=CancelReason.CANCEL_ON_DISCONNECT), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=CANCEL_ON_DISCONNECT: the session that entered the order was disconnected|"),
     *((MASS_CANCELED, session, "8",
@@ -173,18 +175,18 @@ BODIES = [
      f"37=sym-1-41|17=0|150=I|39=1|11=A1|584=Q1|{ORDER}151=6|14=4|6=9.8925|{AT}"),
     (STATUS_UNKNOWN, "CL1", "8",
      f"37=NONE|17=0|150=I|39=8|103=5|11=A9|790=Q1|55=ABC|54=2|151=0|14=0|6=0|{AT}"
-     "58=UNKNOWN_ORDER: no such order is remembered|"),
+     "58=UNKNOWN_ORDER: order not found|"),
     (CANCEL_REJECTED, "CL1", "9",
-     f"37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order has ended|"),
+     f"37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|"),
     (CANCEL_REJECTED._replace(order_position=0, ord_status=0), "CL1", "9",
-     f"37=sym-1-0|11=C1|41=A1|39=0|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order has ended|"),
+     f"37=sym-1-0|11=C1|41=A1|39=0|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|"),
     (UNKNOWN, "CL1", "9",
-     f"37=NONE|11=C1|41=A1|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: no such order is remembered|"),
+     f"37=NONE|11=C1|41=A1|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found|"),
     (REPLACE_REJECTED, "CL1", "9",
      f"37=sym-1-41|11=C1|41=A1|39=1|434=2|102=99|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|"),
     (THROTTLED, "CL1", "j",
-     "45=2|372=D|379=A1|380=0|58=THROTTLED: more orders than the session may send in so short a time|"),
+     "45=2|372=D|379=A1|380=0|58=THROTTLED: the session exceeded its rate limit|"),
     (REPLACE_REJECTED._replace(reject_reason=RejectReason.GATE_CLOSED, detail="maintenance"), "CL1", "j",
      "45=9|372=G|379=C1|380=0|58=GATE_CLOSED: the instrument's partition was stalled; "
      "send the order again after the GATE_OPEN News (maintenance)|"),
@@ -192,12 +194,12 @@ BODIES = [
 
 
 @pytest.mark.parametrize(("record", "session", "msg_type", "body"), BODIES)
-def test_the_whole_body_of_each_report(record: tuple[Any, ...], session: str, msg_type: str, body: str) -> None:
-    for _ in range(2):  # once rendered, once from what was kept
+def test_report_bodies_match_literals(record: tuple[Any, ...], session: str, msg_type: str, body: str) -> None:
+    for _ in range(2):  # the second pass uses the caches
         assert report(record, session) == (msg_type, body)
 
 
-def test_the_tables_of_reports_are_what_is_sent() -> None:
+def test_documented_report_tables_match_output() -> None:
     page = (Path(__file__).parents[3] / "docs" / "members" / "fix.md").read_text()
     documented = {kind: tags.split() for kind, tags in re.findall(r"^\| `35=(.*?)` \| .* \| ([\d ]+) \|$", page, re.M)}
     sent: dict[str, set[str]] = {kind: set() for kind in documented}
@@ -214,16 +216,16 @@ def test_the_tables_of_reports_are_what_is_sent() -> None:
     assert {code for code, _ in codes} == {reason.name for reason in CancelReason}
 
 
-def test_text_of_the_message_comes_back_byte_for_byte() -> None:
+def test_client_text_is_echoed_byte_for_byte() -> None:
     _, body = render(ACCEPTED._replace(cl_ord_id="l\x92ordre", account="\xe2\x82\xac"), b"sym-1", "CL1")
     assert b"\x0111=l\x92ordre\x011=\xe2\x82\xac\x01" in body
     _, body = render(REJECTED._replace(detail="a\x01b\u20ac"), b"sym-1", "CL1")
     assert body.endswith(b" (a b?)\x01")
 
 
-def test_records_that_are_no_reports_are_rejected() -> None:
+def test_rendering_an_unreported_kind_raises() -> None:
     with pytest.raises(ValueError, match="records of kind 61 are not reported"):
-        render(beacon(1, 2, 3), b"sym-1", "CL1")
+        render(feed_heartbeat(1, 2, 3), b"sym-1", "CL1")
 
 
 @pytest.mark.parametrize(
@@ -251,7 +253,7 @@ def test_the_average_price_is_exact_and_rounded_once_half_up(
 
 
 @given(st.integers(1, 10**12), st.integers(1, 10**6), st.sampled_from([(1, 2), (5, 2), (25, 4), (1, 0), (1, 10)]))
-def test_the_average_price_is_the_nearest_of_eight_decimals_or_as_many_as_its_tick_has(
+def test_average_price_rounds_to_eight_decimals_or_tick_precision(
     notional: int, cumulative: int, tick: tuple[int, int]
 ) -> None:
     written = average_price(notional, cumulative, (*tick, 1, 0)).decode()
@@ -261,15 +263,15 @@ def test_the_average_price_is_the_nearest_of_eight_decimals_or_as_many_as_its_ti
     assert "." not in written or written[-1] not in "0."
 
 
-def test_a_cache_of_texts_is_emptied_when_it_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(execution_report, "_TEXTS_KEPT", 3)
-    texts = execution_report._Texts(lambda number: b"%d" % number)
+def test_text_cache_is_cleared_when_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(execution_report, "_CACHE_SIZE", 3)
+    texts = execution_report._TextCache(lambda number: b"%d" % number)
     for number in range(30):
         assert texts[number] == b"%d" % number
         assert len(texts) == number % 3 + 1
 
 
-def test_reports_are_right_whatever_was_rendered_before_them() -> None:
+def test_caches_do_not_change_reports() -> None:
     for price in (*range(1, 30), *range(1, 30)):
         for units, decimals in ((CENT, 2), ((1, 3, 1, 0), 3)):
             whole, fraction = divmod(price, 10**decimals)
@@ -286,7 +288,7 @@ REPORTS = [
     ACCEPTED, MARKET, REJECTED, TOO_LARGE, FILL, LAST_FILL, CANCELED, BY_ANOTHER, CANCEL_REJECTED, UNKNOWN,
     REPLACED, REPLACED._replace(requester="CL2"), EXPIRED, RESTATED, STATUS, STATUS_UNKNOWN, REPLACE_REJECTED,
     MASS_CANCELED, LISTED, UNKNOWN._replace(orig_cl_ord_id=""),
-    *(UNASKED._replace(reason=reason) for reason in UNASKED_ENDS),
+    *(UNSOLICITED._replace(reason=reason) for reason in UNSOLICITED_REASONS),
     *(STATUS._replace(ord_status=state) for state in (0, 1, 2, 4, 12)),
     *(REPLACE_REJECTED._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
     *(STATUS_UNKNOWN._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
@@ -294,33 +296,29 @@ REPORTS = [
     *(CANCEL_REJECTED._replace(reject_reason=reject_reason) for reject_reason in RejectReason),
     *(CANCEL_REJECTED._replace(ord_status=state) for state in (0, 1, 2, 4, 12)),
 ]  # fmt: skip
-"""Every kind of record that members are told of, with all that it may say."""
+"""Every reported record kind, with every reason and order status."""
 
 
 @pytest.mark.parametrize("record", REPORTS)
-def test_a_stock_quickfix_dictionary_takes_each_report(
-    dictionary: quickfix.DataDictionary, record: tuple[Any, ...]
-) -> None:
+def test_reports_pass_quickfix_validation(dictionary: quickfix.DataDictionary, record: tuple[Any, ...]) -> None:
     check_with(dictionary, *render(record, b"sym-1", "CL1"))
 
 
 @pytest.mark.parametrize(("msg_type", "body"), ANSWERS)
-def test_a_stock_quickfix_dictionary_takes_each_answer_of_many(
-    dictionary: quickfix.DataDictionary, msg_type: str, body: str
-) -> None:
+def test_mass_replies_pass_quickfix_validation(dictionary: quickfix.DataDictionary, msg_type: str, body: str) -> None:
     check_with(dictionary, msg_type.encode(), soh(body))
 
 
 def check_with(dictionary: quickfix.DataDictionary, msg_type: bytes, body: bytes) -> None:
-    frame = FrameParts(b"FIX.4.4", b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
+    frame = FrameEncoder(b"FIX.4.4", b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
     message = quickfix.Message(frame.decode("latin-1"), dictionary, True)
     dictionary.validate(message)
     assert message.toString().count("\x01") == frame.count(b"\x01")
 
 
-def test_the_dictionary_would_reject_what_is_wrong(dictionary: quickfix.DataDictionary) -> None:
+def test_quickfix_validation_rejects_invalid_reports(dictionary: quickfix.DataDictionary) -> None:
     _, body = render(REJECTED, b"sym-1", "CL1")
     for wrong in (body.replace(b"103=99", b"103=18"), body.replace(b"39=8", b"39=H"), body + b"880=T1\x01"):
-        frame = FrameParts(b"FIX.4.4", b"XCHG", b"CL1").frame(b"8", 2, TIME, wrong)
+        frame = FrameEncoder(b"FIX.4.4", b"XCHG", b"CL1").frame(b"8", 2, TIME, wrong)
         with pytest.raises((quickfix.IncorrectTagValue, quickfix.TagNotDefinedForMessage)):
             dictionary.validate(quickfix.Message(frame.decode("latin-1"), dictionary, True))

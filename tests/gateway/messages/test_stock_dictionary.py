@@ -1,6 +1,6 @@
-"""The table of messages beside the stock QuickFIX dictionaries, and every message that a session makes by itself.
+"""Checks the message table and session-level messages against the stock QuickFIX dictionaries.
 
-Reports have tests of their own.
+Reports are tested separately.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,11 +18,11 @@ from gateway.messages.execution_report import render
 from tests.gateway.conftest import FILES
 from tests.gateway.fix.wire import Venue, at, from_client, soh
 from tests.gateway.messages.test_execution_report import ACCEPTED
-from tests.gateway.test_rejects import ENDS, LOGONS, REJECTS, small_venue
+from tests.gateway.test_rejects import LOGONS, LOGOUTS, REJECTS, small_venue
 
 
-def a_whole_life() -> list[str]:
-    """What a session says from Logon to Logout, with one report, which is sent again, and a gap of the member's."""
+def run_session_lifecycle() -> list[str]:
+    """Return a session's output from Logon to Logout, including a resent report and an inbound gap."""
     venue = Venue()
     report = render(ACCEPTED, b"sym-1", "CL1")
     venue.connect(from_client("A", 1, "98=0|108=30|141=Y|"))
@@ -31,7 +31,7 @@ def a_whole_life() -> list[str]:
     venue.feed(from_client("V", 3, "262=M1|", 1), 1)
     venue.feed(from_client("2", 4, "7=1|16=0|", 1), 1)
     (item,) = venue.session.next_resend_chunk(9)
-    venue.session.resend(item, *report, at(1))
+    venue.session.resend_item(item, *report, at(1))
     venue.on_time(40)
     venue.feed(from_client("0", 6, "", 40), 40)
     venue.session.logout("VENUE_STOPS: log on again later", at(41))
@@ -39,73 +39,73 @@ def a_whole_life() -> list[str]:
 
 
 def rejections() -> list[str]:
-    """What a session says when it rejects something."""
-    said: list[str] = []
+    """Return the frames that a session sends for each reject case."""
+    sent: list[str] = []
     for msg_type, body, _, _ in REJECTS:
         venue = Venue()
         venue.log_on()
         venue.feed(from_client(msg_type, 2, body))
-        said += venue.take()
+        sent += venue.take()
     for _, number, body, _ in LOGONS:
         venue = Venue()
         venue.log_on()
         venue.session.disconnected()
         venue.connect(from_client("A", number, body))
-        said += venue.take()
-    for data, seconds, _ in ENDS:
+        sent += venue.take()
+    for data, seconds, _ in LOGOUTS:
         venue = small_venue()
         venue.feed(data)
         venue.session.on_time(at(seconds))
-        said += venue.take()
-    return said
+        sent += venue.take()
+    return sent
 
 
-def test_a_stock_quickfix_dictionary_takes_whatever_a_session_says(dictionary: quickfix.DataDictionary) -> None:
-    said = a_whole_life() + rejections()
-    for frame in said:
+def test_session_output_passes_quickfix_validation(dictionary: quickfix.DataDictionary) -> None:
+    sent = run_session_lifecycle() + rejections()
+    for frame in sent:
         message = quickfix.Message(soh(frame).decode("latin-1"), dictionary, True)
         dictionary.validate(message)
         assert message.toString().count("\x01") == frame.count("|")
-    types = {frame.partition("|35=")[2].partition("|")[0] for frame in said}
+    types = {frame.partition("|35=")[2].partition("|")[0] for frame in sent}
     assert types == {"A", "0", "1", "2", "3", "4", "5", "8", "j"}
 
 
-Places = dict[int, tuple[bool, "Places"]]
-"""By tag: whether it is required, and the places in an entry if it counts a group's entries."""
+Members = dict[int, tuple[bool, "Members"]]
+"""Maps a tag to whether it is required and, for a count tag, the members of its group."""
 
 
 class Stock:
-    """The XML of a version, which is one file or two."""
+    """The stock dictionary of a version, loaded from one or two XML files."""
 
     def __init__(self, version: Version) -> None:
         texts = [(files("fixcore") / "specs" / f"{name}.xml").read_bytes() for name in FILES[version]]
         self._roots = [ElementTree.fromstring(text) for text in texts]
         self.fields = {field.attrib["name"]: field for field in self._all("fields/field")}
         self._components = {component.get("name"): component for component in self._all("components/component")}
-        self.messages = {message.get("msgtype"): self._places(message) for message in self._all("messages/message")}
-        self.header, self.trailer = (self._places(next(self._all(name))) for name in ("header", "trailer"))
+        self.messages = {message.get("msgtype"): self._members(message) for message in self._all("messages/message")}
+        self.header, self.trailer = (self._members(next(self._all(name))) for name in ("header", "trailer"))
 
     def _all(self, path: str) -> Iterator[ElementTree.Element]:
         return (element for root in self._roots for element in root.iterfind(path))
 
-    def _places(self, element: ElementTree.Element, required: bool = True) -> Places:
-        found: Places = {}
-        for place in element:
-            is_required = required and place.get("required") == "Y"
-            if place.tag == "component":
-                found |= self._places(self._components[place.get("name")], is_required)
+    def _members(self, element: ElementTree.Element, required: bool = True) -> Members:
+        found: Members = {}
+        for member in element:
+            is_required = required and member.get("required") == "Y"
+            if member.tag == "component":
+                found |= self._members(self._components[member.get("name")], is_required)
             else:
-                tag = int(self.fields[place.attrib["name"]].attrib["number"])
-                found[tag] = is_required, self._places(place)
+                tag = int(self.fields[member.attrib["name"]].attrib["number"])
+                found[tag] = is_required, self._members(member)
         return found
 
 
 stock_of = cache(Stock)
 
 
-def of_places(where: str, ours: Iterable[Part], stock: Places) -> Iterator[str]:
-    """How the places of a message differ, those of its groups included."""
-    required = {place.tag: place.required for place in ours}
+def compare_members(where: str, ours: Iterable[Part], stock: Members) -> Iterator[str]:
+    """Yield the differences between our members of a message and the stock ones, including groups."""
+    required = {member.tag: member.required for member in ours}
     for what, tags in {
         "has": required.keys() - stock.keys(),
         "requires": {tag for tag in required.keys() & stock.keys() if required[tag] > stock[tag][0]},
@@ -113,38 +113,38 @@ def of_places(where: str, ours: Iterable[Part], stock: Places) -> Iterator[str]:
     }.items():
         if tags:
             yield f"{where} {what} {' '.join(map(str, sorted(tags)))}"
-    for place in ours:
-        if place.parts and place.tag in stock:
-            yield from of_places(f"{where}, {place.tag}", place.parts, stock[place.tag][1])
+    for member in ours:
+        if member.parts and member.tag in stock:
+            yield from compare_members(f"{where}, {member.tag}", member.parts, stock[member.tag][1])
 
 
 def differences(version: Version, dialect: Dialect) -> Iterator[str]:
-    """What the table says otherwise than the stock dictionary of the version."""
+    """Yield the differences between the message table and the version's stock dictionary."""
     stock = stock_of(version)
-    yield from of_places("header", parts(HEADER, version), stock.header)
-    yield from of_places("trailer", parts(TRAILER, version), stock.trailer)
+    yield from compare_members("header", parts(HEADER, version), stock.header)
+    yield from compare_members("trailer", parts(TRAILER, version), stock.trailer)
     for message in messages(version, dialect):
         if message.msg_type in stock.messages:
-            yield from of_places(message.msg_type, message.parts, stock.messages[message.msg_type])
+            yield from compare_members(message.msg_type, message.parts, stock.messages[message.msg_type])
         else:
-            yield f"{message.msg_type} is none of the version"
+            yield f"{message.msg_type} is not in this version"
     known = {int(field.attrib["number"]): field for field in stock.fields.values()}
     for field in fields(version, dialect):
         if field.number not in known:
-            continue  # said of its messages
+            continue  # already reported for its messages
         other = known[field.number]
         if (field.name, field.type) != (other.get("name"), other.get("type")):
             yield f"{field.number} is {field.name} {field.type}, not {other.get('name')} {other.get('type')}"
         values = {value.get("enum") for value in other}
         if values and field.values.keys() - values:
-            yield f"{field.number} may say {sorted(field.values.keys() - values)}"
+            yield f"{field.number} allows {sorted(field.values.keys() - values)}"
 
 
 STRICT = {
     Version.FIX_4_2: [
-        "A has 464 553 554 925 8013",  # a password, and other terms that the version has no place for
+        "A has 464 553 554 925 8013",  # credentials and options that FIX 4.2 does not define
         "D does not require 21",
-        "F does not require 41",  # for which 37 may stand
+        "F does not require 41",  # tag 37 may be sent instead
         "G does not require 21 41",
         "H has 790",
         "7 is BeginSeqNo SEQNUM, not BeginSeqNo INT",
@@ -185,18 +185,18 @@ STRICT = {
         "AE, 552 requires 37",
     ],
 }
-"""By version. What the venue sends has no tag that the version does not have in that message."""
+"""The known differences for each version. Outbound messages have only tags that the version defines for them."""
 EXTENDED = {
     Version.FIX_4_2: [],
     Version.FIX_4_4: [
-        "BW is none of the version",
+        "BW is not in this version",
         "8 has 880 1003 1057 1180 1181 1352",
         "9 has 1180 1181 1352",
         "B has 1180 1181 1352",
         "r has 1180 1181 1352",
         "AE has 1180 1181 1352",
-        "BX is none of the version",
-        "BY is none of the version",
+        "BX is not in this version",
+        "BY is not in this version",
     ],
     Version.FIX_5_0_SP2: [
         "BW, 1351 requires 1355",
@@ -208,11 +208,11 @@ EXTENDED = {
         "BY, 1351 requires 1355",
     ],
 }
-"""What the extended dialect has beside."""
+"""The additional differences of the extended dialect."""
 
 
 @pytest.mark.parametrize("version", Version)
-def test_the_table_of_messages_differs_from_the_stock_dictionary_in_this_alone(version: Version) -> None:
+def test_message_table_has_only_known_differences_from_stock_dictionary(version: Version) -> None:
     strict = list(differences(version, Dialect.STRICT))
     assert strict == STRICT[version]
     assert [it for it in differences(version, Dialect.EXTENDED) if it not in strict] == EXTENDED[version]

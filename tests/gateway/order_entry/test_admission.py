@@ -1,4 +1,4 @@
-"""What a gateway does not let through is still known for what it is."""
+"""A request that fails admission keeps its possible-duplicate flags."""
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode_fields
@@ -13,17 +13,17 @@ from gateway.sessions.throttle import Throttle
 from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
 
 
-def test_a_throttled_order_that_may_be_known_still_says_so() -> None:
+def test_throttled_order_keeps_its_poss_resend_flag() -> None:
     throttle = Throttle(Limits(throttle_orders=1, throttle_burst=1))
     session = SessionContext(SessionEntry("CL1", "ACME", "", "sym-9", ""), "user-1", throttle=throttle)
     entry = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0))})
     fields = FIELDS["D"] | {"97": "Y", "52": "20260105-09:00:00"}
     order = SlowPathRequest(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
-    said = []
+    results = []
     for _ in range(2):
-        record, is_too_much = admit(entry, session, order, 0, 0, True)
+        record, must_log_out = admit(entry, session, order, 0, 0, True)
         assert not isinstance(record, SessionReject)
-        said.append((record[0], decode_fields(record[1]), is_too_much))
+        results.append((record[0], decode_fields(record[1]), must_log_out))
     head = (Kind.POSS_DUP_REQUEST, 7, 5, "A1", None, "ALFA", None, NINE_O_CLOCK, 30 * SECOND, True)
     rejected = (Kind.INVALID_ORDER, 7, 5, "A1", None, "ALFA", 1, RejectReason.THROTTLED, "")
-    assert said == [(("sym-1",), (*head, ENTERED), False), (("sym-1",), (*head, rejected), False)]
+    assert results == [(("sym-1",), (*head, ENTERED), False), (("sym-1",), (*head, rejected), False)]

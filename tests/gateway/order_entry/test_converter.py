@@ -1,4 +1,4 @@
-"""Orders and cancels into records: one row per rejection, in order of precedence; text byte for byte."""
+"""Conversion of requests to records. Reject cases are listed in order of precedence."""
 
 from typing import Any
 
@@ -94,7 +94,7 @@ def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
         (without("44") | {"40": "1", "38": "10.5"}, RejectReason.QUANTITY_OFF_LOT, "10.5; lot size 1"),
     ],
 )
-def test_what_cannot_be_routed_or_converted_is_a_record_of_the_home_partition(
+def test_invalid_order_goes_to_the_home_partition(
     fields: dict[str, str], reject_reason: RejectReason, detail: str
 ) -> None:
     assert convert("D", fields | {"1": "acc"}) == (
@@ -117,7 +117,7 @@ def test_what_cannot_be_routed_or_converted_is_a_record_of_the_home_partition(
         ({"37": "NONE"}, "sym-1", -1),
     ],
 )
-def test_a_cancel_goes_to_the_partition_that_its_order_id_names_else_to_its_symbols(
+def test_cancel_is_routed_by_order_id_and_otherwise_by_symbol(
     changes: dict[str, str], partition: str, position: int | None
 ) -> None:
     fields = CANCEL | changes
@@ -127,7 +127,7 @@ def test_a_cancel_goes_to_the_partition_that_its_order_id_names_else_to_its_symb
     )
 
 
-def test_a_cancel_of_an_unknown_symbol_is_rejected_where_its_order_lives_else_in_the_home_partition() -> None:
+def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partition() -> None:
     for order_id, partition, position in (
         ("sym-9-41", "sym-9", 41),
         ("sym-7-41", "sym-9", -1),
@@ -149,7 +149,7 @@ def test_a_cancel_of_an_unknown_symbol_is_rejected_where_its_order_lives_else_in
         ({"37": "sym-7-41"}, "sym-1", ("C1", "A1", -1, None, "ALFA", 1, 2, None, 10, 990)),
     ],
 )
-def test_a_replacement_goes_where_a_cancel_does_and_keeps_what_it_does_not_name(
+def test_replace_is_routed_like_a_cancel_and_leaves_omitted_fields_unset(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
     assert convert("G", REPLACE | changes) == (partition, (Kind.REPLACE_ORDER, 7, 5, *record))
@@ -166,7 +166,7 @@ def test_a_replacement_goes_where_a_cancel_does_and_keeps_what_it_does_not_name(
         ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", RejectReason.QUANTITY_OFF_LOT, "15; lot size 10"),
     ],
 )
-def test_a_replacement_that_cannot_be_converted_is_rejected_where_its_order_lives(
+def test_invalid_replace_goes_to_the_partition_of_its_order(
     changes: dict[str, str], partition: str, reject_reason: RejectReason, detail: str
 ) -> None:
     fields = REPLACE | changes
@@ -186,14 +186,14 @@ def test_a_replacement_that_cannot_be_converted_is_rejected_where_its_order_live
         ({"55": "GAMA", "37": "sym-1-41"}, "sym-1", (None, "A1", 41, "GAMA", 1)),
     ],
 )
-def test_a_status_request_goes_where_a_cancel_does_and_for_a_strange_symbol_to_the_home_partition(
+def test_status_request_is_routed_like_a_cancel(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
     assert convert("H", STATUS | changes) == (partition, (Kind.STATUS_REQUEST, 7, 5, *record))
 
 
 @pytest.mark.parametrize("msg_type", ["F", "G"])
-def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None:
+def test_request_needs_orig_cl_ord_id_or_order_id(msg_type: str) -> None:
     fields = {tag: value for tag, value in FIELDS[msg_type].items() if tag != "41"}
     assert convert(msg_type, fields) == SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
     outcome = convert(msg_type, fields | {"37": "sym-1-41"})
@@ -203,7 +203,7 @@ def test_a_request_names_its_order_by_one_id_or_the_other(msg_type: str) -> None
 
 @pytest.mark.parametrize("side", ["0", "Z", "11", "01"])
 @pytest.mark.parametrize("msg_type", FIELDS)
-def test_a_side_that_is_none_is_answered_by_the_session(msg_type: str, side: str) -> None:
+def test_invalid_side_gets_a_session_reject(msg_type: str, side: str) -> None:
     fields = FIELDS[msg_type] | {"54": side, "55": "OMEGA"}
     reject = SessionReject(SessionRejectReason.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
     assert convert(msg_type, fields) == reject
@@ -218,7 +218,7 @@ def test_a_side_that_is_none_is_answered_by_the_session(msg_type: str, side: str
         *(("H", tag) for tag in ("11", "55", "37", "790")),
     ],
 )
-def test_an_identifier_has_a_longest_length(msg_type: str, tag: str) -> None:
+def test_identifier_length_is_limited(msg_type: str, tag: str) -> None:
     fields = FIELDS[msg_type]
     assert not isinstance(convert(msg_type, fields | {tag: "x" * 64}), SessionReject)
     assert convert(msg_type, fields | {tag: "x" * 65}) == SessionReject(
@@ -234,11 +234,11 @@ def test_an_identifier_has_a_longest_length(msg_type: str, tag: str) -> None:
         (b"sym-1-9999999999999999999", -1),
     ],
 )  # fmt: skip
-def test_an_order_id_names_a_position_or_no_order(order_id: bytes | None, position: int | None) -> None:
+def test_order_id_is_parsed_to_a_position(order_id: bytes | None, position: int | None) -> None:
     assert order_position(order_id, "sym-1") == position
 
 
-def test_an_instrument_that_is_added_later_is_found_and_strange_symbols_are_not_kept() -> None:
+def test_new_instrument_is_found_and_unknown_symbols_are_not_cached() -> None:
     reference = Reference()
     entry = OrderEntry({"sym-1": reference})
     for number in range(100):
@@ -253,9 +253,9 @@ NINE_O_CLOCK, SECOND = 1_767_603_600_000_000_000, 1_000_000_000
 ENTERED = (Kind.NEW_ORDER, 7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
 
 
-def convert_unusual(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[Any, ...]] | SessionReject:
+def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[Any, ...]] | SessionReject:
     parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
-    outcome = ENTRY.convert_unusual("sym-9", SlowPathRequest(5, msg_type.encode(), parsed, 7), 30)
+    outcome = ENTRY.convert_slow_path("sym-9", SlowPathRequest(5, msg_type.encode(), parsed, 7), 30)
     return outcome if isinstance(outcome, SessionReject) else (outcome[0], decode_fields(outcome[1]))
 
 
@@ -271,12 +271,12 @@ def convert_unusual(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[A
          (Kind.REPLACE_ORDER, 7, 5, "C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
     ],
 )  # fmt: skip
-def test_what_is_sent_again_goes_where_it_would_go_and_says_when_it_was_sent(
+def test_resent_request_is_routed_normally_and_carries_its_sending_times(
     msg_type: str, changes: dict[str, str], partition: str, times: tuple[Any, ...], request_: tuple[Any, ...]
 ) -> None:
     fields = FIELDS[msg_type] | changes
     record = (Kind.POSS_DUP_REQUEST, 7, 5, request_[3], None, "ALFA", *times, request_)
-    assert convert_unusual(msg_type, fields) == (partition, record)
+    assert convert_slow_path(msg_type, fields) == (partition, record)
 
 
 @pytest.mark.parametrize(
@@ -290,13 +290,13 @@ def test_what_is_sent_again_goes_where_it_would_go_and_says_when_it_was_sent(
         ({"99": "9" * 100}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 64 + "; omit it or send 0"),
     ],
 )
-def test_a_term_that_is_not_offered_has_the_order_rejected_behind_its_type_and_time(
+def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
     changes: dict[str, str], reject_reason: RejectReason, detail: str
 ) -> None:
-    assert convert("D", ORDER) == convert_unusual("D", ORDER), "what is read before is known by then"
+    assert convert("D", ORDER) == convert_slow_path("D", ORDER), "this also populates the caches"
     fields = ORDER | {"99": "9.50"} | changes
     record = (Kind.INVALID_ORDER, 7, 5, "A1", None, fields["55"], 1, reject_reason, detail)
-    assert convert_unusual("D", fields) == ("sym-9", record)
+    assert convert_slow_path("D", fields) == ("sym-9", record)
 
 
 def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
@@ -308,8 +308,8 @@ def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
     assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
 
-def test_other_types_are_an_error_of_the_caller() -> None:
-    with pytest.raises(ValueError, match="is no order entry"):
+def test_other_message_type_raises_value_error() -> None:
+    with pytest.raises(ValueError, match="is not an order entry message"):
         convert("V", ORDER)
 
 

@@ -1,4 +1,4 @@
-"""Requests on all of a session's orders, and orders that go with their connection, through the whole venue."""
+"""Mass requests and cancel on disconnect, end to end."""
 
 import re
 from dataclasses import replace
@@ -21,7 +21,7 @@ async def rest(client: FixClient, *orders: str) -> None:
 
 
 def session_with(running: Venue, **options: object) -> None:
-    """What the config of ACME-1 says."""
+    """Set the session options of ACME-1."""
     session = running.session()
     session.entry = replace(session.entry, options=NO_OPTIONS._replace(**options))
 
@@ -32,7 +32,7 @@ async def tick(running: Venue, count: int) -> None:
 
 
 @on_uvloop
-async def test_a_mass_cancel_ends_every_order_of_the_session_and_then_says_how_many() -> None:
+async def test_mass_cancel_reports_every_order_and_then_the_count() -> None:
     async with venue() as running:
         client, other = await running.logged_on(), await running.logged_on("ACME-2")
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 ALFA 9.80", "A3 sell 5 GAMA 10.10")
@@ -47,7 +47,7 @@ async def test_a_mass_cancel_ends_every_order_of_the_session_and_then_says_how_m
         assert sorted(values(canceled, 11)) == ["A1", "A2", "A3"]
         assert frames.index(report) > max(map(frames.index, canceled))
         assert values([frame for frame in frames if "|150=0|" in frame], 11) == ["A4"]
-        await other.cancel("B2", "B1")  # is still there
+        await other.cancel("B2", "B1")  # B1 is still live
         assert values(await other.frames(1), 39) == ["4"]
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         again = await client.frames(1)
@@ -56,7 +56,7 @@ async def test_a_mass_cancel_ends_every_order_of_the_session_and_then_says_how_m
 
 
 @on_uvloop
-async def test_a_mass_cancel_is_answered_by_whatever_gateway_has_the_session_then() -> None:
+async def test_mass_cancel_is_answered_after_failover() -> None:
     async with venue(mass_answer_s=30) as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A3 sell 5 GAMA 10.10")
@@ -74,7 +74,7 @@ async def test_a_mass_cancel_is_answered_by_whatever_gateway_has_the_session_the
 
 
 @on_uvloop
-async def test_that_a_partition_is_late_is_not_said_again_by_the_next_gateway() -> None:
+async def test_partial_response_is_not_repeated_after_failover() -> None:
     async with venue(mass_answer_s=1) as running:
         client = await running.logged_on()
         await running.stop_client("partitioner")
@@ -92,7 +92,7 @@ async def test_that_a_partition_is_late_is_not_said_again_by_the_next_gateway() 
 
 
 @on_uvloop
-async def test_whoever_takes_over_from_a_gateway_that_died_waits_for_no_answer_that_was_given() -> None:
+async def test_answered_mass_request_is_not_reopened_after_failover() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90")
@@ -101,20 +101,24 @@ async def test_whoever_takes_over_from_a_gateway_that_died_waits_for_no_answer_t
         running.sequencer.limits = replace(usual, level_interval_ms=60_000)
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         assert values(await client.until("35=r|"), 531) == ["7"]
-        await running.kill_gateway()  # before it has heard that the request is settled
+        await running.kill_gateway()  # before it learns that the request is settled
         running.sequencer.limits = usual
-        running.sequencer._tell_progress()
+        running.sequencer._send_progress()
         await running.start_gateway()
         client = await running.connect(number=client.number)
         await client.log_on()
         await client.frames(1)
         owned = running.session().owned
         assert owned is not None
-        assert (owned.journal.standing.mark, owned.sequenced, owned.mass_requests.state()) == (2, {3}, ())
+        assert (owned.journal.state.settled_inbound_seq_num, owned.sequenced, owned.mass_requests.state()) == (
+            2,
+            {3},
+            (),
+        )
 
 
 @on_uvloop
-async def test_a_reset_sends_the_answer_to_a_mass_cancel_once_more_and_says_so() -> None:
+async def test_reset_requeues_the_mass_cancel_report_with_poss_resend() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A3 sell 5 GAMA 10.10")
@@ -130,7 +134,7 @@ async def test_a_reset_sends_the_answer_to_a_mass_cancel_once_more_and_says_so()
 
 
 async def answers_of(running: Venue, number: int, logon: str) -> tuple[FixClient, list[str]]:
-    """A client that has proven nothing, and the ClOrdIDs of all answers to mass cancels that its Logon has brought."""
+    """Log on without acknowledging anything. Return the client and the ClOrdIDs of its mass cancel reports."""
     client = await running.connect(number=number)
     await client.log_on(logon)
     await until(lambda: running.session().live)
@@ -138,8 +142,8 @@ async def answers_of(running: Venue, number: int, logon: str) -> tuple[FixClient
 
 
 @on_uvloop
-async def test_an_answer_that_is_never_proven_comes_once_more_each_time_and_not_its_copies_too() -> None:
-    """After a number that was rejected, and after a reset that a gateway did not outlive."""
+async def test_unacked_response_is_requeued_once_each_time() -> None:
+    """Covers a Logon rejected for its MsgSeqNum, and a reset followed by a gateway crash."""
     async with venue() as running:
         client = await running.logged_on()
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
@@ -165,7 +169,7 @@ async def test_an_answer_that_is_never_proven_comes_once_more_each_time_and_not_
 
 
 @on_uvloop
-async def test_orders_go_with_their_connection_unless_the_member_is_back_in_time() -> None:
+async def test_disconnect_cancels_orders_after_the_grace_period() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, disconnect_grace_s=1, cancel_good_till_cancel=True)
         client = await running.logged_on()
@@ -173,21 +177,21 @@ async def test_orders_go_with_their_connection_unless_the_member_is_back_in_time
         client.vanish()
         await running.released()
         await tick(running, 5)
-        client = await running.again(client, expected=running.next_out())
+        client = await running.reconnect(client, expected=running.next_out())
         await tick(running, 20)
         await client.order("A3", "buy 10 ALFA 9.80")
         assert values(await client.frames(1), 150) == ["0"]
         client.vanish()
         await running.released()
         await tick(running, 20)
-        client = await running.again(client, expected=running.next_out())
+        client = await running.reconnect(client, expected=running.next_out())
         frames = await client.frames(3)
         assert sorted(values(frames, 11)) == ["A1", "A2", "A3"]
         assert [frame.split("|58=")[1][:20] for frame in frames] == ["CANCEL_ON_DISCONNECT"] * 3
 
 
 @on_uvloop
-async def test_an_order_that_was_lost_with_its_connection_is_rejected_when_the_others_were_canceled() -> None:
+async def test_resent_order_is_rejected_after_cancel_on_disconnect() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         client = await running.logged_on()
@@ -197,7 +201,7 @@ async def test_an_order_that_was_lost_with_its_connection_is_rejected_when_the_o
         client.vanish()
         await running.released()
         await tick(running, 20)
-        client = await running.again(client, expected=running.next_out())
+        client = await running.reconnect(client, expected=running.next_out())
         assert values(await client.frames(2), 150) == ["4"]  # and a ResendRequest
         following, client.number = client.number, first
         await client.send(client.order_frame("A2", "buy 10 ALFA 9.90", again))
@@ -206,11 +210,11 @@ async def test_an_order_that_was_lost_with_its_connection_is_rejected_when_the_o
         client.number = following
         rejected, late = await client.frames(2)
         assert (values([rejected], 103), values([rejected], 11)) == (["8"], ["A2"])
-        assert values([late], 102) == ["0"], "a cancel is always looked at"
+        assert values([late], 102) == ["0"], "a cancel is always processed"
 
 
 @on_uvloop
-async def test_a_logout_is_no_disconnect() -> None:
+async def test_logout_does_not_cancel_orders() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         client = await running.logged_on()
@@ -218,30 +222,30 @@ async def test_a_logout_is_no_disconnect() -> None:
         assert await client.log_off() == []
         await running.released()
         await tick(running, 20)
-        client = await running.again(client, expected=running.next_out())
+        client = await running.reconnect(client, expected=running.next_out())
         await client.cancel("C1", "A1")
         assert values(await client.frames(1), 41) == ["A1"]
 
 
 @on_uvloop
-async def test_orders_in_a_partition_that_was_gained_since_the_logon_go_too() -> None:
+async def test_disconnect_cancels_in_a_partition_added_after_logon() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         acceptor = running.gateway.acceptor
-        acceptor.taker.symbol_partitions = ("sym-1",)
+        acceptor.acquirer.symbol_partitions = ("sym-1",)
         client = await running.logged_on()
-        await acceptor.grow(SYMBOL_PARTITIONS)
+        await acceptor.add_partitions(SYMBOL_PARTITIONS)
         await rest(client, "A1 buy 10 GAMA 9.90")
         client.vanish()
         await running.released()
         await tick(running, 20)
         other = await running.logged_on("ACME-2")
         await other.cancel("B1", "A1", symbol="GAMA")
-        assert (await other.frames(1))[0].startswith("35=9|")  # is gone, whether its session comes back or not
+        assert (await other.frames(1))[0].startswith("35=9|")  # canceled even though ACME-1 has not reconnected
 
 
 @on_uvloop
-async def test_a_rejected_logon_costs_no_orders() -> None:
+async def test_rejected_logon_does_not_cancel_orders() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         client = await running.logged_on()
@@ -253,20 +257,20 @@ async def test_a_rejected_logon_costs_no_orders() -> None:
         assert values(await mistaken.until_closed(), 58)[0].startswith("MSG_SEQ_NUM_TOO_LOW")
         await running.released()
         await tick(running, 20)
-        client = await running.again(client, expected=running.next_out())
+        client = await running.reconnect(client, expected=running.next_out())
         await client.cancel("C1", "A1")
-        assert values(await client.frames(2), 41) == ["A1"]  # behind the report of the order, which comes once more
+        assert values(await client.frames(2), 41) == ["A1"]  # after the order's requeued report
 
 
 @on_uvloop
-async def test_a_gateway_that_a_partition_took_for_dead_ends_the_connection_and_loses_no_report_of_it() -> None:
+async def test_gateway_timeout_closes_the_connection_and_loses_no_report() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90")
-        await running.command("sym-1", "clock", [TICK_PAYLOAD] * 40)  # three seconds without a word of the gateway
+        await running.command("sym-1", "clock", [TICK_PAYLOAD] * 40)  # over 3 s without a gateway heartbeat
         await client.until_closed()
-        client = await running.again(client, expected=running.next_out())
+        client = await running.reconnect(client, expected=running.next_out())
         await client.send(client.frame("2", "7=3|16=0|"))
         canceled = (await client.until("|150=4|"))[-1]
         assert (values([canceled], 11), values([canceled], 43)) == (["A1"], ["Y"])
@@ -274,33 +278,33 @@ async def test_a_gateway_that_a_partition_took_for_dead_ends_the_connection_and_
 
 
 @on_uvloop
-async def test_a_partition_is_told_that_the_gateway_runs_though_another_has_no_sequencer(
+async def test_gateway_heartbeats_continue_while_another_partition_is_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.order_entry.cancel_on_disconnect._RENEWAL_S", 0.001)
+    monkeypatch.setattr("gateway.order_entry.cancel_on_disconnect._HEARTBEAT_INTERVAL_S", 0.001)
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True)
         await running.logged_on()
         stream = "gateways/gateway-1"
         running.gateway.acceptor.clients["sym-1"].writer("sym-1", stream, None).closed()
-        told = running.sequencer.appenders["sym-2"].stream(stream)
-        so_far = told.end
-        await until(lambda: told.end > so_far + 10)
+        received = running.sequencer.appenders["sym-2"].stream(stream)
+        so_far = received.end
+        await until(lambda: received.end > so_far + 10)
 
 
 @on_uvloop
-async def test_a_mass_cancel_that_reached_one_partition_is_settled_in_the_other_before_a_logon_is_answered() -> None:
+async def test_partial_mass_cancel_is_completed_before_the_logon_reply() -> None:
     async with venue() as running:
         client = await running.logged_on()
         owned = running.session().owned
         assert owned is not None
-        request = mass_cancel(owned.fix.epoch, client.number, "M1", 7, None, None, False, SYMBOL_PARTITIONS)
+        request = mass_cancel(owned.fix.sequence_index, client.number, "M1", 7, None, None, False, SYMBOL_PARTITIONS)
         sequencer, writer = running.gateway.acceptor.clients["sym-1"], owned.orders["sym-1"]
         sequencer.stage(writer, [encode(request)])
         await sequencer.settled(writer)
         await running.stop_gateway()
         await running.start_gateway()
-        owned = await running.gateway.acceptor.taker.take(running.session().entry, {}, {})
+        owned = await running.gateway.acceptor.acquirer.acquire(running.session().entry, {}, {})
         assert {name: (orders.next, orders.settled) for name, orders in owned.orders.items()} == {
             "sym-1": (1, 1),
             "sym-2": (1, 1),
@@ -308,9 +312,7 @@ async def test_a_mass_cancel_that_reached_one_partition_is_settled_in_the_other_
 
 
 @on_uvloop
-async def test_a_reset_in_mid_session_leaves_no_mass_cancel_half_done_when_the_gateway_dies_between_partitions() -> (
-    None
-):
+async def test_mass_cancel_completes_despite_a_mid_session_reset_and_failover() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 GAMA 9.90")
@@ -332,13 +334,13 @@ async def test_a_reset_in_mid_session_leaves_no_mass_cancel_half_done_when_the_g
 
 
 @on_uvloop
-async def test_only_what_the_venue_has_asked_for_again_is_not_counted_by_the_throttle() -> None:
+async def test_only_requested_resends_bypass_the_throttle() -> None:
     async with venue(throttle_orders=5, throttle_burst=5, throttle_window_ms=60_000) as running:
         running.session().throttle = Throttle(running.gateway.acceptor.limits)
         client = await running.logged_on()
         again = f"43=Y|122={utc_now()}|"
         orders = [client.order_frame(f"A{number}", "buy 1 ALFA 9.90", again) for number in range(10)]
-        await client.send(b"".join(orders[4:]))  # the first four are lost on the way, and asked for
+        await client.send(b"".join(orders[4:]))  # the first four are lost, which causes a ResendRequest
         assert "|7=2|16=0|" in (await client.frames(1))[0]
         await client.send(b"".join(orders[:4]))
         answers = await client.frames(10)
@@ -347,7 +349,7 @@ async def test_only_what_the_venue_has_asked_for_again_is_not_counted_by_the_thr
 
 
 @on_uvloop
-async def test_a_session_has_so_many_lists_of_orders_made_at_once_and_more_when_they_are_answered() -> None:
+async def test_concurrent_mass_status_requests_are_limited() -> None:
     async with venue(mass_status_requests=2) as running:
         client = await running.logged_on()
         await running.stop_client("matcher")
@@ -362,13 +364,13 @@ async def test_a_session_has_so_many_lists_of_orders_made_at_once_and_more_when_
 
 
 @on_uvloop
-async def test_after_a_reset_too_a_mass_cancel_is_answered_behind_the_reports_of_its_orders() -> None:
+async def test_requeued_mass_cancel_report_follows_its_order_reports() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 GAMA 9.90")
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
-        told = await client.until("35=r|")
-        assert sorted(values(told, 150)) == ["4", "4"]
+        received = await client.until("35=r|")
+        assert sorted(values(received, 150)) == ["4", "4"]
         client.vanish()
         await running.released()
         client = await running.logged_on()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.gateway.sans_io_venue import VenueOfCores
+from tests.gateway.sans_io_venue import SansIoVenue
 
 ABC = "55=ABC|60=20260105-09:00:00|"
 
@@ -13,8 +13,8 @@ def select(reports: list[str], *tags: int) -> list[str]:
     return ["|".join(f"{tag}={fields[str(tag)]}" for tag in tags if str(tag) in fields) for fields in parsed]
 
 
-def venue_with_sells() -> VenueOfCores:
-    cores = VenueOfCores()
+def venue_with_sells() -> SansIoVenue:
+    cores = SansIoVenue()
     for side in (5, 2, 6):
         cores.send("CL1", "D", f"11=S{side}|{ABC}54={side}|38=10|40=2|44=10|")
     return cores
@@ -24,7 +24,7 @@ def test_short_sales_share_the_sell_queue_and_keep_their_side() -> None:
     cores = venue_with_sells()
     cores.send("CL3", "D", f"11=B|{ABC}54=1|38=25|40=2|44=10|")
     cores.end_day()
-    assert select(cores.told("CL1"), 150, 54, 14) == [
+    assert select(cores.receive("CL1"), 150, 54, 14) == [
         "150=F|54=5|14=10", "150=F|54=2|14=10", "150=F|54=6|14=5", "150=C|54=6|14=5",
     ]  # fmt: skip
 
@@ -61,7 +61,7 @@ def test_mass_requests_for_sells_include_short_sales(side: int, expected: list[s
     ],
 )
 def test_replace_of_a_partly_filled_order_keeps_omitted_values(change: str, expected: str) -> None:
-    cores = VenueOfCores()
+    cores = SansIoVenue()
     cores.send("CL3", "D", f"11=S|{ABC}54=2|38=4|40=2|44=10|")
     cores.send("CL1", "D", f"11=A|{ABC}54=1|38=10|40=2|44=10|")
     assert select(cores.send("CL1", "G", f"11=B|41=A|{ABC}54=1|40=2|{change}"), 150, 38, 44, 59, 151, 638) == [expected]
@@ -69,7 +69,7 @@ def test_replace_of_a_partly_filled_order_keeps_omitted_values(change: str, expe
 
 @pytest.mark.parametrize(("cl_ord_id", "reported_id"), [("A", "B"), ("B", "B"), ("C", "C")])
 def test_every_cl_ord_id_of_the_chain_finds_a_canceled_order(cl_ord_id: str, reported_id: str) -> None:
-    cores = VenueOfCores()
+    cores = SansIoVenue()
     cores.send("CL1", "D", f"11=A|{ABC}54=1|38=10|40=2|44=10|")
     cores.send("CL1", "G", f"11=B|41=A|{ABC}54=1|38=9|40=2|44=10|")
     cores.send("CL1", "F", f"11=C|41=B|{ABC}54=1|")

@@ -1,4 +1,4 @@
-"""Orders and cancels in, reports out: to the session that entered, answers to the session that asked, once each."""
+"""Each report goes once to the session that entered the order, and each response once to the requester."""
 
 import asyncio
 
@@ -54,7 +54,7 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them() -
         await acme.cancel("C2", "A1")
         assert await acme.frames(1) == [
             "35=9|49=ORDINAL|56=ACME-1|34=5|52=T|37=sym-1-9|11=C2|41=A1|39=4|434=1|102=0|60=T|"
-            "58=ORDER_ENDED: the order has ended|"
+            "58=ORDER_ENDED: the order is no longer open|"
         ]
         await acme.order("A2", "buy 1 NOPE 9.90")
         assert await acme.frames(1) == [
@@ -62,20 +62,20 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them() -
                 "ACME-1",
                 6,
                 "37=sym-1-19|17=sym-1-19-0|150=8|39=8|103=1|11=A2|55=NOPE|54=1|151=0|14=0|6=0|60=T|"
-                "58=UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NOPE)|",
+                "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NOPE)|",
             )
         ]
         await acme.send(acme.frame("D", "11=A3|55=ALFA|54=Z|60=20260105-09:00:00|38=1|40=1|"))
         assert await acme.frames(1) == [
             "35=3|49=ORDINAL|56=ACME-1|34=7|52=T|45=6|371=54|372=D|373=5|"
-            "58=VALUE_INCORRECT: the tag does not take this value "
+            "58=VALUE_INCORRECT: value is incorrect for this tag "
             "(tag 54 is Z; expected one of 1 2 3 4 5 6 7 8 9 A B C D E F G H)|"
         ]
         assert [running.session(name).in_flight for name in ("ACME-1", "BOLT-1")] == [0, 0]
 
 
 @on_uvloop
-async def test_a_cancel_by_the_other_session_answers_it_and_tells_the_one_that_entered() -> None:
+async def test_cancel_by_another_session_is_reported_to_both() -> None:
     async with venue() as running:
         first, second = await running.logged_on(), await running.logged_on("ACME-2")
         await first.order("A1", "buy 10 ALFA 9.90")
@@ -91,7 +91,7 @@ async def test_a_cancel_by_the_other_session_answers_it_and_tells_the_one_that_e
 
 
 @on_uvloop
-async def test_each_kind_of_request_is_in_flight_until_its_answer_and_rejections_are_counted_by_code() -> None:
+async def test_requests_stay_in_flight_until_answered_and_rejects_are_counted() -> None:
     async with venue() as running:
         first, second = await running.logged_on(), await running.logged_on("ACME-2")
         await first.order("A1", "buy 10 ALFA 9.90")
@@ -129,21 +129,21 @@ async def test_each_kind_of_request_is_in_flight_until_its_answer_and_rejections
 
 
 @on_uvloop
-async def test_an_order_read_with_the_reset_that_follows_it_belongs_to_the_numbering_it_was_sent_in() -> None:
+async def test_order_read_together_with_a_reset_keeps_the_old_sequence_index() -> None:
     async with venue() as running:
         client = await running.logged_on()
         order = client.order_frame("A1", "buy 10 ALFA 9.90")
         client.number = 1
         await client.send(order + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
         assert [text[:5] for text in await client.frames(2)] == ["35=A|", "35=8|"]
-        assert (running.fix().epoch, running.session().in_flight) == (3, 0)
+        assert (running.fix().sequence_index, running.session().in_flight) == (3, 0)
         (record,) = [found for found in running.settled("sym-1") if found.stream == "orders/ACME/ACME-1"]
-        kind, session_epoch, msg_seq_num, cl_ord_id = decode_fields(record.payload)[:4]
-        assert (kind, session_epoch, msg_seq_num, cl_ord_id) == (Kind.NEW_ORDER, 2, 2, "A1")
+        kind, sequence_index, msg_seq_num, cl_ord_id = decode_fields(record.payload)[:4]
+        assert (kind, sequence_index, msg_seq_num, cl_ord_id) == (Kind.NEW_ORDER, 2, 2, "A1")
 
 
 async def sell(running: Venue, bolt: FixClient, first: int, last: int) -> None:
-    """Orders `first` to `last` of one lot each, in pieces, so that the venue's other work goes on between."""
+    """Send one-lot sell orders `first` to `last` in batches, yielding to the venue in between."""
     for start in range(first, last + 1, 250):
         frames = [bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(start, min(start + 250, last + 1))]
         await bolt.send(b"".join(frames))
@@ -152,13 +152,13 @@ async def sell(running: Venue, bolt: FixClient, first: int, last: int) -> None:
 
 
 def fills_in_order(frames: list[str]) -> list[int]:
-    """CumQty(14) of fills of one lot each: 1, 2, 3 and so on when none is lost, doubled or out of order."""
+    """Return CumQty(14) of one-lot fills. It is 1, 2, 3... unless one is lost, duplicated or reordered."""
     assert len(set(values(frames, 17))) == len(frames)
     return [int(value) for value in values(frames, 14)]
 
 
 @on_uvloop
-async def test_what_is_owed_to_a_session_that_is_away_comes_at_its_next_logon_and_live_reports_behind_it() -> None:
+async def test_backlog_is_sent_at_the_next_logon_before_live_reports() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -166,7 +166,7 @@ async def test_what_is_owed_to_a_session_that_is_away_comes_at_its_next_logon_an
         assert await acme.log_off() == []
         await sell(running, bolt, 1, 1_500)
         await until(lambda: running.session("BOLT-1").in_flight == 0)
-        acme = await running.again(acme, expected=4)
+        acme = await running.reconnect(acme, expected=4)
         await bolt.order("B1501", "sell 1 ALFA 9.90")
         await bolt.order("B1502", "sell 1 ALFA 9.90")
         frames = await acme.frames(1_502)
@@ -176,7 +176,7 @@ async def test_what_is_owed_to_a_session_that_is_away_comes_at_its_next_logon_an
 
 
 @on_uvloop
-async def test_a_session_catches_up_while_trading_goes_on_at_speed() -> None:
+async def test_session_catches_up_under_load() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -184,7 +184,7 @@ async def test_a_session_catches_up_while_trading_goes_on_at_speed() -> None:
         assert await acme.log_off() == []
         selling = asyncio.create_task(sell(running, bolt, 1, 5_000))
         await until(lambda: running.next_out("BOLT-1") > 2_000)
-        acme = await running.again(acme, expected=4)
+        acme = await running.reconnect(acme, expected=4)
         frames = await acme.frames(5_000)
         await selling
         assert fills_in_order(frames) == list(range(1, 5_001))
@@ -192,7 +192,7 @@ async def test_a_session_catches_up_while_trading_goes_on_at_speed() -> None:
 
 
 @on_uvloop
-async def test_a_catch_up_that_is_cut_off_goes_on_at_the_next_logon_and_the_lost_bytes_come_with_the_resend() -> None:
+async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -225,7 +225,7 @@ async def test_a_catch_up_that_is_cut_off_goes_on_at_the_next_logon_and_the_lost
 
 
 def keep(held: dict[int, int], frames: list[str]) -> None:
-    """CumQty(14) of fills by MsgSeqNum(34): a number never stands for two fills."""
+    """Record CumQty(14) by MsgSeqNum(34), and assert that no sequence number is used for two fills."""
     for text in frames:
         if "|150=F|" in text:
             (number,), (cumulative,) = numbers([text]), values([text], 14)
@@ -233,7 +233,7 @@ def keep(held: dict[int, int], frames: list[str]) -> None:
 
 
 @on_uvloop
-async def test_what_is_owed_survives_a_reset_of_the_numbers() -> None:
+async def test_backlog_survives_a_sequence_reset() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -245,24 +245,24 @@ async def test_what_is_owed_survives_a_reset_of_the_numbers() -> None:
         acme = await running.logged_on()
         frames = await acme.frames(4)
         assert (numbers(frames), fills_in_order(frames)) == ([2, 3, 4, 5], [0, 1, 2, 3])
-        # The acceptance was sent before, and nothing proves that it arrived.
+        # The first report was sent before but never acknowledged.
         assert ["|97=Y|" in frame for frame in frames] == [True, False, False, False]
 
 
 @on_uvloop
-async def test_reports_that_a_client_has_not_read_are_sent_again_when_it_resets_the_numbers() -> None:
-    """A line that drops takes with it what lies in the client's socket; a store that begins anew cannot ask for it."""
+async def test_unread_reports_are_sent_again_after_a_client_reset() -> None:
+    """A dropped connection loses the client's socket buffer, and after a reset the client cannot request a resend."""
     async with venue() as running:
         acme, bolt = await running.logged_on(heart_bt_int=1), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
         asked = (await acme.until("35=1|"))[-1]
-        await acme.send(acme.frame("0", asked[asked.index("112=") :]))  # proves that the acceptance has been read
-        await acme.heartbeat("proven")
+        await acme.send(acme.frame("0", asked[asked.index("112=") :]))  # acknowledges the first report
+        await acme.heartbeat("acked")
         await sell(running, bolt, 1, 3)
         await until(lambda: running.session().in_flight == 0 and running.next_out() > 6)
         acme.vanish()
         await running.released()
-        for logon in range(2):  # the second comes before the first has proven anything
+        for logon in range(2):  # the first connection acknowledges nothing
             acme = await running.logged_on()
             frames = await acme.frames(3)
             assert (numbers(frames), fills_in_order(frames)) == ([2, 3, 4], [1, 2, 3]), logon
@@ -273,7 +273,7 @@ async def test_reports_that_a_client_has_not_read_are_sent_again_when_it_resets_
 
 
 @on_uvloop
-async def test_records_read_back_before_the_live_edge_has_brought_them_are_sent_once(
+async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gateway.reports.replayer._RECORDS_PER_TURN", 100_000)
@@ -284,7 +284,7 @@ async def test_records_read_back_before_the_live_edge_has_brought_them_are_sent_
         await acme.log_off()
         await sell(running, bolt, 1, 10)
         await bolt.frames(20)
-        # The gateway does not read for a while: its subscription falls behind, and a read of the stream does not.
+        # Pause the gateway's subscription, so that it lags while direct stream reads do not.
         (client,) = running.gateway_clients
         client._transport.pause_reading()
         await bolt.send(b"".join(bolt.order_frame(f"C{n}", "sell 1 ALFA 9.90") for n in range(5_000)))

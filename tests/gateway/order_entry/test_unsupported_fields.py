@@ -12,8 +12,8 @@ from gateway.fix.dictionary.version import Version
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.codec.test_order_tags import fields_of
 from tests.gateway.fix.wire import Venue, framed, from_client, soh, stamp
-from tests.gateway.messages.test_stock_dictionary import Places, stock_of
-from tests.gateway.sans_io_venue import VenueOfCores
+from tests.gateway.messages.test_stock_dictionary import Members, stock_of
+from tests.gateway.sans_io_venue import SansIoVenue
 
 TIME = "20260105-09:00:00"
 ORDER = f"55=XYZ|54=1|60={TIME}|38=1|40=2|44=10|"
@@ -34,7 +34,7 @@ class Client:
 
     def __init__(self, version: Version) -> None:
         self._version = version
-        self._venue = VenueOfCores(begin_string=version.begin_string)
+        self._venue = SansIoVenue(begin_string=version.begin_string)
         self._sent = 0
 
     def send(self, msg_type: str, extra: str = "", header: str = "") -> str:
@@ -52,7 +52,7 @@ class Client:
         return reply
 
 
-def sample(tag: int, members: Places, value: str = "1") -> str:
+def sample(tag: int, members: Members, value: str = "1") -> str:
     """Return a field with its data field, or a group with two entries. The first entry has every member."""
     if members:
         entry = [sample(*item) for item in top_level(members)]
@@ -61,12 +61,12 @@ def sample(tag: int, members: Places, value: str = "1") -> str:
     return f"{tag}=1|{data_tag.decode()}=x|" if data_tag else f"{tag}={value}|"
 
 
-def top_level(places: Places) -> list[tuple[int, Places]]:
-    return [(tag, members) for tag, (_, members) in places.items() if b"%d" % tag not in DATA_TAGS.values()]
+def top_level(definition: Members) -> list[tuple[int, Members]]:
+    return [(tag, members) for tag, (_, members) in definition.items() if b"%d" % tag not in DATA_TAGS.values()]
 
 
-def groups_in(places: Places) -> Iterator[tuple[int, Places]]:
-    for tag, (_, members) in places.items():
+def groups_in(definition: Members) -> Iterator[tuple[int, Members]]:
+    for tag, (_, members) in definition.items():
         if members:
             yield tag, members
             yield from groups_in(members)
@@ -150,14 +150,14 @@ def test_the_group_and_data_tables_match_the_stock_dictionaries() -> None:
     data_tags = set()
     for stock in map(stock_of, Version):
         data_tags |= {it.attrib["number"].encode() for it in stock.fields.values() if "DATA" in it.attrib["type"]}
-        for places in (stock.header, *(stock.messages.get(name, {}) for name in (*BODIES, "A", "AD", "BW"))):
-            for tag, members in groups_in(places):
+        for definition in (stock.header, *(stock.messages.get(name, {}) for name in (*BODIES, "A", "AD", "BW"))):
+            for tag, members in groups_in(definition):
                 count, tags = b"%d" % tag, [b"%d" % member for member in members]
                 groups[count] = tags[0], frozenset(tags).union(groups[count][1] if count in groups else ())
-            body = "".join(sample(tag, members) for tag, members in top_level(places) if tag not in (8, 9))
+            body = "".join(sample(tag, members) for tag, members in top_level(definition) if tag not in (8, 9))
             parsed = split_fields(soh(body))
             assert isinstance(parsed, dict)
-            assert set(map(int, parsed)) == places.keys() - {8, 9}, "no group absorbs a field of the message"
+            assert set(map(int, parsed)) == definition.keys() - {8, 9}, "no group absorbs a field of the message"
     assert groups == GROUPS
     assert data_tags == set(DATA_TAGS.values())
 

@@ -31,7 +31,7 @@ async def sealed_reports() -> AsyncIterator[tuple[Venue, FixClient]]:
             await client.frames(1)
         client.vanish()
         await running.released()
-        await running.gateway.acceptor.left()
+        await running.gateway.acceptor.wait_released()
         other = await running.logged_on("CRUX-1")
         for number in range(40):
             await other.order(f"C{number}", "buy 10 ALFA 9.90")
@@ -85,7 +85,7 @@ async def test_a_resend_replaces_only_the_lost_message(record: tuple[str, str, i
     async with sealed_reports() as (running, before):
         damage(running, *record)
         accept(running)
-        client = await running.again(before, 7)
+        client = await running.reconnect(before, 7)
         await client.send(client.frame("2", "7=2|16=6|"))
         assert summarize(await client.until("|11=A4|")) == ["A0", "A1", news, "A3", "A4"]
 

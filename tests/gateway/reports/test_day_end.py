@@ -1,4 +1,4 @@
-"""What the end of a trading day says to members on real connections, whether they are there or not."""
+"""End-of-day reports to connected and disconnected members."""
 
 from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
@@ -12,7 +12,7 @@ TERMS = "55=ALFA|54=1|40=2|59=1|38=10|44=9.90|"
 
 
 @on_uvloop
-async def test_who_is_away_when_a_day_ends_is_owed_the_restatement_of_its_orders_and_so_is_a_drop_copy() -> None:
+async def test_restatements_reach_disconnected_sessions_and_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes()
         await running.command("sym-1", "refdata", [encode(day_end_set(0))])
@@ -26,14 +26,14 @@ async def test_who_is_away_when_a_day_ends_is_owed_the_restatement_of_its_orders
         running.passed_ns = A_DAY
         await running.command("sym-1", "clock", [TICK_PAYLOAD])
         (seen,) = await other.frames(1)
-        client = await running.again(client, expected=3)
-        (owed,) = await client.frames(1)
+        client = await running.reconnect(client, expected=3)
+        (missed,) = await client.frames(1)
         first, second = values(accepted, 37)
-        cause = values([owed], 17)[0].removesuffix("-0")
-        assert [report(owed), report(seen)] == [
+        cause = values([missed], 17)[0].removesuffix("-0")
+        assert [report(missed), report(seen)] == [
             f"35=8|37={first}|17={cause}-0|150=D|39=0|11=A1|{TERMS}151=10|14=0|6=0|60=T|378=1|",
             f"35=8|37={second}|17={cause}-1|150=D|39=0|11=A2|{TERMS}151=10|14=0|6=0|60=T|378=1|",
         ]
         copy = await running.logged_on("ACME-DC")
         copied = await copy.frames(4)
-        assert [original(frame) for frame in copied[2:]] == [("ACME-1", report(owed)), ("ACME-2", report(seen))]
+        assert [original(frame) for frame in copied[2:]] == [("ACME-1", report(missed)), ("ACME-2", report(seen))]

@@ -1,4 +1,4 @@
-"""A new epoch of the user partition in mid-stream is invisible to clients: no report is lost, none comes twice."""
+"""A new epoch of the user partition is invisible to clients: no report is lost or duplicated."""
 
 import pytest
 
@@ -27,7 +27,7 @@ async def test_a_torn_tail_of_the_log_is_invisible_to_clients(partitioner: str) 
             await running.stop_client("partitioner")
         await running.start_sequencer()
         assert running.sequencer.appenders["user-1"].end < lost
-        # Sent while the client of the gateway is on its way to the new sequencer: kept, and published there.
+        # The gateway is still reconnecting to the sequencer, so it retains this order and publishes it later.
         await bolt.order("B3", "sell 1 ALFA 9.90")
         if partitioner == "starts afresh":
             running.start_partitioner()
@@ -42,7 +42,7 @@ async def test_a_torn_tail_of_the_log_is_invisible_to_clients(partitioner: str) 
 
 
 @on_uvloop
-async def test_what_was_sent_and_comes_back_late_is_not_sent_again_by_another_gateway() -> None:
+async def test_republished_report_is_not_duplicated_after_failover() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 100 ALFA 9.90")
@@ -67,7 +67,7 @@ async def test_what_was_sent_and_comes_back_late_is_not_sent_again_by_another_ga
 
 
 @on_uvloop
-async def test_restarts_of_the_sequencer_under_load_lose_nothing_and_double_nothing() -> None:
+async def test_sequencer_restarts_under_load_neither_lose_nor_duplicate_reports() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -88,7 +88,7 @@ async def test_restarts_of_the_sequencer_under_load_lose_nothing_and_double_noth
 
 
 @on_uvloop
-async def test_a_logon_while_the_sequencer_is_away_is_answered_when_it_is_back_with_all_that_is_owed() -> None:
+async def test_logon_during_a_sequencer_outage_is_answered_with_the_backlog() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 100 ALFA 9.90")
@@ -110,14 +110,14 @@ async def test_a_logon_while_the_sequencer_is_away_is_answered_when_it_is_back_w
 
 
 @on_uvloop
-async def test_a_reset_in_mid_session_is_answered_when_it_outlives_every_crash() -> None:
+async def test_mid_session_reset_is_answered_once_it_is_durable() -> None:
     async with venue() as running:
         acme, other = await running.logged_on(), await running.logged_on("ACME-2")
         running.hold_disk(SESSION)
         acme.number = 1
         await acme.log_on("98=0|108=30|141=Y|554=demo|")
-        await until(lambda: running.fix().epoch == 2)
-        assert len(await other.heartbeat("APPENDED")) == 1  # of what is only in memory nothing is lost by itself
+        await until(lambda: running.fix().sequence_index == 2)
+        assert len(await other.heartbeat("APPENDED")) == 1  # a Heartbeat does not wait for the disk
         with pytest.raises(BlockingIOError):
             acme.socket.recv(1)
         running.disk.held = lambda: False
@@ -126,7 +126,7 @@ async def test_a_reset_in_mid_session_is_answered_when_it_outlives_every_crash()
 
 
 @on_uvloop
-async def test_a_reset_while_reports_are_read_back_skips_none_of_them() -> None:
+async def test_reset_during_replay_skips_no_report() -> None:
     async with venue() as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 100 ALFA 9.90")
@@ -136,7 +136,7 @@ async def test_a_reset_while_reports_are_read_back_skips_none_of_them() -> None:
         await bolt.frames(2)
         await running.released()
         acme = await running.connect(number=acme.number)
-        # The fill is being read back when the reset comes; the acceptance was sent, and its receipt is not proven.
+        # The reset arrives during the replay of the fill. The first report was sent but not acknowledged.
         logon = acme.frame("A", "98=0|108=30|554=demo|")
         acme.number = 1
         await acme.send(logon + acme.frame("A", "98=0|108=30|141=Y|554=demo|"))
@@ -147,13 +147,13 @@ async def test_a_reset_while_reports_are_read_back_skips_none_of_them() -> None:
 
 
 @on_uvloop
-async def test_numbers_are_passed_over_while_nobody_can_say_whether_the_journal_has_lost_any() -> None:
+async def test_journal_counts_as_incomplete_while_the_sequencer_is_down() -> None:
     async with venue() as running:
         await running.logged_on()
-        owned, taker = running.session().owned, running.gateway.acceptor.taker
+        owned, acquirer = running.session().owned, running.gateway.acceptor.acquirer
         assert owned is not None
-        state = owned.journal.standing.state(StateChangeReason.KEPT, 1)
-        assert taker._knows_all(state, is_last=True)
+        state = owned.journal.state.to_record(StateChangeReason.UPDATED, 1)
+        assert acquirer._is_journal_complete(state, is_last=True)
         await running.stop_sequencer()
-        assert not taker._knows_all(state, is_last=True)
+        assert not acquirer._is_journal_complete(state, is_last=True)
         await running.start_sequencer()

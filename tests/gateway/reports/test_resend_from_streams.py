@@ -1,4 +1,4 @@
-"""A ResendRequest is a read of the user partition and a second rendering: nothing that was sent is ever gap-filled."""
+"""A resend renders reports again from the user partition. Retained reports are never gap-filled."""
 
 import re
 from collections.abc import Sequence
@@ -17,8 +17,8 @@ TIMES = re.compile(rb"\x0135=8\x01.*?\x0134=(\d+)\x0152=([^\x01]+)\x01(?:43=Y\x0
 REMOVED = re.compile(r"\|148=HISTORY_REMOVED\|33=1\|58=MsgSeqNum (\d+) to (\d+); ([^ ]+) (\d+) to (\d+)\|")
 
 
-def again(frames: list[str]) -> list[str]:
-    """The same frames as a resend has them."""
+def as_resent(frames: list[str]) -> list[str]:
+    """Return the frames as they appear in a resend."""
     return [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in frames]
 
 
@@ -27,7 +27,7 @@ def gap_fill(number: int, following: int) -> str:
 
 
 async def buy_in_both_partitions(client: FixClient, pairs: int) -> list[str]:
-    """Resting orders in two symbol partitions in turns, and their reports."""
+    """Enter resting orders alternately in two symbol partitions, and return their reports."""
     reports = []
     for pair in range(pairs):
         for symbol in ("ALFA", "GAMA"):
@@ -37,7 +37,7 @@ async def buy_in_both_partitions(client: FixClient, pairs: int) -> list[str]:
 
 
 @on_uvloop
-async def test_a_resend_renders_the_same_bytes_with_possdup_and_the_time_of_the_first_sending() -> None:
+async def test_resend_has_the_same_bytes_with_poss_dup_and_orig_sending_time() -> None:
     async with venue() as running:
         client = await running.logged_on()
         reports = await buy_in_both_partitions(client, 3)
@@ -46,12 +46,12 @@ async def test_a_resend_renders_the_same_bytes_with_possdup_and_the_time_of_the_
         await client.send(client.frame("2", "7=1|16=0|"))
         assert await client.frames(10) == [
             gap_fill(1, 2),
-            *again(reports[:6]),
+            *as_resent(reports[:6]),
             gap_fill(8, 9),
-            *again(reports[6:]),
+            *as_resent(reports[6:]),
         ]
         await client.send(client.frame("2", "7=3|16=4|"))
-        assert await client.frames(2) == again(reports[1:3])
+        assert await client.frames(2) == as_resent(reports[1:3])
         first_sent: dict[bytes, bytes] = {}
         for number, sent, originally in TIMES.findall(client.received):
             assert originally in (b"", first_sent.get(number))
@@ -60,7 +60,7 @@ async def test_a_resend_renders_the_same_bytes_with_possdup_and_the_time_of_the_
 
 
 @on_uvloop
-async def test_live_reports_wait_until_the_resend_is_through() -> None:
+async def test_live_reports_wait_for_the_resend() -> None:
     async with venue(outbound_bytes=16_384) as running:
         acme = await running.logged_on(receive_buffer=4_096)
         bolt = await running.logged_on("BOLT-1")
@@ -70,28 +70,28 @@ async def test_live_reports_wait_until_the_resend_is_through() -> None:
         reports = await acme.frames(2_001)
         await until(lambda: running.session().live)
         await acme.send(acme.frame("2", "7=2|16=0|"))
-        # The socket is full before the resend is through, and what is sold meanwhile must not overtake it.
-        await until(lambda: "outbound_bytes" in running.connection()._held)
+        # The socket blocks during the resend, and new fills must not overtake it.
+        await until(lambda: "outbound_bytes" in running.connection()._pause_reasons)
         assert running.fix().resending
         await bolt.send(b"".join(bolt.order_frame(f"C{n}", "sell 1 ALFA 9.90") for n in range(300)))
         await bolt.until("|11=C299|")
-        assert await acme.frames(2_001) == again(reports)
+        assert await acme.frames(2_001) == as_resent(reports)
         assert [int(value) for value in values(await acme.frames(300), 14)] == list(range(2_001, 2_301))
 
 
 @on_uvloop
-async def test_several_resend_requests_at_once_are_answered_one_after_the_other() -> None:
+async def test_concurrent_resend_requests_are_served_in_order() -> None:
     async with venue() as running:
         client = await running.logged_on()
         reports = await buy_in_both_partitions(client, 5)
         asked = [(2, 6), (4, 0), (11, 11), (2, 3)]
         await client.send(b"".join(client.frame("2", f"7={begin}|16={end}|") for begin, end in asked))
         expected = reports[0:5] + reports[2:] + reports[9:10] + reports[0:2]
-        assert await client.frames(len(expected)) == again(expected)
+        assert await client.frames(len(expected)) == as_resent(expected)
 
 
 @on_uvloop
-async def test_a_resend_while_the_sequencer_is_away_waits_for_it_and_is_not_gap_filled() -> None:
+async def test_resend_waits_for_the_sequencer_instead_of_gap_filling() -> None:
     async with venue() as running:
         client = await running.logged_on()
         reports = await buy_in_both_partitions(client, 2)
@@ -99,15 +99,15 @@ async def test_a_resend_while_the_sequencer_is_away_waits_for_it_and_is_not_gap_
         await client.send(client.frame("2", "7=2|16=0|") + client.frame("1", "112=A|"))
         await until(lambda: running.session().numbers[0] == client.number)
         await running.start_sequencer()
-        # What takes a number goes out once the journal has it.
-        assert await client.frames(5) == ["35=0|49=ORDINAL|56=ACME-1|34=6|52=T|112=A|", *again(reports)]
+        # The Heartbeat uses a new sequence number, so it waits for the journal.
+        assert await client.frames(5) == ["35=0|49=ORDINAL|56=ACME-1|34=6|52=T|112=A|", *as_resent(reports)]
         await client.order("LAST", "buy 1 ALFA 9.90")
         assert numbers(await client.frames(1)) == [7]
 
 
 @on_uvloop
-async def test_a_resend_that_needs_a_record_which_a_new_epoch_has_not_brought_back_waits_for_it() -> None:
-    async with venue(logon_timeout_s=60) as running:  # no timer of the session comes to our help
+async def test_resend_waits_for_a_record_to_be_republished() -> None:
+    async with venue(logon_timeout_s=60) as running:  # so that no session timer flushes the output
         client = await running.logged_on()
         await client.order("A0", "buy 10 ALFA 9.90")
         reports = await client.frames(1)
@@ -119,21 +119,21 @@ async def test_a_resend_that_needs_a_record_which_a_new_epoch_has_not_brought_ba
         await running.start_sequencer()
         await until(lambda: all(member.connected for member in running.gateway_clients))
         await client.send(client.frame("2", "7=2|16=0|"))
-        assert await client.frames(1) == again(reports[:1])
+        assert await client.frames(1) == as_resent(reports[:1])
         assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=4|52=T|112=A|"]
         running.start_partitioner()
-        assert await client.frames(1) == again(reports[1:])
+        assert await client.frames(1) == as_resent(reports[1:])
 
 
 def remove(segments: Sequence[Segment]) -> None:
-    """Retention removes segments of the log."""
+    """Remove log segments as retention does."""
     for segment in segments:
         write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, keep=())
         segment.path.unlink()
 
 
 def closed_segments(running: Venue) -> dict[Segment, set[str]]:
-    """The closed segments behind the first, and the partitions that have blocks in each."""
+    """Map each closed segment except the first to the partitions that have blocks in it."""
     reader = running.sequencer.log.reader
     names = {table.number: name for name, table in reader.partitions.items()}
     return {
@@ -147,8 +147,8 @@ def closed_segments(running: Venue) -> dict[Segment, set[str]]:
     }
 
 
-def reports_alone(running: Venue) -> list[Segment]:
-    """Closed segments with reports of ACME and nothing of any session's journal."""
+def report_only_segments(running: Venue) -> list[Segment]:
+    """Return the closed segments that have ACME reports and no journal records."""
     return [
         segment
         for segment, partitions in closed_segments(running).items()
@@ -157,9 +157,9 @@ def reports_alone(running: Venue) -> list[Segment]:
 
 
 async def reports_in_closed_segments(running: Venue, client: FixClient) -> list[str]:
-    """Reports, so many that some lie in segments by themselves, and no longer in memory."""
+    """Generate reports until some are evicted from memory and in segments without journal records."""
     reports: list[str] = []
-    while not reports_alone(running) or running.sequencer.appenders["user-1"].recent.first < 100:
+    while not report_only_segments(running) or running.sequencer.appenders["user-1"].recent.first < 100:
         sent = range(len(reports), len(reports) + 40)
         await client.send(b"".join(client.order_frame(f"A{n}", "buy 10 ALFA 9.90") for n in sent))
         reports += await client.frames(40)
@@ -167,11 +167,11 @@ async def reports_in_closed_segments(running: Venue, client: FixClient) -> list[
 
 
 @on_uvloop
-async def test_reports_that_retention_has_removed_are_named_and_the_session_goes_on() -> None:
+async def test_removed_reports_are_replaced_by_a_news() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
         reports = await reports_in_closed_segments(running, client)
-        remove(reports_alone(running))
+        remove(report_only_segments(running))
         await client.send(client.frame("2", "7=2|16=0|"))
         covered: list[int] = []
         removed = 0
@@ -184,7 +184,7 @@ async def test_reports_that_retention_has_removed_are_named_and_the_session_goes
                 covered += range(int(begin), int(end) + 1)
                 removed += 1
             elif frame.startswith("35=8|"):
-                assert [frame] == again([reports[len(covered)]])
+                assert [frame] == as_resent([reports[len(covered)]])
                 covered += numbers([frame])
         assert covered == numbers(reports)
         assert removed
@@ -193,26 +193,26 @@ async def test_reports_that_retention_has_removed_are_named_and_the_session_goes
 
 
 @on_uvloop
-async def test_reports_that_the_disk_has_spoiled_end_the_session_in_words() -> None:
+async def test_corrupt_reports_end_the_session_with_a_reason() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
         await reports_in_closed_segments(running, client)
-        for segment in reports_alone(running):
+        for segment in report_only_segments(running):
             data = segment.path.read_bytes()
             segment.path.write_bytes(data[:200] + bytes(byte ^ 255 for byte in data[200:]))
         await client.send(client.frame("2", "7=2|16=0|"))
-        # A Logout would be one more message that the client cannot place (architecture, sessions).
+        # No Logout is sent, because the client could not process it in sequence (architecture, sessions).
         assert [frame for frame in await client.until_closed() if frame.startswith("35=5|")] == []
         # REPORTS_UNREADABLE: reports cannot be read from the venue's history any more
         assert running.gateway.acceptor.rejections()["REPORTS_UNREADABLE"] == 1
 
 
 @on_uvloop
-async def test_numbers_whose_journal_retention_has_removed_are_named_and_do_not_shut_the_session_out() -> None:
+async def test_removed_journal_records_are_announced_and_do_not_block_the_session() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
         await buy_in_both_partitions(client, 3)
-        for number in range(STATE_EVERY):  # whoever takes the session over needs the newest part of its journal
+        for number in range(STATE_EVERY):  # recovery needs the newest part of the journal
             await client.heartbeat(f"H{number}")
         remove(running.sequencer.log.reader.segments[3:5])
         await client.send(client.frame("2", "7=1|16=0|"))
@@ -230,16 +230,16 @@ async def test_numbers_whose_journal_retention_has_removed_are_named_and_do_not_
         await later.order("later", "buy 10 ALFA 9.90")
         frames = await later.frames(7)
         assert values(frames, 148) == ["HISTORY_REMOVED"] * 3  # both symbol partitions, and the journal
-        assert sorted(values(frames, 11)) == ["ALFA2", "GAMA2", "later", "next"]  # of what is owed, what is left
+        assert sorted(values(frames, 11)) == ["ALFA2", "GAMA2", "later", "next"]  # the retained backlog
 
 
 def cancel_all(client: FixClient, number: int) -> bytes:
-    """A mass cancel that finds nothing: its answer stands in no record of a user partition."""
+    """Build a mass cancel that matches no order. Its response is stored only in the journal."""
     return client.frame("q", f"11=M{number}|530=7|60={utc_now()}|")
 
 
 @on_uvloop
-async def test_a_rejection_is_not_owed_after_a_reset() -> None:
+async def test_reject_is_not_requeued_after_a_reset() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.send(client.frame("D", "11=A1|") + client.frame("6", "23=I1|"))
@@ -251,7 +251,7 @@ async def test_a_rejection_is_not_owed_after_a_reset() -> None:
 
 
 @on_uvloop
-async def test_a_reset_amid_answers_that_are_sent_again_owes_each_of_them_once() -> None:
+async def test_second_reset_requeues_each_stored_message_once() -> None:
     async with venue(unsettled_numbers=40) as running:
         client = await running.logged_on()
         answers = []
@@ -261,7 +261,9 @@ async def test_a_reset_amid_answers_that_are_sent_again_owes_each_of_them_once()
         client.vanish()
         await running.released()
         session, disk = running.session(), running.disk
-        disk.held = lambda: session.owned is not None and session.owned.fix.epoch == 3 and running.next_out() > 2
+        disk.held = lambda: (
+            session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
+        )
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert len(await client.frames(1 + 30)) == 31
@@ -279,7 +281,7 @@ async def test_a_reset_amid_answers_that_are_sent_again_owes_each_of_them_once()
 
 
 @on_uvloop
-async def test_whoever_lacks_a_number_does_not_wait_for_all_answers_that_a_reset_owes() -> None:
+async def test_resend_request_is_served_between_requeued_messages() -> None:
     async with venue(unsettled_numbers=40) as running:
         client = await running.logged_on()
         for number in range(50):
@@ -288,7 +290,9 @@ async def test_whoever_lacks_a_number_does_not_wait_for_all_answers_that_a_reset
         client.vanish()
         await running.released()
         session, disk = running.session(), running.disk
-        disk.held = lambda: session.owned is not None and session.owned.fix.epoch == 3 and running.next_out() > 2
+        disk.held = lambda: (
+            session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
+        )
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         before = await client.frames(1 + 30)
@@ -296,14 +300,14 @@ async def test_whoever_lacks_a_number_does_not_wait_for_all_answers_that_a_reset
         await until(lambda: running.fix().resending)
         disk.held = lambda: False
         disk.released.set()
-        behind = await client.frames(1 + 20)
-        (again,) = (frame for frame in behind if "|43=Y|" in frame)
-        assert numbers([again, *before, *(frame for frame in behind if frame != again)]) == [2, *range(1, 52)]
-        assert again != behind[-1]
+        after_release = await client.frames(1 + 20)
+        (again,) = (frame for frame in after_release if "|43=Y|" in frame)
+        assert numbers([again, *before, *(frame for frame in after_release if frame != again)]) == [2, *range(1, 52)]
+        assert again != after_release[-1]
 
 
 @on_uvloop
-async def test_answers_owed_after_a_reset_wait_for_the_disk_like_everything_else() -> None:
+async def test_requeued_messages_respect_unsettled_numbers() -> None:
     async with venue(unsettled_numbers=40) as running:
         client = await running.logged_on()
         await client.send(b"".join(cancel_all(client, number) for number in range(100)))
@@ -311,7 +315,9 @@ async def test_answers_owed_after_a_reset_wait_for_the_disk_like_everything_else
         client.vanish()
         await running.released()
         session, disk = running.session(), running.disk
-        disk.held = lambda: session.owned is not None and session.owned.fix.epoch == 3 and running.next_out() > 2
+        disk.held = lambda: (
+            session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
+        )
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         first = await client.frames(1 + 30)

@@ -1,4 +1,4 @@
-"""Presences: what is written, what is concluded, and that partitions which see things differently end up alike."""
+"""Connection state records, and the agreement of partitions on cancel on disconnect."""
 
 import random
 from collections.abc import Iterator
@@ -18,65 +18,69 @@ from exchange.records.trading.reference_data import instrument_added, participan
 from exchange.records.trading.trade_tape import ConnectionStateReported
 from exchange.symbol_partition.matching import connection_tracker
 from exchange.symbol_partition.matching.matcher import Matcher
-from gateway.sessions.connection_state import ConnectionEnd, DisconnectTerms, SessionConnectionState
+from gateway.sessions.connection_state import ConnectionEnd, DisconnectSettings, SessionConnectionState
 
-COVERED = DisconnectTerms(cancels=True, grace_ticks=2)
+ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)
 
 
-def told(fencing_token: int, canceled_for: int, good_till_cancel: bool = False) -> tuple[object, ...]:
+def report(fencing_token: int, canceled_for: int, good_till_cancel: bool = False) -> tuple[object, ...]:
     return ConnectionStateReported(
         Kind.CONNECTION_STATE_REPORTED, 9, 0, 1, "ACME", "CL1", fencing_token, canceled_for, good_till_cancel
     )
 
 
-def test_the_terms_are_the_sessions_and_a_logon_may_turn_them_on_or_off() -> None:
-    terms, logons = DisconnectTerms(grace_ticks=7), ({}, {b"8013": b"N"}, {b"8013": b"Y"})
-    assert [terms.at_logon(fields).cancels for fields in logons] == [False, False, True]
-    assert [COVERED.at_logon(fields).cancels for fields in logons] == [True, False, True]
-    presence = SessionConnectionState(("sym-1",), terms.at_logon({b"8013": b"Y"}), 5)
-    assert presence.begin("gateway-1", 4, 2, 17) == encode(session_connected(2, 17, 5, "gateway-1", 4, True, 7, False))
+def test_logon_overrides_the_cancel_on_disconnect_setting() -> None:
+    settings, logons = DisconnectSettings(grace_ticks=7), ({}, {b"8013": b"N"}, {b"8013": b"Y"})
+    assert [settings.at_logon(fields).cancels for fields in logons] == [False, False, True]
+    assert [ENABLED.at_logon(fields).cancels for fields in logons] == [True, False, True]
+    connection_state = SessionConnectionState(("sym-1",), settings.at_logon({b"8013": b"Y"}), 5)
+    assert connection_state.begin("gateway-1", 4, 2, 17) == encode(
+        session_connected(2, 17, 5, "gateway-1", 4, True, 7, False)
+    )
 
 
 @pytest.mark.parametrize("end", ConnectionEnd)
-def test_only_a_lost_connection_cancels_unless_every_end_does(end: ConnectionEnd) -> None:
-    for terms, cancels in (
-        (COVERED, end is ConnectionEnd.LOST),
-        (DisconnectTerms(cancels=True, always=True), True),
-        (DisconnectTerms(always=True), False),
+def test_only_a_lost_connection_cancels_unless_always_is_set(end: ConnectionEnd) -> None:
+    for settings, cancels in (
+        (ENABLED, end is ConnectionEnd.LOST),
+        (DisconnectSettings(cancels=True, always=True), True),
+        (DisconnectSettings(always=True), False),
     ):
-        assert SessionConnectionState((), terms, 5).end(end, 2, 17) == encode(session_disconnected(2, 17, 5, cancels))
+        assert SessionConnectionState((), settings, 5).end(end, 2, 17) == encode(
+            session_disconnected(2, 17, 5, cancels)
+        )
 
 
-def test_where_orders_live_that_went_elsewhere_they_are_to_go_once() -> None:
-    presence = SessionConnectionState(("sym-1", "sym-2", "sym-3"), COVERED, 5)
-    presence.told("sym-1", told(4, 4))  # said to the presence before
-    assert (presence.silent, presence.agreed) == (["sym-1", "sym-2", "sym-3"], False)
-    presence.told("sym-1", told(5, 0))
-    assert presence.completions(2, 17) == []
-    presence.told("sym-2", told(5, 4, good_till_cancel=True))
+def test_cancel_is_completed_once_in_each_lagging_partition() -> None:
+    connection_state = SessionConnectionState(("sym-1", "sym-2", "sym-3"), ENABLED, 5)
+    connection_state.on_report("sym-1", report(4, 4))  # a report about the previous connection
+    assert (connection_state.unanswered, connection_state.agreed) == (["sym-1", "sym-2", "sym-3"], False)
+    connection_state.on_report("sym-1", report(5, 0))
+    assert connection_state.completions(2, 17) == []
+    connection_state.on_report("sym-2", report(5, 4, good_till_cancel=True))
     payload = encode(disconnect_completed(2, 17, 4, True))
-    assert presence.completions(2, 17) == [("sym-1", payload)]
-    assert presence.completions(2, 17) == []
-    assert presence.completions(2, 17, waited=True) == [("sym-3", payload)]
-    presence.told("sym-1", told(5, 4))
-    assert not presence.agreed
-    presence.told("sym-3", told(5, 4))
-    assert (presence.agreed, presence.is_void) == (True, False)
+    assert connection_state.completions(2, 17) == [("sym-1", payload)]
+    assert connection_state.completions(2, 17) == []
+    assert connection_state.completions(2, 17, timed_out=True) == [("sym-3", payload)]
+    connection_state.on_report("sym-1", report(5, 4))
+    assert not connection_state.agreed
+    connection_state.on_report("sym-3", report(5, 4))
+    assert (connection_state.agreed, connection_state.is_canceled) == (True, False)
 
 
-def test_a_gateway_that_was_taken_for_dead_learns_it() -> None:
-    presence = SessionConnectionState(("sym-1", "sym-2"), COVERED, 5)
-    presence.told("sym-2", told(5, 5))
-    assert presence.is_void
+def test_gateway_detects_that_a_partition_timed_it_out() -> None:
+    connection_state = SessionConnectionState(("sym-1", "sym-2"), ENABLED, 5)
+    connection_state.on_report("sym-2", report(5, 5))
+    assert connection_state.is_canceled
 
 
 PARTITIONS = ("sym-1", "sym-2", "sym-3")
 
 
 class Network:
-    """Three matchers, whose clocks and links fail apart from each other, and a session that comes and goes.
+    """Three matchers with independent clocks and link failures, and a session that reconnects repeatedly.
 
-    Under each presence it enters one order in each partition, named after it.
+    Each connection enters one order per partition, with its fencing token as the ClOrdID.
     """
 
     def __init__(self, choice: random.Random) -> None:
@@ -84,12 +88,12 @@ class Network:
         self.matchers = {name: Matcher(name) for name in PARTITIONS}
         self.positions = dict.fromkeys(PARTITIONS, 0)
         self.down: dict[str, list[tuple[str, bytes]]] = {}
-        """What the gateway keeps for the partitions that are down."""
+        """The records that the gateway retains for partitions that are down."""
         self.orders: dict[tuple[str, int], str] = {}
-        """Partition and incarnation to what has become of that order."""
-        self.life = 1
+        """The state of each order, by (partition, fencing token)."""
+        self.instance_id = 1
         self.fencing_token = 0
-        self.presence: SessionConnectionState | None = None
+        self.connection_state: SessionConnectionState | None = None
         for name in PARTITIONS:
             self.sequence(name, "refdata", encode(instrument_added("ABC", (1, 2, 1, 0), 9)))
             self.sequence(name, "refdata", encode(participant_added("ACME", "user-1")))
@@ -104,8 +108,8 @@ class Network:
             elif fields[0] == Kind.ORDER_CANCELED:
                 assert self.orders[partition, int(fields[11])] == "lives"
                 self.orders[partition, int(fields[11])] = "canceled"
-            elif fields[0] == Kind.CONNECTION_STATE_REPORTED and self.presence is not None:
-                self.presence.told(partition, fields)
+            elif fields[0] == Kind.CONNECTION_STATE_REPORTED and self.connection_state is not None:
+                self.connection_state.on_report(partition, fields)
 
     def write(self, partition: str, stream: str, payload: bytes) -> None:
         if partition in self.down:
@@ -117,45 +121,45 @@ class Network:
         for name in PARTITIONS:
             self.write(name, "orders/ACME/CL1", payload)
 
-    def fall(self, partition: str) -> None:
+    def stop_partition(self, partition: str) -> None:
         self.down.setdefault(partition, [])
 
-    def rise(self, partition: str) -> None:
+    def start_partition(self, partition: str) -> None:
         waiting = self.down.pop(partition, [])
         self.sequence(partition, "epochs", encode((int(Kind.EPOCH_BEGAN), partition, 2, 0, ())))
         for stream, payload in waiting:
             self.sequence(partition, stream, payload)
 
     def log_on(self, dies_at: int = 99) -> None:
-        """As a gateway does it, unless it dies behind so many steps."""
+        """Log on as a gateway does, but crash after `dies_at` writes."""
         self.fencing_token += 1
-        self.presence = SessionConnectionState(PARTITIONS, COVERED, self.fencing_token)
-        present = self.presence.begin("gateway-1", self.life, 1, 1)
-        steps = [(name, present) for name in PARTITIONS]
+        self.connection_state = SessionConnectionState(PARTITIONS, ENABLED, self.fencing_token)
+        connected = self.connection_state.begin("gateway-1", self.instance_id, 1, 1)
+        steps = [(name, connected) for name in PARTITIONS]
         for name, payload in steps[:dies_at]:
             self.write(name, "orders/ACME/CL1", payload)
         if dies_at < len(steps):
             return self.die()
-        self.complete(waited=True)
+        self.complete(timed_out=True)
         order = new_order(1, 2, str(self.fencing_token), None, "ABC", 1, 2, 0, 1, 9)
         return self.write_session(encode(order))
 
-    def complete(self, waited: bool = False) -> None:
-        assert self.presence is not None
-        while due := self.presence.completions(1, 1, waited):
+    def complete(self, timed_out: bool = False) -> None:
+        assert self.connection_state is not None
+        while due := self.connection_state.completions(1, 1, timed_out):
             for name, payload in due:
                 self.write(name, "orders/ACME/CL1", payload)
 
     def log_out(self, end: ConnectionEnd) -> None:
-        assert self.presence is not None
-        payload = self.presence.end(end, 1, 1)
-        self.presence = None
+        assert self.connection_state is not None
+        payload = self.connection_state.end(end, 1, 1)
+        self.connection_state = None
         self.write_session(payload)
 
     def die(self) -> None:
-        """What the gateway has kept is lost with it; another life of it begins."""
-        self.presence = None
-        self.life += 1
+        """Restart the gateway, losing its retained records."""
+        self.connection_state = None
+        self.instance_id += 1
         for waiting in self.down.values():
             waiting.clear()
 
@@ -165,47 +169,47 @@ class Network:
             if partition not in self.down:
                 self.sequence(partition, "clock", b"")
         elif draw < 78:
-            self.write(partition, "gateways/gateway-1", encode(gateway_alive(self.life)))
+            self.write(partition, "gateways/gateway-1", encode(gateway_alive(self.instance_id)))
         elif draw < 80:
-            self.fall(partition)
+            self.stop_partition(partition)
         elif draw < 85 and partition in self.down:
-            self.rise(partition)
-        elif self.presence is None:
+            self.start_partition(partition)
+        elif self.connection_state is None:
             self.log_on(self.choice.choice((99, 99, 99, 0, 1, 2)))
         elif draw < 87:
             self.die()
         elif draw < 90:
             self.log_out(self.choice.choice((ConnectionEnd.LOST, ConnectionEnd.LOST, ConnectionEnd.LOGOUT)))
-        if self.presence is not None:
+        if self.connection_state is not None:
             self.complete()
-            if self.presence.is_void:
+            if self.connection_state.is_canceled:
                 self.log_out(ConnectionEnd.LOST)
 
 
 @pytest.fixture
-def soon_silent(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(connection_tracker, "GATEWAY_LAPSE_TICKS", 5)
+def short_gateway_timeout(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(connection_tracker, "GATEWAY_TIMEOUT_TICKS", 5)
     yield
 
 
-@pytest.mark.usefixtures("soon_silent")
-def test_what_one_presence_entered_goes_in_every_partition_or_in_none() -> None:
+@pytest.mark.usefixtures("short_gateway_timeout")
+def test_orders_of_a_connection_are_canceled_in_every_partition_or_none() -> None:
     outcomes = set()
     for seed in range(400):
         network = Network(random.Random(seed))
         for _ in range(150):
             network.step()
         for name in list(network.down):
-            network.rise(name)
-        if network.presence is not None:
+            network.start_partition(name)
+        if network.connection_state is not None:
             network.log_out(ConnectionEnd.LOGOUT)
         network.log_on()
-        assert network.presence is not None
-        assert network.presence.agreed
+        assert network.connection_state is not None
+        assert network.connection_state.agreed
         for fencing_token in range(1, network.fencing_token + 1):
-            became = {network.orders.get((name, fencing_token)) for name in PARTITIONS} - {None}
-            assert len(became) <= 1, (seed, fencing_token, network.orders)
-            outcomes |= became
+            states = {network.orders.get((name, fencing_token)) for name in PARTITIONS} - {None}
+            assert len(states) <= 1, (seed, fencing_token, network.orders)
+            outcomes |= states
         assert {network.orders[name, network.fencing_token] for name in PARTITIONS} == {"lives"}
     assert outcomes == {"lives", "canceled"}
 
@@ -213,7 +217,7 @@ def test_what_one_presence_entered_goes_in_every_partition_or_in_none() -> None:
 def test_a_partition_that_was_down_cancels_before_anything_newer() -> None:
     network = Network(random.Random(0))
     network.log_on()
-    network.fall("sym-2")
+    network.stop_partition("sym-2")
     network.log_out(ConnectionEnd.LOST)
     for _ in range(3):
         network.sequence("sym-1", "clock", b"")
@@ -221,5 +225,5 @@ def test_a_partition_that_was_down_cancels_before_anything_newer() -> None:
     network.log_on()
     crossing = encode(new_order(1, 3, "7", None, "ABC", 2, 2, 0, 1, 9))
     network.write("sym-2", "orders/ACME/CL1", crossing)
-    network.rise("sym-2")
-    assert network.orders["sym-2", 1] == "canceled", "it did not trade with what came later"
+    network.start_partition("sym-2")
+    assert network.orders["sym-2", 1] == "canceled", "it must not trade with the later order"

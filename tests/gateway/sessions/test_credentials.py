@@ -1,4 +1,4 @@
-"""Passwords are checked beside the trading, not before it."""
+"""Password checks do not delay trading."""
 
 import os
 import threading
@@ -6,7 +6,7 @@ import threading
 from gateway.sessions.credentials import Authenticator, LogonLimits
 
 
-def test_whoever_trades_goes_before_whoever_logs_on() -> None:
+def test_password_threads_run_at_lower_priority() -> None:
     check = Authenticator(2, 500, LogonLimits())
     nice = check.executor.submit(lambda: os.getpriority(os.PRIO_PROCESS, threading.get_native_id())).result()
     check.close()

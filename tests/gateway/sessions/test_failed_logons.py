@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 from gateway.sessions.credentials import hashed_password
 from tests.gateway.fix_client import framed, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
-from tests.gateway.sessions.test_logon import no_password_checked, reasons
+from tests.gateway.sessions.test_logon import blocked_password_checks, reasons
 
 REJECTED = "LOGON_REJECTED: credentials do not match"
 INVALID = "INVALID_LOGON_OPTION: unsupported value ({})"
@@ -71,9 +71,9 @@ async def test_a_mid_session_logon_may_repeat_cancel_on_disconnect_but_not_chang
 async def test_only_the_first_failed_logon_uses_a_sequence_number_and_journal_records(session: str) -> None:
     async with venue() as running:
         assert await fail_logon(running, session, "554=wrong|") == [REJECTED]
-        for acceptor in (running.gateway.acceptor, running.gateway.copies):
-            await acceptor.left()
-        await running.gateway.acceptor.journal_client.state("session")  # a round trip behind the last record
+        for acceptor in (running.gateway.acceptor, running.gateway.drop_copy_acceptor):
+            await acceptor.wait_released()
+        await running.gateway.acceptor.journal_client.state("session")  # a round trip after the last record
         appenders = [running.sequencer.appenders[name] for name in ("session", "sym-1", "sym-2")]
         ends = [appender.end for appender in appenders]
         for _ in range(9):
@@ -119,7 +119,7 @@ async def test_the_operator_sees_which_credential_failed_and_the_peer_does_not()
 async def test_a_logon_during_a_reload_is_checked_against_the_reloaded_password(
     configured: str | None, sent: str, reply: str
 ) -> None:
-    async with venue() as running, no_password_checked(running) as resume:
+    async with venue() as running, blocked_password_checks(running) as resume:
         client = await running.connect()
         await client.log_on(f"98=0|108=30|554={sent}|")
         await until(lambda: running.gateway.acceptor.credentials._waiting == 1)
@@ -128,7 +128,7 @@ async def test_a_logon_during_a_reload_is_checked_against_the_reloaded_password(
             first, *others = config.gateway.sessions
             sessions = (replace(first, password_hash=hashed_password(configured)), *others)
             config = replace(config, gateway=replace(config.gateway, sessions=sessions))
-        await running.gateway.grow(config)
+        await running.gateway.reload(config)
         resume.set()
         assert (await client.first_frame())[:4] == reply
 

@@ -1,4 +1,4 @@
-"""What a session's journal is told of its numbers, and how much of it goes into one record."""
+"""The size of session journal records."""
 
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
@@ -7,15 +7,15 @@ from gateway.fix.session.sent_messages import ReportsSent
 from gateway.sessions.journal import JournalState, SessionJournal, recover
 
 
-def test_reports_of_one_moment_are_as_many_records_as_they_need() -> None:
-    """As when a mass cancel ends a hundred thousand orders."""
+def test_large_report_batch_is_split_across_records() -> None:
+    """This happens when a mass cancel ends 100,000 orders."""
     journal = SessionJournal(JournalState(1), 0, 1)
     starts = range(0, 100_000, 4_000)
     sent = [ReportsSent(1 + start, 5, 0, range(2**40 + start, 2**40 + start + 4_000), False) for start in starts]
-    payloads = journal.use(sent, ["sym-1/ACME"])
+    payloads = journal.record_used(sent, ["sym-1/ACME"])
     assert max(map(len, payloads)) < 70_000
     records = [NumbersUsed(*decode(payload)) for payload in payloads if decode(payload)[0] == Kind.NUMBERS_USED]
     positions = [position for record in records for _, _, of_run, _ in record.runs for position in of_run]
     assert positions == list(range(2**40, 2**40 + 100_000))
-    standing, _, _ = recover(payloads)
-    assert (standing.next_out, standing.read) == (100_001, {"sym-1/ACME": 2**40 + 100_000})
+    state, _, _ = recover(payloads)
+    assert (state.next_out, state.read) == (100_001, {"sym-1/ACME": 2**40 + 100_000})

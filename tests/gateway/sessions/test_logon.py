@@ -1,4 +1,4 @@
-"""Who may log on, and that whoever may not leaves no trace in the session."""
+"""Logon acceptance, connection limits, and the effect of a rejected Logon on the session."""
 
 import asyncio
 import threading
@@ -11,7 +11,7 @@ import pytest
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.trading.reference_data import SessionOptions
 from gateway.sessions.context import OwnedSession
-from gateway.sessions.credentials import may_come_from
+from gateway.sessions.credentials import is_address_allowed
 from tests.gateway.fix_client import framed, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -19,7 +19,7 @@ CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: 
 
 
 def reasons(running: Venue) -> list[tuple[object, object]]:
-    """What `status` shows of rejected logons."""
+    """Return (session, reason) for each rejected logon in the gateway's status."""
     return [(entry["session"], entry["reason"]) for entry in running.gateway.status()["rejected_logons"]]
 
 
@@ -38,7 +38,7 @@ async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing() ->
         session = running.session()
         assert (session.numbers, session.connection) == ((4, 5), None)
         assert running.gateway.status()["rejections"] == {"LOGON_REJECTED": 4}
-        client = await running.again(client, expected=5)
+        client = await running.reconnect(client, expected=5)
         await client.send(client.frame("2", "7=1|16=0|"))
         assert await client.frames(3) == [
             "35=4|49=ORDINAL|56=ACME-1|34=1|52=T|43=Y|122=T|123=Y|36=2|",
@@ -49,7 +49,7 @@ async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing() ->
 
 
 @on_uvloop
-async def test_a_wrong_password_is_told_so_while_the_session_has_no_numbers_yet() -> None:
+async def test_wrong_password_on_a_new_session_gets_a_logout() -> None:
     async with venue() as running:
         intruder = await running.connect(number=1)
         await intruder.log_on("98=0|108=30|141=Y|554=WRONG|")
@@ -59,7 +59,7 @@ async def test_a_wrong_password_is_told_so_while_the_session_has_no_numbers_yet(
 
 
 @on_uvloop
-async def test_an_unknown_sender_and_a_wrong_target_are_closed_without_a_byte() -> None:
+async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply() -> None:
     async with venue() as running:
         client = await running.connect("NOBODY-1")
         await client.log_on("98=0|108=30|141=Y|554=demo|")
@@ -71,16 +71,16 @@ async def test_an_unknown_sender_and_a_wrong_target_are_closed_without_a_byte() 
         await client.send(client.frame("0"))
         assert await client.until_closed() == []
         assert reasons(running) == [
-            (None, "UNKNOWN_SENDER_COMP_ID: SenderCompID(49) is no session here (NOBODY-1)"),
-            ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) is not this venue's (OTHER)"),
-            (None, "NO_LOGON: the first message is no sound Logon (another MsgType(35))"),
+            (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (NOBODY-1)"),
+            ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (OTHER)"),
+            (None, "NO_LOGON: the first message is not a valid Logon (MsgType(35) is not A)"),
         ]
         assert running.session().numbers == (None, None)
         await running.logged_on()
 
 
 @pytest.mark.parametrize(
-    ("address", "networks", "may"),
+    ("address", "networks", "is_allowed"),
     [
         ("127.0.0.1", (), True),
         ("10.1.2.3", ("127.0.0.1/32", "10.1.0.0/16"), True),
@@ -89,12 +89,12 @@ async def test_an_unknown_sender_and_a_wrong_target_are_closed_without_a_byte() 
         ("::1", ("10.1.0.0/16",), False),
     ],
 )
-def test_a_session_is_used_from_its_networks_only(address: str, networks: tuple[str, ...], may: bool) -> None:
-    assert may_come_from(address, networks) is may
+def test_address_must_be_in_the_allowed_networks(address: str, networks: tuple[str, ...], is_allowed: bool) -> None:
+    assert is_address_allowed(address, networks) is is_allowed
 
 
 @on_uvloop
-async def test_a_client_from_elsewhere_is_closed_without_a_byte() -> None:
+async def test_disallowed_address_is_closed_without_a_reply() -> None:
     async with venue() as running:
         running.copy_options = SessionOptions(addresses=("10.1.0.0/16",))
         await running.stop_gateway()
@@ -103,24 +103,24 @@ async def test_a_client_from_elsewhere_is_closed_without_a_byte() -> None:
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert await client.until_closed() == []
         assert reasons(running) == [
-            ("ACME-DC", "WRONG_ADDRESS: the session may not be used from there (127.0.0.1)"),
+            ("ACME-DC", "WRONG_ADDRESS: the source address is not allowed (127.0.0.1)"),
         ]
 
 
 @pytest.mark.parametrize("password", ["demo", "WRONG"])
 @on_uvloop
-async def test_a_second_logon_is_closed_without_a_byte_and_the_live_session_notices_nothing(password: str) -> None:
+async def test_second_logon_is_closed_without_affecting_the_live_session(password: str) -> None:
     async with venue() as running:
         client = await running.logged_on()
         second = await running.connect()
         await second.log_on(f"98=0|108=30|141=Y|554={password}|")
         assert await second.until_closed() == []
-        assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session has a connection")]
+        assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
         assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
 
 
 @on_uvloop
-async def test_of_logons_at_the_same_time_one_holds_and_wrong_passwords_keep_nobody_out() -> None:
+async def test_exactly_one_concurrent_logon_succeeds_despite_wrong_passwords() -> None:
     async with venue() as running:
         bodies = ["WRONG"] * 8 + ["demo"] * 4
         members = [await running.connect() for _ in bodies]
@@ -132,7 +132,7 @@ async def test_of_logons_at_the_same_time_one_holds_and_wrong_passwords_keep_nob
         assert members.index(winner) >= 8
         for member in members:
             if member is not winner:
-                # Before the right one: a Logout with a number of its own; after it: not a byte.
+                # Only a Logon rejected before the valid one can get a Logout.
                 assert await member.until_closed() in (
                     [],
                     *([CREDENTIALS_REJECTED.format(number)] for number in range(1, 9)),
@@ -142,19 +142,19 @@ async def test_of_logons_at_the_same_time_one_holds_and_wrong_passwords_keep_nob
 
 
 @on_uvloop
-async def test_numbers_outlive_the_gateway() -> None:
+async def test_sequence_numbers_survive_a_gateway_restart() -> None:
     async with venue() as running:
         client = await running.logged_on()
         assert await client.log_off() == []
-        client = await running.again(client, expected=3)
+        client = await running.reconnect(client, expected=3)
         assert await client.log_off() == []
         await running.stop_gateway()
         await running.start_gateway()
-        await running.again(client, expected=5)
+        await running.reconnect(client, expected=5)
 
 
 @on_uvloop
-async def test_a_number_too_low_gets_the_same_answer_each_time_and_moves_nothing() -> None:
+async def test_low_seq_num_is_rejected_without_changing_the_expected_one() -> None:
     async with venue() as running:
         client = await running.logged_on()
         assert await client.log_off() == []
@@ -165,11 +165,11 @@ async def test_a_number_too_low_gets_the_same_answer_each_time_and_moves_nothing
                 f"35=5|49=ORDINAL|56=ACME-1|34={number}|52=T|"
                 "58=MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 3 but received 2|"
             ]
-        await running.again(client, expected=6)
+        await running.reconnect(client, expected=6)
 
 
 @on_uvloop
-async def test_the_first_frame_of_every_connection_is_the_logon_whatever_the_heartbeat_interval() -> None:
+async def test_logon_reply_is_always_the_first_message() -> None:
     async with venue() as running:
         for _ in range(200):
             client = await running.logged_on(heart_bt_int=1)
@@ -178,7 +178,7 @@ async def test_the_first_frame_of_every_connection_is_the_logon_whatever_the_hea
 
 
 @on_uvloop
-async def test_a_connection_that_says_nothing_is_closed_when_its_logon_is_overdue() -> None:
+async def test_idle_connection_is_closed_at_the_logon_timeout() -> None:
     async with venue(logon_timeout_s=1) as running:
         client = await running.connect()
         assert await client.until_closed() == []
@@ -186,48 +186,48 @@ async def test_a_connection_that_says_nothing_is_closed_when_its_logon_is_overdu
 
 
 @asynccontextmanager
-async def no_password_checked(running: Venue) -> AsyncIterator[threading.Event]:
-    """All threads that check passwords are busy until the event is set."""
-    go_on = threading.Event()
+async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Event]:
+    """Block all password threads until the event is set."""
+    resume = threading.Event()
     try:
         for _ in range(running.gateway.acceptor.limits.credential_checks):
-            running.gateway.acceptor.credentials.executor.submit(go_on.wait)
-        yield go_on
+            running.gateway.acceptor.credentials.executor.submit(resume.wait)
+        yield resume
     finally:
-        go_on.set()
+        resume.set()
 
 
 @on_uvloop
-async def test_hundreds_of_logons_at_once_all_hold_however_long_their_passwords_take_and_who_trades_trades_on() -> None:
+async def test_logon_burst_neither_times_out_nor_blocks_trading() -> None:
     async with venue(logon_timeout_s=1) as running:
         live = await running.logged_on()
         sessions, entry = running.gateway.sessions, running.session("BOLT-1").entry
         names = [f"BOLT-{number}" for number in range(3, 253)]
         for name in names:
-            sessions[name] = running.gateway._served(replace(entry, comp_id=name), "user-2")
-        async with no_password_checked(running) as go_on:
+            sessions[name] = running.gateway._create_context(replace(entry, comp_id=name), "user-2")
+        async with blocked_password_checks(running) as resume:
             members = [await running.connect(name) for name in names]
             for member in members:
                 await member.log_on()
             silent = await running.connect()
-            assert await silent.until_closed() == []  # it came last, and the time for a Logon is over
+            assert await silent.until_closed() == []  # it connected last, so every logon timeout has passed
             await live.order("A1", "buy 10 ALFA 9.90")
             assert values(await live.frames(1), 150) == ["0"]
-            go_on.set()
+            resume.set()
             answers = [await member.frames(1) for member in members]
         assert answers == [[f"35=A|49=ORDINAL|56={name}|34=1|52=T|98=0|108=30|"] for name in names]
         assert reasons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
 
 
 @on_uvloop
-async def test_one_session_more_than_may_wait_for_a_check_is_closed_at_once_and_is_served_when_it_comes_again() -> None:
+async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
     async with venue(credential_queue=3) as running:
-        async with no_password_checked(running) as go_on:
+        async with blocked_password_checks(running) as resume:
             waiting = [await running.connect(name) for name in ("ACME-1", "BOLT-1", "CRUX-1")]
             await waiting[0].log_on()
             await waiting[1].log_on()
             await until(lambda: running.gateway.acceptor.credentials._waiting == 2)
-            guesses = [await running.connect("BOLT-1") for _ in range(5)]  # take nobody's place
+            guesses = [await running.connect("BOLT-1") for _ in range(5)]  # these use no queue slot
             for guess in guesses:
                 await guess.log_on("98=0|108=30|554=WRONG|")
             await waiting[2].log_on()
@@ -235,9 +235,9 @@ async def test_one_session_more_than_may_wait_for_a_check_is_closed_at_once_and_
             rejected = await running.connect("ACME-2")
             await rejected.log_on()
             assert await rejected.until_closed() == []
-            too_many = "more sessions wait for the check of their passwords than the limit `credential_queue`"
+            too_many = "more sessions are awaiting authentication than the limit `credential_queue`"
             assert reasons(running) == [("ACME-2", f"TOO_MANY_LOGONS: {too_many}")]
-            go_on.set()
+            resume.set()
             for member in waiting:
                 assert (await member.first_frame()).startswith("35=A|")
         again = await running.connect("ACME-2")
@@ -246,8 +246,8 @@ async def test_one_session_more_than_may_wait_for_a_check_is_closed_at_once_and_
 
 
 @on_uvloop
-async def test_a_client_that_gives_up_waiting_is_seen_to_leave_and_served_when_it_comes_again() -> None:
-    async with venue() as running, no_password_checked(running) as go_on:
+async def test_client_that_disconnects_during_authentication_can_retry() -> None:
+    async with venue() as running, blocked_password_checks(running) as resume:
         impatient = await running.connect()
         await impatient.log_on()
         await until(lambda: running.gateway.acceptor.credentials._waiting == 1)
@@ -255,12 +255,12 @@ async def test_a_client_that_gives_up_waiting_is_seen_to_leave_and_served_when_i
         await until(lambda: not running.gateway.acceptor.connections)
         client = await running.connect()
         await client.log_on()
-        go_on.set()
+        resume.set()
         assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"]
 
 
 @on_uvloop
-async def test_a_logon_that_the_venue_cannot_answer_in_time_is_closed_and_the_next_one_holds() -> None:
+async def test_logon_times_out_during_a_sequencer_outage_and_can_retry() -> None:
     async with venue(logon_timeout_s=1) as running:
         await running.stop_sequencer()
         client = await running.connect()
@@ -273,14 +273,14 @@ async def test_a_logon_that_the_venue_cannot_answer_in_time_is_closed_and_the_ne
 
 
 @on_uvloop
-async def test_whoever_stops_the_gateway_has_logout_said_to_all_and_nobody_comes_in() -> None:
+async def test_shutdown_logs_out_all_clients_and_closes_the_port() -> None:
     async with venue() as running:
         clients = [await running.logged_on(name) for name in ("ACME-1", "BOLT-1")]
         silent = await running.connect("CRUX-1")
         stopping = asyncio.create_task(running.gateway.stop())
         for client in clients:
-            farewell = f"35=5|49=ORDINAL|56={client.comp_id}|34=2|52=T|58=VENUE_STOPS: log on again later|"
-            assert await client.frames(1) == [farewell]
+            logout = f"35=5|49=ORDINAL|56={client.comp_id}|34=2|52=T|58=VENUE_STOPS: log on again later|"
+            assert await client.frames(1) == [logout]
             with pytest.raises(ConnectionRefusedError):
                 await running.connect(client.comp_id)
             await client.order("LAST", "buy 1 ALFA 9.90")
@@ -289,12 +289,12 @@ async def test_whoever_stops_the_gateway_has_logout_said_to_all_and_nobody_comes
         assert await silent.until_closed() == []
         await stopping
         assert not running.gateway.acceptor.connections
-        # What was sent until the Logout was answered has been taken.
+        # Orders sent before the Logout reply were sequenced.
         await until(lambda: running.sequencer.appenders["sym-1"].stream("orders/BOLT/BOLT-1").end == 1)
 
 
 @on_uvloop
-async def test_one_connection_more_than_the_limit_is_closed_at_once_and_the_others_stay() -> None:
+async def test_connection_above_the_limit_is_closed() -> None:
     async with venue(connections=2) as running:
         first = await running.logged_on()
         await running.logged_on("BOLT-1")
@@ -308,7 +308,7 @@ async def test_one_connection_more_than_the_limit_is_closed_at_once_and_the_othe
 
 
 @on_uvloop
-async def test_connections_that_come_too_fast_are_closed_and_others_stay() -> None:
+async def test_connection_rate_limit_does_not_affect_live_sessions() -> None:
     async with venue(connections_per_s=3) as running:
         client = await running.logged_on()
         tries = [await running.connect("BOLT-1") for _ in range(20)]
@@ -320,24 +320,24 @@ async def test_connections_that_come_too_fast_are_closed_and_others_stay() -> No
 
 
 @on_uvloop
-async def test_a_session_that_another_gateway_takes_during_the_logon_is_not_served_here() -> None:
+async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile() -> None:
     async with venue() as running:
-        taker = running.gateway.acceptor.taker
-        own_orders = taker.own_orders
+        acquirer = running.gateway.acceptor.acquirer
+        claim_order_streams = acquirer.claim_order_streams
 
-        async def own_orders_and_lose(entry: SessionEntry, owned: OwnedSession) -> None:
-            await own_orders(entry, owned)
-            owned.journal_writer.lose()
+        async def claim_and_lose(entry: SessionEntry, owned: OwnedSession) -> None:
+            await claim_order_streams(entry, owned)
+            owned.journal_writer.mark_lost()
 
-        taker.own_orders = own_orders_and_lose  # type: ignore[method-assign]
+        acquirer.claim_order_streams = claim_and_lose  # type: ignore[method-assign]
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert await client.until_closed() == []
-        assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session has a connection")]
+        assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
 
 
 @on_uvloop
-async def test_a_client_that_comes_back_to_another_gateway_gets_its_session_if_its_last_connection_is_dead() -> None:
+async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
     async with venue(probe_after_s=0, probe_answer_s=1) as running:
         dead = await running.logged_on()
         first, first_port = running.gateway, running.port
@@ -347,7 +347,7 @@ async def test_a_client_that_comes_back_to_another_gateway_gets_its_session_if_i
             client = await running.connect()
             await client.log_on()
             assert await client.until_closed() == []
-            assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session has a connection")]
+            assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
             assert await dead.until_closed() == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
             await until(lambda: not first.sessions["ACME-1"].owned)
             client = await running.connect("ACME-1", 2)
@@ -359,11 +359,11 @@ async def test_a_client_that_comes_back_to_another_gateway_gets_its_session_if_i
 
 
 @on_uvloop
-async def test_who_does_not_answer_the_last_logout_finds_the_numbers_where_they_stood() -> None:
+async def test_sequence_numbers_survive_an_unanswered_shutdown_logout() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await running.gateway.stop()
-        left = running.gateway.acceptor.sessions["ACME-1"].leaving
+        left = running.gateway.acceptor.sessions["ACME-1"].releasing
         assert left is not None and left.done()  # the process may end now
         await running.stop_gateway()
         assert await client.until_closed() == [
@@ -376,9 +376,7 @@ async def test_who_does_not_answer_the_last_logout_finds_the_numbers_where_they_
 
 
 @on_uvloop
-async def test_a_session_that_is_given_to_another_participant_begins_again_and_is_told_nothing_of_the_former_one() -> (
-    None
-):
+async def test_change_of_participant_resets_the_session_and_hides_old_reports() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.order("A1", "buy 10 ALFA 9.90")

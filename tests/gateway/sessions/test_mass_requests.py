@@ -1,4 +1,4 @@
-"""Mass cancels and mass status requests: each order reported once, then one answer that is true when it is given."""
+"""Mass cancel and mass status requests report each order once, followed by one accurate summary."""
 
 from typing import Any
 
@@ -9,9 +9,9 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import MassRequest, MassScope, is_request, mass_cancel, mass_status_request
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
-from gateway.sessions.mass_requests import KEPT_BYTES, MassRequests
+from gateway.sessions.mass_requests import MAX_STATE_BYTES, MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, text
-from tests.gateway.sans_io_venue import VenueOfCores
+from tests.gateway.sans_io_venue import SansIoVenue
 
 SECOND = 1_000_000_000
 TIME = "60=20260105-09:00:00|"
@@ -22,18 +22,18 @@ STATUS = mass_status_request(1, 9, "MS1", 1, "ABC", 2, False, TARGETS)
 
 
 def canceled(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
-    """The record of a partition's answer to CANCEL, as it is read."""
+    """Return a partition's decoded response to CANCEL."""
     head = (int(Kind.MASS_CANCELED), cause, orders, NINE_O_CLOCK + cause, "ACME", "CL1")
     return decode(encode(MassCanceled(*head, *CANCEL[1:9], orders, None, "")._replace(**others)))
 
 
-def told(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
-    """The record of a partition's answer to STATUS, as it is read."""
+def status_reported(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
+    """Return a partition's decoded response to STATUS."""
     head = (int(Kind.MASS_STATUS_REPORTED), cause, orders, NINE_O_CLOCK, "ACME", "CL1")
     return decode(encode(MassStatusReported(*head, *STATUS[1:9], orders, None, "")._replace(**others)))
 
 
-def said(message: tuple[bytes, bytes] | None) -> tuple[str, str]:
+def decoded(message: tuple[bytes, bytes] | None) -> tuple[str, str]:
     assert message is not None
     return message[0].decode(), text(message[1])
 
@@ -49,97 +49,97 @@ REJECTED_IN_ONE = (
 REJECTED = (
     "r",
     f"37=sym-1-40|11=MC1|530=1|531=0|532=1|533=0|55=NONE|54=1|{AT}"
-    "58=UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NONE)|",
+    "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)|",
 )
-ALL_TOLD = ("8", LAST_STATUS.format(3) + AT)
-SOME_TOLD = ("8", f"{LAST_STATUS.format(1)}{AT}58=PARTIAL: sym-2 pending|")
-ANSWERS = [ALL, PART, NOTHING_YET, REJECTED_IN_ONE, REJECTED, ALL_TOLD, SOME_TOLD]
-"""(MsgType, body) of what the tests below see."""
+FULL_STATUS = ("8", LAST_STATUS.format(3) + AT)
+PARTIAL_STATUS = ("8", f"{LAST_STATUS.format(1)}{AT}58=PARTIAL: sym-2 pending|")
+ANSWERS = [ALL, PART, NOTHING_YET, REJECTED_IN_ONE, REJECTED, FULL_STATUS, PARTIAL_STATUS]
+"""(MsgType, body) of every response that these tests expect."""
 
 
-def test_the_answer_comes_with_the_last_partition_and_adds_up_what_all_have_said() -> None:
+def test_final_response_sums_all_partitions() -> None:
     requests = MassRequests("CL1")
-    requests.ask(encode(CANCEL), 0)
-    assert requests.take("sym-2", canceled(50, 2), 1) is None
-    assert said(requests.take("sym-1", canceled(40, 1), 1)) == ALL
+    requests.track(encode(CANCEL), 0)
+    assert requests.on_record("sym-2", canceled(50, 2), 1) is None
+    assert decoded(requests.on_record("sym-1", canceled(40, 1), 1)) == ALL
     assert (requests.state(), requests.next_deadline()) == ((), None)
 
 
-def test_a_partition_that_keeps_waiting_is_named_and_a_second_answer_follows_when_it_comes() -> None:
+def test_late_partition_causes_a_partial_and_then_a_final_response() -> None:
     requests = MassRequests("CL1", answer_s=5)
-    requests.ask(encode(CANCEL), 10 * SECOND)
-    assert requests.take("sym-2", canceled(50, 2), 11 * SECOND) is None
+    requests.track(encode(CANCEL), 10 * SECOND)
+    assert requests.on_record("sym-2", canceled(50, 2), 11 * SECOND) is None
     assert requests.next_deadline() == 15 * SECOND
     assert requests.overdue(15 * SECOND - 1) == []
-    assert list(map(said, requests.overdue(15 * SECOND))) == [PART]
+    assert list(map(decoded, requests.overdue(15 * SECOND))) == [PART]
     assert (requests.overdue(99 * SECOND), requests.next_deadline()) == ([], None)
-    assert said(requests.take("sym-1", canceled(40, 1), 100 * SECOND)) == ALL
+    assert decoded(requests.on_record("sym-1", canceled(40, 1), 100 * SECOND)) == ALL
 
 
-def test_nothing_is_called_done_while_nobody_has_answered() -> None:
+def test_timeout_without_any_response_does_not_report_success() -> None:
     requests = MassRequests("CL1")
-    requests.ask(encode(CANCEL), 0)
-    assert list(map(said, requests.overdue(5 * SECOND))) == [NOTHING_YET]
+    requests.track(encode(CANCEL), 0)
+    assert list(map(decoded, requests.overdue(5 * SECOND))) == [NOTHING_YET]
 
 
-def test_one_rejection_among_several_partitions_is_no_success_and_counts_what_the_others_did() -> None:
+def test_reject_in_one_partition_is_reported_with_the_count_of_the_others() -> None:
     requests = MassRequests("CL1")
-    requests.ask(encode(CANCEL), 0)
-    requests.take("sym-2", canceled(50, 2), 1)
+    requests.track(encode(CANCEL), 0)
+    requests.on_record("sym-2", canceled(50, 2), 1)
     rejected = canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID)
-    assert said(requests.take("sym-1", rejected, 1)) == REJECTED_IN_ONE
+    assert decoded(requests.on_record("sym-1", rejected, 1)) == REJECTED_IN_ONE
 
 
-def test_what_the_gateway_found_wrong_is_rejected_by_the_home_partition_alone() -> None:
+def test_invalid_request_is_rejected_by_the_home_partition_only() -> None:
     wrong = {"scope": 1, "symbol": "NONE", "side": 1, "targets": ("sym-1",), "reject_reason": 3, "detail": "NONE"}
-    assert said(MassRequests("CL1").take("sym-1", canceled(40, 0, **wrong), 1)) == REJECTED
+    assert decoded(MassRequests("CL1").on_record("sym-1", canceled(40, 0, **wrong), 1)) == REJECTED
 
 
-def test_the_last_status_report_is_one_of_its_own() -> None:
+def test_mass_status_ends_with_a_separate_report() -> None:
     requests = MassRequests("CL1")
-    assert requests.take("sym-1", told(40, 1), 0) is None
-    assert list(map(said, requests.overdue(5 * SECOND))) == [SOME_TOLD]
-    assert said(requests.take("sym-2", told(50, 2), 6 * SECOND)) == ALL_TOLD
+    assert requests.on_record("sym-1", status_reported(40, 1), 0) is None
+    assert list(map(decoded, requests.overdue(5 * SECOND))) == [PARTIAL_STATUS]
+    assert decoded(requests.on_record("sym-2", status_reported(50, 2), 6 * SECOND)) == FULL_STATUS
 
 
-def test_another_gateway_goes_on_from_the_state() -> None:
+def test_open_request_is_restored_after_failover() -> None:
     first, second = MassRequests("CL1"), MassRequests("CL1")
-    first.ask(encode(CANCEL), 0)
-    first.take("sym-2", canceled(50, 2), 1)
+    first.track(encode(CANCEL), 0)
+    first.on_record("sym-2", canceled(50, 2), 1)
     second.restore(decode(encode(first.state())), 100 * SECOND)
     assert second.state() == first.state()
     assert second.next_deadline() == 105 * SECOND
-    assert said(second.take("sym-1", canceled(40, 1), 101 * SECOND)) == ALL
+    assert decoded(second.on_record("sym-1", canceled(40, 1), 101 * SECOND)) == ALL
 
 
-def test_of_thousands_of_open_requests_the_state_has_the_oldest_as_far_as_a_record_has_room() -> None:
+def test_state_keeps_the_oldest_requests_that_fit() -> None:
     requests = MassRequests("CL1")
     for number in range(5_000):
-        requests.ask(encode(CANCEL._replace(msg_seq_num=number)), 0)
+        requests.track(encode(CANCEL._replace(msg_seq_num=number)), 0)
     numbers = [fields[2] for fields, _, _ in requests.state()]
     assert numbers == list(range(len(numbers)))
-    assert 0.9 * KEPT_BYTES < len(encode(requests.state())) <= KEPT_BYTES + 10
+    assert 0.9 * MAX_STATE_BYTES < len(encode(requests.state())) <= MAX_STATE_BYTES + 10
 
 
 @pytest.mark.parametrize(
     ("answer", "request_"),
     [
         (canceled(50, 2), CANCEL),
-        (told(40, 0), STATUS),
+        (status_reported(40, 0), STATUS),
         (canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID), CANCEL),
         (canceled(40, 0, reject_reason=RejectReason.THROTTLED), CANCEL._replace(reject_reason=RejectReason.THROTTLED)),
     ],
 )
-def test_the_first_answer_is_enough_to_know_the_request(answer: tuple[Any, ...], request_: MassRequest) -> None:
+def test_request_is_reconstructed_from_its_first_response(answer: tuple[Any, ...], request_: MassRequest) -> None:
     requests = MassRequests("CL1")
-    requests.take("sym-1", answer, 1)
+    requests.on_record("sym-1", answer, 1)
     ((known, _, _),) = requests.state()
     assert known == request_
 
 
-def test_what_others_asked_for_is_not_answered_here() -> None:
+def test_response_for_another_session_is_ignored() -> None:
     requests = MassRequests("CL2")
-    assert requests.take("sym-1", canceled(40, 1), 1) is None
+    assert requests.on_record("sym-1", canceled(40, 1), 1) is None
     assert requests.state() == ()
 
 
@@ -147,33 +147,33 @@ AT_LOGON = mass_status_request(1, 9, "LOGON-2", MassScope.AT_LOGON, None, None, 
 SINCE_LOGON = "37=NONE|17=0|150=I|39=8|584=LOGON-2|911=3|912=Y|55=[N/A]|54=7|151=0|14=0|6=0|"
 
 
-def test_what_an_earlier_logon_was_to_be_followed_by_is_not_taken_for_an_answer_to_the_last() -> None:
-    asked = dict(zip(MassStatusReported._fields[6:14], AT_LOGON[1:9], strict=True))
+def test_order_list_of_an_earlier_logon_is_ignored() -> None:
+    request = dict(zip(MassStatusReported._fields[6:14], AT_LOGON[1:9], strict=True))
     requests = MassRequests("CL1")
-    requests.ask_at_logon(AT_LOGON._replace(request_id="LOGON-1"), 0)
-    requests.ask_at_logon(AT_LOGON, 0)
-    assert requests.take("sym-1", told(40, 7, **asked | {"request_id": "LOGON-1"}), 1) is None
+    requests.track_logon_request(AT_LOGON._replace(request_id="LOGON-1"), 0)
+    requests.track_logon_request(AT_LOGON, 0)
+    assert requests.on_record("sym-1", status_reported(40, 7, **request | {"request_id": "LOGON-1"}), 1) is None
     assert (requests.awaits_orders, requests.has_listed("sym-1")) == (True, False)
-    assert requests.take("sym-1", told(41, 1, **asked), 1) is None
+    assert requests.on_record("sym-1", status_reported(41, 1, **request), 1) is None
     assert (requests.awaits_orders, requests.has_listed("sym-1"), requests.state()) == (True, True, ())
-    assert said(requests.take("sym-2", told(50, 2, **asked), 1)) == (
+    assert decoded(requests.on_record("sym-2", status_reported(50, 2, **request), 1)) == (
         "8",
         f"{SINCE_LOGON}{AT}58=LISTED: live orders of the session: 3|",
     )
     assert not requests.awaits_orders
 
 
-def test_what_a_gateway_asks_for_at_a_logon_is_no_message_of_the_member() -> None:
-    """It carries the number of one, which must not pass for sequenced because of it."""
-    assert [is_request(asked) for asked in (STATUS, CANCEL, AT_LOGON)] == [True, True, False]
+def test_logon_order_list_is_not_a_member_request() -> None:
+    """It carries the MsgSeqNum of a member message, which must not count as sequenced because of it."""
+    assert [is_request(request) for request in (STATUS, CANCEL, AT_LOGON)] == [True, True, False]
 
 
-# The whole way, from FIX to FIX
+# End to end, from FIX request to FIX response
 
 
-def with_orders() -> VenueOfCores:
-    """A1 to A4 of CL1 and B1 of CL2 live, those of ACME; C1 is BOLT's. XYZ trades in another partition than ABC."""
-    venue = VenueOfCores()
+def with_orders() -> SansIoVenue:
+    """Create a venue with live orders A1-A4 (CL1), B1 (CL2) and BOLT's C1. ABC and XYZ are in different partitions."""
+    venue = SansIoVenue()
     for name, cl_ord_id, symbol, side, price, time_in_force in (
         ("CL1", "A1", "ABC", 1, "9.80", 0), ("CL1", "A2", "XYZ", 2, "9.90", 1), ("CL1", "A3", "ABC", 1, "9.90", 1),
         ("CL1", "A4", "ABC", 2, "10.10", 0), ("CL2", "B1", "ABC", 1, "9.85", 0), ("CL3", "C1", "ABC", 1, "9.70", 0),
@@ -182,8 +182,8 @@ def with_orders() -> VenueOfCores:
     return venue
 
 
-def ends(reports: list[str]) -> list[str]:
-    """Which orders were canceled and why, and the answer with its count."""
+def summarize(reports: list[str]) -> list[str]:
+    """Reduce each report to its type, IDs, mass cancel result and text."""
     return [
         " ".join(
             field for field in report.split("|") if field.partition("=")[0] in ("35", "11", "41", "531", "533", "58")
@@ -192,50 +192,50 @@ def ends(reports: list[str]) -> list[str]:
     ]
 
 
-def test_a_mass_cancel_ends_what_the_session_entered_everywhere_and_nothing_else() -> None:
+def test_mass_cancel_affects_only_the_sessions_orders_in_all_partitions() -> None:
     venue = with_orders()
-    assert ends(venue.send("CL1", "q", f"11=MC1|530=7|{TIME}")) == [
+    assert summarize(venue.send("CL1", "q", f"11=MC1|530=7|{TIME}")) == [
         "35=8 11=A3 58=MASS_CANCEL MC1",
         "35=8 11=A1 58=MASS_CANCEL MC1",
         "35=8 11=A4 58=MASS_CANCEL MC1",
         "35=8 11=A2 58=MASS_CANCEL MC1",
         "35=r 11=MC1 531=7 533=4",
     ]
-    assert (venue.told("CL2"), venue.told("CL3")) == ([], [])
-    assert ends(venue.send("CL1", "q", f"11=MC2|530=7|{TIME}")) == ["35=r 11=MC2 531=7 533=0"]
-    assert ends(venue.send("CL1", "q", f"11=MC2|530=1|55=ABC|{TIME}")) == [
+    assert (venue.receive("CL2"), venue.receive("CL3")) == ([], [])
+    assert summarize(venue.send("CL1", "q", f"11=MC2|530=7|{TIME}")) == ["35=r 11=MC2 531=7 533=0"]
+    assert summarize(venue.send("CL1", "q", f"11=MC2|530=1|55=ABC|{TIME}")) == [
         "35=r 11=MC2 531=0 533=0 58=DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before"
     ]
     assert venue.unanswered == {"CL1": 0, "CL2": 0, "CL3": 0}
 
 
-def test_an_entitled_session_cancels_for_its_participant_and_both_are_told_once() -> None:
+def test_participant_wide_mass_cancel_is_reported_once_to_both_sessions() -> None:
     venue = with_orders()
     venue.entitled = ("CL2",)
-    assert ends(venue.send("CL2", "q", f"11=MC1|530=1|55=ABC|54=1|{TIME}")) == [
+    assert summarize(venue.send("CL2", "q", f"11=MC1|530=1|55=ABC|54=1|{TIME}")) == [
         "35=8 11=A3 58=MASS_CANCEL MC1",
         "35=8 11=B1 58=MASS_CANCEL MC1",
         "35=8 11=A1 58=MASS_CANCEL MC1",
         "35=r 11=MC1 531=1 533=3",
     ]
-    assert ends(venue.told("CL1")) == ["35=8 11=A3 58=MASS_CANCEL MC1", "35=8 11=A1 58=MASS_CANCEL MC1"]
+    assert summarize(venue.receive("CL1")) == ["35=8 11=A3 58=MASS_CANCEL MC1", "35=8 11=A1 58=MASS_CANCEL MC1"]
     assert venue.unanswered == {"CL1": 0, "CL2": 0, "CL3": 0}
 
 
-def test_a_partition_that_is_down_cancels_before_anything_that_came_later() -> None:
+def test_recovered_partition_cancels_before_later_orders() -> None:
     venue = with_orders()
     venue.is_down = "sym-2"
     assert len(venue.send("CL1", "q", f"11=MC1|530=7|{TIME}")) == 3
     assert venue.send("CL1", "D", f"11=A5|55=XYZ|54=1|{TIME}38=5|40=2|44=9.90|") == []
     venue.wait(5)
-    assert ends(venue.told("CL1")) == ["35=r 11=MC1 531=0 533=3 58=PARTIAL: sym-2 pending"]
+    assert summarize(venue.receive("CL1")) == ["35=r 11=MC1 531=0 533=3 58=PARTIAL: sym-2 pending"]
     venue.bring_up()
-    canceled_then, answer, accepted = venue.told("CL1")
-    assert ends([canceled_then, answer]) == ["35=8 11=A2 58=MASS_CANCEL MC1", "35=r 11=MC1 531=7 533=4"]
+    canceled_then, answer, accepted = venue.receive("CL1")
+    assert summarize([canceled_then, answer]) == ["35=8 11=A2 58=MASS_CANCEL MC1", "35=r 11=MC1 531=7 533=4"]
     assert "|150=0|39=0|11=A5|" in accepted, "it did not trade with A2"
 
 
-def test_a_mass_status_tells_of_each_live_order_and_then_that_it_was_all() -> None:
+def test_mass_status_reports_each_live_order_and_then_the_total() -> None:
     venue = with_orders()
     *orders, last = venue.send("CL1", "AF", "584=MS1|585=7|")
     assert [(report.split("|")[5], "|584=MS1|" in report) for report in orders] == [
@@ -258,7 +258,7 @@ def test_a_mass_status_tells_of_each_live_order_and_then_that_it_was_all() -> No
         ("AF", f"584={'X' * 65}|585=7|", "371=584|372=AF|373=5"),
     ],
 )
-def test_a_request_that_breaks_fix_is_rejected(msg_type: str, body: str, tags: str) -> None:
-    (reject,) = VenueOfCores().send("CL1", msg_type, body + TIME if msg_type == "q" else body)
+def test_protocol_violation_gets_a_session_reject(msg_type: str, body: str, tags: str) -> None:
+    (reject,) = SansIoVenue().send("CL1", msg_type, body + TIME if msg_type == "q" else body)
     assert reject.startswith("35=3|")
     assert f"|{tags}|" in reject

@@ -1,4 +1,4 @@
-"""A password that a member changes at a Logon, and how often one may be guessed."""
+"""Password changes at Logon, and the limit on failed logons."""
 
 from dataclasses import replace
 
@@ -15,13 +15,11 @@ ALLOWED = SessionOptions(password_change=True)
 ACCEPTED = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
 WRONG = "|58=LOGON_REJECTED: credentials do not match|"
 NOT_ALLOWED = "PASSWORD_CHANGE_NOT_ALLOWED: the session may not change its password with NewPassword(925)"
-TOO_MANY = (
-    "TOO_MANY_FAILED_LOGONS: more wrong passwords came from there than the limit `failed_logons`, and none is checked"
-)
+TOO_MANY = "TOO_MANY_FAILED_LOGONS: this address exceeded the limit `failed_logons`; the password was not checked"
 
 
 async def answer(running: Venue, body: str, comp_id: str = "ACME-1", address: str = "127.0.0.1") -> str:
-    """What a Logon with 141=Y is answered with; empty: nothing. Whoever is let in logs out again."""
+    """Return the reply to a Logon with 141=Y, or an empty string. Log out again if it succeeds."""
     client = await FixClient.connect(running.port, comp_id, address=address)
     await client.log_on(f"98=0|141=Y|{body}")
     first = await client.first_frame()
@@ -33,7 +31,7 @@ async def answer(running: Venue, body: str, comp_id: str = "ACME-1", address: st
 
 
 def changes(running: Venue, comp_id: str = "ACME-1") -> list[tuple[str, ...]]:
-    """Who has changed a session's password, and why, as the records say."""
+    """Return (session, author, reason) for each recorded password change."""
     stream = f"passwords/{comp_id}"
     found = [decode(record.payload) for record in running.settled("session") if record.stream == stream]
     assert all(fields[2].startswith("$argon2id$") for fields in found)
@@ -41,7 +39,7 @@ def changes(running: Venue, comp_id: str = "ACME-1") -> list[tuple[str, ...]]:
 
 
 @on_uvloop
-async def test_a_password_changed_at_logon_holds_at_once_and_everywhere_and_the_old_one_never_again() -> None:
+async def test_password_change_is_immediate_and_survives_a_restart() -> None:
     async with venue() as running:
         running.session().entry = replace(running.session().entry, options=ALLOWED)
         assert await answer(running, "108=30|554=demo|925=fresh-one|") == ACCEPTED
@@ -56,7 +54,7 @@ async def test_a_password_changed_at_logon_holds_at_once_and_everywhere_and_the_
 
 
 @on_uvloop
-async def test_a_chosen_password_ends_with_the_one_that_the_session_began_with_and_with_its_participant() -> None:
+async def test_changed_password_is_tied_to_the_initial_password_and_participant() -> None:
     async with venue() as running:
         entry = running.session().entry = replace(running.session().entry, options=ALLOWED)
         assert await answer(running, "108=30|554=demo|925=fresh-one|") == ACCEPTED
@@ -70,17 +68,17 @@ async def test_a_chosen_password_ends_with_the_one_that_the_session_began_with_a
 
 
 @on_uvloop
-async def test_a_chosen_password_is_gone_with_its_stream_where_the_operator_has_accepted_that_loss() -> None:
+async def test_password_reverts_when_its_stream_is_lost() -> None:
     async with venue() as running, venue() as without:
         passwords, entry = Passwords(running.gateway.acceptor.journal_client), running.session().entry
         await passwords.change(entry, "chosen")
-        assert (await passwords.present(entry)).password_hash == "chosen"
+        assert (await passwords.current_entry(entry)).password_hash == "chosen"
         passwords._client = without.gateway.acceptor.journal_client
-        assert await passwords.present(entry) == entry
+        assert await passwords.current_entry(entry) == entry
 
 
 @on_uvloop
-async def test_a_logon_in_mid_session_changes_no_password_and_says_so() -> None:
+async def test_mid_session_password_change_is_rejected() -> None:
     async with venue() as running:
         running.session().entry = replace(running.session().entry, options=ALLOWED)
         acme = await running.logged_on()
@@ -93,20 +91,20 @@ async def test_a_logon_in_mid_session_changes_no_password_and_says_so() -> None:
 @on_uvloop
 async def test_a_rejected_logon_changes_no_password() -> None:
     async with venue() as running:
-        said = await answer(running, "108=30|554=demo|925=fresh-one|")
-        assert said == f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={NOT_ALLOWED}|"
+        reply_text = await answer(running, "108=30|554=demo|925=fresh-one|")
+        assert reply_text == f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={NOT_ALLOWED}|"
         running.session().entry = replace(running.session().entry, options=ALLOWED)
-        said = await answer(running, "108=30|554=demo|925=seven-b|")
-        assert "|58=PASSWORD_TOO_SHORT: NewPassword(925) needs at least 8 bytes|" in said
-        said = await answer(running, "108=999|554=demo|925=fresh-one|")
-        assert "|58=INVALID_LOGON_OPTION: " in said
+        reply_text = await answer(running, "108=30|554=demo|925=seven-b|")
+        assert "|58=PASSWORD_TOO_SHORT: NewPassword(925) needs at least 8 bytes|" in reply_text
+        reply_text = await answer(running, "108=999|554=demo|925=fresh-one|")
+        assert "|58=INVALID_LOGON_OPTION: " in reply_text
         await answer(running, "108=30|554=WRONG|925=fresh-one|")
         assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
         assert changes(running) == []
 
 
 @on_uvloop
-async def test_whoever_guesses_a_password_is_rejected_unchecked_and_keeps_no_member_out() -> None:
+async def test_password_guessing_is_blocked_without_locking_out_the_member() -> None:
     async with venue(failed_logons=3) as running:
         for _ in range(4):
             await answer(running, "108=30|554=WRONG|", address="127.0.0.2")
@@ -115,7 +113,7 @@ async def test_whoever_guesses_a_password_is_rejected_unchecked_and_keeps_no_mem
         assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
         assert (await answer(running, "108=30|554=demo|", "BOLT-1", "127.0.0.2")).startswith("35=A|")
         assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
-        # It is known by now, and needs no check.
+        # The valid password is now cached and needs no check.
         assert (await answer(running, "108=30|554=demo|", address="127.0.0.2")).startswith("35=A|")
 
 
@@ -123,7 +121,7 @@ async def test_whoever_guesses_a_password_is_rejected_unchecked_and_keeps_no_mem
     ("address", "is_the_same"),
     [("2001:db8::7", True), ("2001:db8::ffff:7", True), ("2001:db8:0:1::7", False), ("10.1.2.3", False), ("", False)],
 )
-def test_wrong_passwords_count_by_address_and_session_until_their_time_is_over(address: str, is_the_same: bool) -> None:
+def test_failed_logons_are_counted_by_address_session_and_window(address: str, is_the_same: bool) -> None:
     failed = FailedLogons(LogonLimits(failed_logons=2, failed_logons_s=60))
     for _ in range(2):
         assert not failed.is_too_many("2001:db8::7", "ACME-1", 61.0)

@@ -1,4 +1,4 @@
-"""When the numbers of sessions begin again by themselves, in zones whose clocks are changed."""
+"""Sequence reset schedules, including daylight saving transitions."""
 
 import sys
 import zoneinfo
@@ -33,17 +33,17 @@ def around(schedule: str, now: str) -> tuple[str, str]:
         ("daily 17:00 UTC", "2026-01-05 17:00:00", "2026-01-05 17:00", "2026-01-06 17:00"),
         ("sunday 17:00 America/New_York", "2026-01-04 21:59:59", "2025-12-28 22:00", "2026-01-04 22:00"),
         ("sunday 17:00 America/New_York", "2026-01-05 09:00:00", "2026-01-04 22:00", "2026-01-11 22:00"),
-        # The clocks of New York were set forwards between these, and back between those.
+        # The start and the end of daylight saving time in New York.
         ("daily 17:00 America/New_York", "2026-03-08 12:00:00", "2026-03-07 22:00", "2026-03-08 21:00"),
         ("daily 17:00 America/New_York", "2026-11-01 12:00:00", "2026-10-31 21:00", "2026-11-01 22:00"),
-        # On that day there was no half past two, but a half past three; and on the other there were two.
+        # The skipped 02:30 becomes 03:30. The repeated 01:30 means its first occurrence.
         ("daily 02:30 America/New_York", "2026-03-08 09:00:00", "2026-03-08 07:30", "2026-03-09 06:30"),
         ("daily 01:30 America/New_York", "2026-11-01 06:45:00", "2026-11-01 05:30", "2026-11-02 06:30"),
-        # Clocks that were set back over midnight had shown midnight before.
+        # Clocks were set back over midnight, so midnight has already occurred once.
         ("daily 00:00 America/St_Johns", "2010-11-07 02:45:00", "2010-11-07 02:30", "2010-11-08 03:30"),
     ],
 )
-def test_a_schedule_is_a_time_of_day_where_it_is(schedule: str, now: str, last: str, following: str) -> None:
+def test_schedule_uses_local_time(schedule: str, now: str, last: str, following: str) -> None:
     assert around(schedule, now) == (last, following)
 
 
@@ -52,7 +52,7 @@ def test_a_schedule_is_a_time_of_day_where_it_is(schedule: str, now: str, last: 
     st.integers(0, 1439),
     st.integers(1_500_000_000, 1_900_000_000),
 )
-def test_every_day_has_one_instant_whatever_clocks_do(zone: str, minute: int, now: int) -> None:
+def test_every_day_has_one_reset_despite_clock_changes(zone: str, minute: int, now: int) -> None:
     schedule = ResetSchedule.parse(f"daily {minute // 60:02}:{minute % 60:02} {zone}")
     last, following = schedule.around(now)
     assert last <= now < following
@@ -60,7 +60,7 @@ def test_every_day_has_one_instant_whatever_clocks_do(zone: str, minute: int, no
     assert abs(following - last - _A_DAY) <= 3_600
 
 
-def test_a_schedule_counts_from_when_it_holds_and_what_was_due_before_stays_due() -> None:
+def test_new_schedule_is_not_retroactive_and_earlier_resets_stay_due() -> None:
     resets = ScheduledResets()
     assert resets.last(seconds("2026-01-05 12:00")) == 0
     resets.set("daily 09:00 UTC", seconds("2026-01-05 12:00"))
@@ -76,23 +76,23 @@ def test_a_schedule_counts_from_when_it_holds_and_what_was_due_before_stays_due(
 @pytest.mark.parametrize(
     "text", ["", "17:00", "daily 24:00 UTC", "daily 17:00", "Daily 17:00 UTC", "daily 17:00 America/New York"]
 )
-def test_what_is_no_schedule_is_rejected_with_what_is_one(text: str) -> None:
+def test_invalid_schedule_error_describes_the_format(text: str) -> None:
     with pytest.raises(ValueError, match=r'^"daily" or a weekday, a time of day and a time zone, such as '):
         ResetSchedule.parse(text)
 
 
 @pytest.mark.parametrize("zone", ["America/Newyork", "America", "/etc/passwd"])
-def test_a_zone_that_nobody_knows_is_rejected(zone: str) -> None:
-    with pytest.raises(ValueError, match=r"^a time zone as the IANA names it, such as America/New_York or UTC$"):
+def test_unknown_time_zone_is_rejected(zone: str) -> None:
+    with pytest.raises(ValueError, match=r"^an IANA time zone name, such as America/New_York or UTC$"):
         ResetSchedule.parse(f"daily 17:00 {zone}")
 
 
-def test_a_system_without_time_zones_says_how_to_get_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_time_zone_data_error_names_the_package(monkeypatch: pytest.MonkeyPatch) -> None:
     for package in ("tzdata", "tzdata.zoneinfo.Europe"):
         monkeypatch.setitem(sys.modules, package, None)
     zoneinfo.reset_tzpath(to=())
     try:
-        with pytest.raises(ValueError, match=r"^once this system has time zones: pip install tzdata$"):
+        with pytest.raises(ValueError, match=r"^an installed time zone, but this system has none: pip install tzdata$"):
             ResetSchedule.parse("daily 17:00 Europe/Vaduz")
     finally:
         zoneinfo.reset_tzpath()

@@ -1,4 +1,4 @@
-"""Sessions that are reset by schedule: each once for each instant, whoever has it then, or nobody."""
+"""Each scheduled reset is applied to a session once, whether or not a gateway owns it at the time."""
 
 from dataclasses import replace
 
@@ -19,7 +19,7 @@ LOGON = "35=A|49=ORDINAL|56={}|34={}|52=T|98=0|108=30|"
 
 
 class Days:
-    """The clock by which gateways keep schedules, a number of days ahead."""
+    """The gateway's schedule clock, advanced by `passed` days."""
 
     def __init__(self) -> None:
         self.passed = 0
@@ -37,23 +37,25 @@ def days(monkeypatch: pytest.MonkeyPatch) -> Days:
 
 
 async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
-    """As `ordinal run` or `reload` does, for the sessions whose home is sym-1."""
+    """Set the schedule of the sessions homed in sym-1, as `ordinal run` or `reload` does."""
     end = await running.command("sym-1", "refdata", [encode(reset_schedule_set(schedule))])
     await until(lambda: running.gateway.status()["refdata"]["sym-1"] == end)
 
 
-async def back(running: Venue, client: FixClient, number: int, expected: int, told: bool = False) -> FixClient:
-    """A client that comes back with this number, and is answered with the expected one."""
+async def reconnect(
+    running: Venue, client: FixClient, number: int, expected: int, has_reset_flag: bool = False
+) -> FixClient:
+    """Log on again with MsgSeqNum `number`, and check that the reply has MsgSeqNum `expected`."""
     client.close()
     await running.released(client.comp_id)
     client = await running.connect(client.comp_id, number)
     await client.log_on()
-    assert await client.frames(1) == [LOGON.format(client.comp_id, expected) + ("141=Y|" if told else "")]
+    assert await client.frames(1) == [LOGON.format(client.comp_id, expected) + ("141=Y|" if has_reset_flag else "")]
     return client
 
 
 @on_uvloop
-async def test_who_is_connected_is_logged_out_and_begins_again_with_all_that_it_may_lack(days: Days) -> None:
+async def test_reset_logs_out_clients_and_requeues_unacked_reports(days: Days) -> None:
     async with venue() as running:
         await running.set_scopes()
         await set_schedule(running)
@@ -62,23 +64,23 @@ async def test_who_is_connected_is_logged_out_and_begins_again_with_all_that_it_
         assert values([*await acme.frames(1), *await copy.frames(1)], 11) == ["A1", "A1"]
         running.gateway.reset_sessions()
         days.passed = 1
-        for _ in range(2):  # who is on its way out is not told again
+        for _ in range(2):  # the second call must not send another Logout
             running.gateway.reset_sessions()
         again = []
         for client in (acme, copy):
             assert await client.frames(1) == [RESET.format(client.comp_id, 3)]
             await client.send(client.frame("5"))
             assert await client.until_closed() == []
-            again.append(await back(running, client, 1, 1))
+            again.append(await reconnect(running, client, 1, 1))
             report = await again[-1].frames(1)
             assert (numbers(report), values(report, 97), values(report, 11)) == ([2], ["Y"], ["A1"])
         running.gateway.reset_sessions()
         for client in again:
-            await back(running, client, 2, 3)
+            await reconnect(running, client, 2, 3)
 
 
 @on_uvloop
-async def test_a_scheduled_reset_is_no_disconnect_that_costs_orders(days: Days) -> None:
+async def test_reset_does_not_trigger_cancel_on_disconnect(days: Days) -> None:
     async with venue() as running:
         await set_schedule(running)
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
@@ -91,13 +93,13 @@ async def test_a_scheduled_reset_is_no_disconnect_that_costs_orders(days: Days) 
         await client.send(client.frame("5"))
         await client.until_closed()
         await tick(running, 20)
-        client = await back(running, client, 1, 1)
+        client = await reconnect(running, client, 1, 1)
         await client.send(client.frame("H", "11=A1|55=ALFA|54=1|"))
         assert values(await client.frames(2), 39) == ["0", "0"]
 
 
 @on_uvloop
-async def test_who_is_away_or_without_a_gateway_begins_again_once_whatever_gateway_it_comes_to(days: Days) -> None:
+async def test_disconnected_session_is_reset_once_at_any_gateway(days: Days) -> None:
     async with venue() as running:
         await set_schedule(running)
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
@@ -106,15 +108,15 @@ async def test_who_is_away_or_without_a_gateway_begins_again_once_whatever_gatew
         days.passed = 3
         for number in (1, 3):
             await running.start_gateway()
-            acme = await back(running, acme, number, number)
+            acme = await reconnect(running, acme, number, number)
             await acme.log_off()
             await running.stop_gateway()
         await running.start_gateway()
-        await back(running, bolt, bolt.number, 1, told=True)
+        await reconnect(running, bolt, bolt.number, 1, has_reset_flag=True)
 
 
 @on_uvloop
-async def test_who_was_logged_out_for_a_reset_has_it_once_also_if_the_next_gateway_s_clock_is_slow(
+async def test_announced_reset_applies_once_despite_a_slow_clock_after_failover(
     days: Days,
 ) -> None:
     async with venue() as running:
@@ -126,20 +128,20 @@ async def test_who_was_logged_out_for_a_reset_has_it_once_also_if_the_next_gatew
         await running.kill_gateway()
         days.passed = 0
         await running.start_gateway()
-        acme = await back(running, acme, 1, 1)
+        acme = await reconnect(running, acme, 1, 1)
         days.passed = 1
         running.gateway.reset_sessions()
-        await back(running, acme, 2, 2)
+        await reconnect(running, acme, 2, 2)
 
 
 @on_uvloop
-async def test_what_was_before_a_session_or_a_schedule_began_resets_nothing(days: Days) -> None:
+async def test_reset_that_predates_the_session_or_schedule_is_ignored(days: Days) -> None:
     async with venue() as running:
         acme = await running.logged_on()
         await set_schedule(running)
         running.gateway.reset_sessions()
         days.passed = 1
-        bolt = await running.connect("BOLT-1", 7)  # new, and not told to begin again: it is asked for what it has sent
+        bolt = await running.connect("BOLT-1", 7)  # a new session gets a ResendRequest, not a reset
         await bolt.log_on()
         assert await bolt.frames(2) == [LOGON.format("BOLT-1", 1), "35=2|49=ORDINAL|56=BOLT-1|34=2|52=T|7=1|16=0|"]
         running.gateway.reset_sessions()
@@ -151,7 +153,7 @@ async def test_what_was_before_a_session_or_a_schedule_began_resets_nothing(days
 
 
 @on_uvloop
-async def test_a_schedule_whose_time_zone_this_system_has_no_more_stops_no_gateway(days: Days) -> None:
+async def test_unknown_time_zone_does_not_stop_the_gateway(days: Days) -> None:
     async with venue() as running:
         acme = await running.logged_on()
         await set_schedule(running, "daily 17:00 Europe/Atlantis")
@@ -166,7 +168,7 @@ async def test_a_schedule_whose_time_zone_this_system_has_no_more_stops_no_gatew
 
 
 @on_uvloop
-async def test_who_wants_to_know_is_told_once_before_each_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reset_notice_is_sent_once_if_configured(monkeypatch: pytest.MonkeyPatch) -> None:
     at_noon = 1_767_614_400
     monkeypatch.setattr(run_gateway, "instant", lambda: Instant(instant().monotonic, at_noon * 1_000_000_000))
     async with venue() as running:
@@ -175,8 +177,8 @@ async def test_who_wants_to_know_is_told_once_before_each_reset(monkeypatch: pyt
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await set_schedule(running, "daily 12:05 UTC")
         running.gateway.announce_resets()
-        said = "148=SESSION_RESET|33=1|58=numbers begin again at 20260105-12:05:00 UTC, in 300 s|"
-        assert await acme.frames(1) == [f"35=B|49=ORDINAL|56=ACME-1|34=2|52=T|{said}"]
+        reply_text = "148=SESSION_RESET|33=1|58=sequence numbers reset at 20260105-12:05:00 UTC, in 300 s|"
+        assert await acme.frames(1) == [f"35=B|49=ORDINAL|56=ACME-1|34=2|52=T|{reply_text}"]
         running.gateway.announce_resets()
         assert await acme.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=3|52=T|112=A|"]
         assert await bolt.heartbeat("A") == ["35=0|49=ORDINAL|56=BOLT-1|34=2|52=T|112=A|"]

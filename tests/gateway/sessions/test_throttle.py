@@ -1,10 +1,10 @@
-"""The throttle: what passes, what is rejected, and what follows for those who go on."""
+"""The throttle's rate limit, logout and ban."""
 
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.sessions.throttle import Throttle, Verdict
 
-PASSES, REJECTED, LOGOUT = Verdict.PASSES, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
+ADMITTED, REJECTED, LOGOUT = Verdict.ADMITTED, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
 MS = 1_000_000
 START = 7_000 * MS
 TEN_A_SECOND = Limits(
@@ -12,53 +12,55 @@ TEN_A_SECOND = Limits(
 )
 
 
-def judged(throttle: Throttle, *times_ms: int, msg_type: bytes = b"D") -> list[Verdict]:
-    return [throttle.judge(msg_type, False, START + time * MS) for time in times_ms]
+def verdicts(throttle: Throttle, *times_ms: int, msg_type: bytes = b"D") -> list[Verdict]:
+    return [throttle.check(msg_type, False, START + time * MS) for time in times_ms]
 
 
-def test_a_burst_passes_and_then_as_many_as_the_window_has_room_for() -> None:
+def test_burst_is_admitted_and_then_the_rate_applies() -> None:
     throttle = Throttle(TEN_A_SECOND)
-    assert judged(throttle, 0, 0, 0, 0) == [PASSES, PASSES, PASSES, REJECTED]
-    assert judged(throttle, 99, 100, 200) == [REJECTED, PASSES, PASSES]
-    assert judged(throttle, 5_000, 5_000, 5_000, 5_000) == [PASSES, PASSES, PASSES, REJECTED], "quiet saves up no more"
+    assert verdicts(throttle, 0, 0, 0, 0) == [ADMITTED, ADMITTED, ADMITTED, REJECTED]
+    assert verdicts(throttle, 99, 100, 200) == [REJECTED, ADMITTED, ADMITTED]
+    assert verdicts(throttle, 5_000, 5_000, 5_000, 5_000) == [ADMITTED, ADMITTED, ADMITTED, REJECTED], (
+        "the burst is capped"
+    )
 
 
 def test_an_even_stream_at_the_limit_is_never_rejected() -> None:
-    assert set(judged(Throttle(TEN_A_SECOND), *range(0, 60_000, 100))) == {PASSES}
+    assert set(verdicts(Throttle(TEN_A_SECOND), *range(0, 60_000, 100))) == {ADMITTED}
 
 
-def test_requests_on_many_orders_have_a_limit_of_their_own_and_no_logout() -> None:
+def test_mass_requests_have_a_separate_limit_without_logout() -> None:
     throttle = Throttle(Limits(throttle_mass_requests=2, throttle_breaches=1))
-    assert judged(throttle, 0, 0, 0, 0, 0, msg_type=b"q") == [PASSES, PASSES, REJECTED, REJECTED, REJECTED]
-    assert judged(throttle, 499, 500, 999, 1_000, msg_type=b"AF") == [REJECTED, PASSES, REJECTED, PASSES]
-    assert judged(throttle, 0) == [PASSES]
+    assert verdicts(throttle, 0, 0, 0, 0, 0, msg_type=b"q") == [ADMITTED, ADMITTED, REJECTED, REJECTED, REJECTED]
+    assert verdicts(throttle, 499, 500, 999, 1_000, msg_type=b"AF") == [REJECTED, ADMITTED, REJECTED, ADMITTED]
+    assert verdicts(throttle, 0) == [ADMITTED]
 
 
-def test_only_orders_and_replacements_count_and_no_resend() -> None:
+def test_cancels_status_requests_and_resends_are_exempt() -> None:
     throttle = Throttle(TEN_A_SECOND)
-    assert judged(throttle, 0, 0, 0, msg_type=b"G") == [PASSES] * 3
+    assert verdicts(throttle, 0, 0, 0, msg_type=b"G") == [ADMITTED] * 3
     for msg_type in (b"F", b"H"):
-        assert judged(throttle, *[0] * 50, msg_type=msg_type) == [PASSES] * 50
-    assert [throttle.judge(b"D", True, START) for _ in range(50)] == [PASSES] * 50
-    assert judged(throttle, 0) == [REJECTED]
+        assert verdicts(throttle, *[0] * 50, msg_type=msg_type) == [ADMITTED] * 50
+    assert [throttle.check(b"D", True, START) for _ in range(50)] == [ADMITTED] * 50
+    assert verdicts(throttle, 0) == [REJECTED]
 
 
-def test_who_goes_on_is_logged_out_and_kept_out_for_a_while() -> None:
+def test_repeated_breaches_cause_a_logout_and_a_ban() -> None:
     throttle = Throttle(TEN_A_SECOND)
-    assert judged(throttle, *[0] * 5) == [PASSES, PASSES, PASSES, REJECTED, REJECTED]
+    assert verdicts(throttle, *[0] * 5) == [ADMITTED, ADMITTED, ADMITTED, REJECTED, REJECTED]
     assert throttle.ban_left_s(START) == 0
-    assert judged(throttle, 1) == [LOGOUT]
+    assert verdicts(throttle, 1) == [LOGOUT]
     left = [throttle.ban_left_s(START + time * MS) for time in (1, 2, 1_001, 5_000, 5_001, 9_000)]
     assert left == [5, 5, 4, 1, 0, 0]
 
 
-def test_breaches_are_forgiven_after_a_window_without_one() -> None:
+def test_breach_count_restarts_after_a_quiet_window() -> None:
     throttle = Throttle(TEN_A_SECOND)
-    assert judged(throttle, *[0] * 5)[-2:] == [REJECTED, REJECTED]
-    assert judged(throttle, *[1_001] * 6) == [PASSES, PASSES, PASSES, REJECTED, REJECTED, LOGOUT]
+    assert verdicts(throttle, *[0] * 5)[-2:] == [REJECTED, REJECTED]
+    assert verdicts(throttle, *[1_001] * 6) == [ADMITTED, ADMITTED, ADMITTED, REJECTED, REJECTED, LOGOUT]
 
 
-def test_the_member_is_told_why() -> None:
+def test_logout_texts_state_the_reason() -> None:
     assert SessionRejectReason.TOO_MANY_BREACHES.text(2) == (
         "TOO_MANY_BREACHES: more than 2 orders were rejected as THROTTLED"
     )

@@ -29,7 +29,7 @@ def reasons(running: Venue) -> list[str]:
 
 @pytest.mark.parametrize("version", Version)
 @on_uvloop
-async def test_the_logon_says_which_version_a_session_speaks(version: Version) -> None:
+async def test_logon_selects_the_fix_version(version: Version) -> None:
     async with venue() as running:
         client = await client_of(running, version)
         await client.log_on(LOGON + APPL.get(version, ""))
@@ -65,7 +65,7 @@ async def test_short_sale_and_partial_replaces_are_reported_and_copied(version: 
 
 
 @on_uvloop
-async def test_another_version_needs_new_numbers_and_has_what_is_owed_in_its_own_words() -> None:
+async def test_version_change_needs_a_reset_and_applies_to_requeued_reports() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await client.order("A1", "buy 10 ALFA 9.90")
@@ -74,9 +74,9 @@ async def test_another_version_needs_new_numbers_and_has_what_is_owed_in_its_own
         await running.released()
         other = await client_of(running, Version.FIX_4_2, 3)
         await other.log_on()
-        assert await other.until_closed() == []  # it is owed a report
-        said = "VERSION_CHANGED: the session goes on in FIX.4.4; another version needs ResetSeqNumFlag(141)=Y"
-        assert reasons(running) == [said]
+        assert await other.until_closed() == []  # no Logout, because a report is unacknowledged
+        reply_text = "VERSION_CHANGED: the session uses FIX.4.4; another version needs ResetSeqNumFlag(141)=Y"
+        assert reasons(running) == [reply_text]
         other = await client_of(running, Version.FIX_4_2)
         await other.log_on(LOGON + "141=Y|")
         logon, report = await other.frames(2)
@@ -86,42 +86,42 @@ async def test_another_version_needs_new_numbers_and_has_what_is_owed_in_its_own
 
 
 @on_uvloop
-async def test_a_version_that_is_not_agreed_is_rejected() -> None:
+async def test_disallowed_version_is_rejected() -> None:
     async with venue() as running:
         session = running.session()
         session.entry = replace(session.entry, options=SessionOptions(versions=("FIX.4.4",)))
         client = await client_of(running, Version.FIX_4_2)
         await client.log_on()
         assert await client.until_closed() == [
-            "35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58=VERSION_NOT_ALLOWED: the session may not speak FIX.4.2|"
+            "35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58=VERSION_NOT_ALLOWED: the session may not use FIX.4.2|"
         ]
 
 
 @pytest.mark.parametrize(
-    ("version", "body", "said"),
+    ("version", "body", "reply_text"),
     [
         (
             Version.FIX_5_0_SP2,
             LOGON + "1137=8|",
             "INVALID_LOGON_OPTION: unsupported value (DefaultApplVerID(1137)=8; allowed: 9)",
         ),
-        (Version.FIX_4_4, LOGON + "464=Y|", "TEST_MESSAGE: TestMessageIndicator(464)=Y is not for this venue"),
+        (Version.FIX_4_4, LOGON + "464=Y|", "TEST_MESSAGE: TestMessageIndicator(464)=Y is not accepted"),
     ],
 )
 @on_uvloop
-async def test_a_logon_for_something_else_is_told_so(version: Version, body: str, said: str) -> None:
+async def test_unsupported_logon_option_gets_a_logout(version: Version, body: str, reply_text: str) -> None:
     async with venue() as running:
         client = await client_of(running, version)
         await client.log_on(body)
         appl = APPL.get(version, "")
-        assert await client.until_closed() == [f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={said}|"]
+        assert await client.until_closed() == [f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={reply_text}|"]
         client = await client_of(running, version)
         await client.log_on(LOGON + appl)
         assert await client.frames(1) == [f"35=A|49=ORDINAL|56=ACME-1|34=2|52=T|98=0|108=30|{appl}"]
 
 
 @on_uvloop
-async def test_a_silent_connection_makes_room_for_another_one_of_its_session() -> None:
+async def test_second_logon_evicts_an_unresponsive_connection() -> None:
     async with venue(probe_after_s=0, probe_answer_s=1) as running:
         first = await running.logged_on()
         second = await running.connect(number=2)
@@ -131,4 +131,4 @@ async def test_a_silent_connection_makes_room_for_another_one_of_its_session() -
         await running.released()
         # PROBE_UNANSWERED: no answer to a TestRequest within 1 s, while another connection wants the session
         assert running.gateway.acceptor.rejections()["PROBE_UNANSWERED"] == 1
-        await running.again(first, expected=3)
+        await running.reconnect(first, expected=3)

@@ -1,4 +1,4 @@
-"""Connections that end in the middle of anything: their work is done or dropped, never the next connection's."""
+"""A connection may end at any point. Its work is completed or dropped, and never leaks into the next one."""
 
 import asyncio
 import gc
@@ -17,34 +17,34 @@ EXPECTING = re.compile(r"expecting (\d+) but")
 
 
 @on_uvloop
-async def test_a_logon_with_5000_orders_and_a_reset_socket_leave_each_order_one_outcome_behind_the_next_logon() -> None:
+async def test_pipelined_orders_have_one_outcome_each_after_a_tcp_reset() -> None:
     async with venue() as running:
         acme = await running.logged_on()
         assert await acme.log_off() == []
         await running.released()
         for round_ in range(3):
             burst = await running.connect(number=running.session().numbers[0])
-            first = burst.number + 1  # the Logon has its number before
+            first = burst.number + 1  # the Logon comes first
             logon = burst.frame("A", "98=0|108=30|554=demo|")
             orders = [burst.order_frame(f"R{round_}-{n}", "buy 1 ALFA 9.90") for n in range(5_000)]
             await burst.send(logon + b"".join(orders))
             burst.vanish()
-            acme = await logged_on_with_the_number_asked_for(running)
+            acme = await log_on_with_expected_seq_num(running)
             taken = acme.number - 1 - first
             (logon_answer, *reports) = await acme.frames(1 + taken)
             assert logon_answer.startswith("35=A|")
             assert values(reports, 150) == ["0"] * taken
             assert values(reports, 11) == [f"R{round_}-{n}" for n in range(taken)]
-            # Stable: nothing else comes.
+            # No further report arrives.
             (answer,) = await acme.heartbeat("STILL THERE")
-            await acme.send(acme.frame("0", f"369={numbers([answer])[0]}|"))  # or the reports would come once more
+            await acme.send(acme.frame("0", f"369={numbers([answer])[0]}|"))  # acknowledge the reports
             assert running.session().in_flight == 0
             assert await acme.log_off() == []
             await running.released()
 
 
-async def logged_on_with_the_number_asked_for(running: Venue) -> FixClient:
-    """As a member does it: whoever is rejected without a word, since its last connection is still there, comes again."""
+async def log_on_with_expected_seq_num(running: Venue) -> FixClient:
+    """Retry the Logon as a member does, until the old connection is gone and the MsgSeqNum is the expected one."""
     number = 1
     while True:
         member = await running.connect(number=number)
@@ -66,7 +66,7 @@ async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_on
         acme.vanish()
         await running.released()
         sent = running.next_out()
-        acme = await running.again(acme, expected=sent)
+        acme = await running.reconnect(acme, expected=sent)
         await acme.send(acme.frame("2", "7=2|16=0|"))
         frames = [text for text in await acme.until("|11=A499|") if "|150=0|" in text]
         assert sorted({int(value[1:]) for value in values(frames, 11)}) == list(range(500))
@@ -74,7 +74,7 @@ async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_on
 
 
 @pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
-def test_five_hundred_clients_that_come_trade_and_vanish_get_their_own_bytes_and_leave_nothing(loop: str) -> None:
+def test_connection_churn_leaks_neither_messages_nor_memory(loop: str) -> None:
     if loop == "uvloop":
         uvloop.run(churn())
     else:
@@ -89,22 +89,22 @@ async def churn() -> None:
         gc.disable()
         journals = sum(isinstance(found, SessionJournal) for found in gc.get_objects())
         try:
-            await asyncio.gather(*(come_and_go(running, name, random.Random(name)) for name in names))
+            await asyncio.gather(*(reconnect_repeatedly(running, name, random.Random(name)) for name in names))
             await until(lambda: not running.gateway.acceptor.connections)
             await until(lambda: not any(isinstance(found, FixConnection) for found in gc.get_objects()))
-            await running.gateway.acceptor.left()
+            await running.gateway.acceptor.wait_released()
             assert sum(isinstance(found, SessionJournal) for found in gc.get_objects()) <= journals + len(names)
         finally:
             gc.enable()
         for name in names:
-            # Answers are counted when they are read, and those of a session that is away are read when it comes.
+            # Responses are counted on delivery, which for a disconnected session is at its next logon.
             member = await running.logged_on(name)
             await member.order(f"{name}-LAST", "buy 1 GAMA 0.01")
             check_own(name, await member.until(f"|11={name}-LAST|"))
             await until(lambda name=name: running.session(name).in_flight == 0)
 
 
-async def come_and_go(running: Venue, name: str, choice: random.Random) -> None:
+async def reconnect_repeatedly(running: Venue, name: str, choice: random.Random) -> None:
     for round_ in range(84):
         await running.released(name)
         member = await running.connect(name)
@@ -117,7 +117,7 @@ async def come_and_go(running: Venue, name: str, choice: random.Random) -> None:
         elif end != "silent":
             await member.send(logon)
             if not await member.first_frame():
-                continue  # the connection before has been logged on only now
+                continue  # the previous connection's Logon was processed late
             await trade(member, f"{name}-{round_}-", choice)
         if end == "trade and log off":
             await member.send(member.frame("5"))
@@ -139,12 +139,12 @@ async def trade(member: FixClient, prefix: str, choice: random.Random) -> None:
 
 
 def check_own(name: str, frames: list[str]) -> None:
-    """Every ClOrdID is one that this session made up."""
+    """Assert that every ClOrdID belongs to this session."""
     assert [value for value in values(frames, 11) if not value.startswith(f"{name}-")] == []
 
 
 @on_uvloop
-async def test_orders_behind_a_logon_that_was_never_answered_are_asked_for_again() -> None:
+async def test_orders_after_an_unanswered_logon_are_requested_again() -> None:
     async with venue() as running:
         acme = await running.logged_on()
         assert await acme.log_off() == []
@@ -165,15 +165,15 @@ async def test_orders_behind_a_logon_that_was_never_answered_are_asked_for_again
 
 
 @on_uvloop
-async def test_a_session_that_is_left_while_the_venue_grows_is_free_for_other_gateways() -> None:
+async def test_session_is_released_when_it_disconnects_during_a_reload() -> None:
     async with venue() as running:
         acceptor = running.gateway.acceptor
-        acceptor.taker.symbol_partitions = ("sym-1",)
+        acceptor.acquirer.symbol_partitions = ("sym-1",)
         acme = await running.logged_on()
         running.hold_disk("sym-1")
         await acme.order("A1", "buy 10 ALFA 9.90")
         await until(lambda: running.session().in_flight)
-        growing = asyncio.create_task(acceptor.grow(SYMBOL_PARTITIONS))
+        growing = asyncio.create_task(acceptor.add_partitions(SYMBOL_PARTITIONS))
         claimed = running.sequencer.appenders["sym-2"]
         await until(lambda: claimed.stream("orders/ACME/ACME-1"))
         acme.vanish()
@@ -187,7 +187,7 @@ async def test_a_session_that_is_left_while_the_venue_grows_is_free_for_other_ga
 
 
 @on_uvloop
-async def test_an_error_of_the_gateway_ends_the_connection_and_costs_no_order() -> None:
+async def test_internal_error_closes_the_connection_and_loses_no_order() -> None:
     async with venue() as running:
         acme = await running.logged_on()
         owned = running.session().owned
@@ -199,12 +199,12 @@ async def test_an_error_of_the_gateway_ends_the_connection_and_costs_no_order() 
         await running.released()
         acme = await running.connect(number=acme.number)
         await acme.log_on()
-        told = await acme.until("35=2|")
-        assert "|7=2|16=0|" in told[-1]
+        received = await acme.until("35=2|")
+        assert "|7=2|16=0|" in received[-1]
         acme.number = 2
         again = f"43=Y|122={utc_now()}|"
         await acme.send(b"".join(acme.order_frame(*order, again) for order in orders.items()))
-        acme.number += 1  # that of the Logon
-        told += await acme.until("|11=A2|")
-        told += await acme.heartbeat("ALL")
-        assert sorted(values(told, 11)) == ["A1", "A2"]
+        acme.number += 1  # skip the Logon's MsgSeqNum
+        received += await acme.until("|11=A2|")
+        received += await acme.heartbeat("ALL")
+        assert sorted(values(received, 11)) == ["A1", "A2"]

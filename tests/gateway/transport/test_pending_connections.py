@@ -8,7 +8,7 @@ import pytest
 from tests.gateway.fix_client import FixClient, close_all
 from tests.gateway.in_process_venue import on_uvloop, until, venue
 from tests.gateway.sessions.test_logon import reasons
-from tests.gateway.transport.test_tls import ask_for_certificates
+from tests.gateway.transport.test_tls import enable_mutual_tls
 from tests.operations.running_demo import running_demo
 
 PER_ADDRESS = (
@@ -28,7 +28,7 @@ async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
 ) -> None:
     async with venue(logon_timeout_s=600, **limits) as running:
         if has_tls:
-            await ask_for_certificates(running)
+            await enable_mutual_tls(running)
         member = await running.connect()
         idle = [await FixClient.connect(running.port, address="127.0.0.2") for _ in range(10)]
         for client in idle[:7]:

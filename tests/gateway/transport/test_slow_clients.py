@@ -1,4 +1,4 @@
-"""A client that does not read costs bounded memory and nobody else's time; one that overfills the venue is not read."""
+"""Backpressure: a slow reader uses bounded memory and delays no other client, and a fast sender is paused."""
 
 import asyncio
 
@@ -13,12 +13,12 @@ LIMIT = 65_536
 
 
 def unsent(running: Venue) -> int:
-    """Bytes that wait for the client in the gateway's memory."""
+    """Return the size of the connection's write buffer in the gateway."""
     return running.connection().transport.get_write_buffer_size()
 
 
 @on_uvloop
-async def test_a_client_that_does_not_read_is_owed_its_reports_and_gets_them_all_once_it_reads() -> None:
+async def test_slow_reader_receives_its_whole_backlog() -> None:
     async with venue(outbound_bytes=LIMIT) as running:
         acme = await running.logged_on(receive_buffer=4_096)
         bolt = await running.logged_on("BOLT-1")
@@ -26,7 +26,7 @@ async def test_a_client_that_does_not_read_is_owed_its_reports_and_gets_them_all
         most = 0
         for start in range(0, 8_000, 500):
             await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(start, start + 500)))
-            # Others are served as if nothing was.
+            # Other clients are not affected.
             assert len(await bolt.frames(1_000)) == 1_000
             most = max(most, unsent(running))
         assert not running.session().live
@@ -41,11 +41,11 @@ async def test_a_client_that_does_not_read_is_owed_its_reports_and_gets_them_all
 
 
 @on_uvloop
-async def test_a_client_that_asks_and_does_not_read_the_answers_is_not_read_either() -> None:
+async def test_reading_pauses_while_the_client_does_not_read_replies() -> None:
     async with venue(outbound_bytes=LIMIT) as running:
         acme = await running.logged_on(receive_buffer=4_096)
         asking = asyncio.create_task(acme.send(b"".join(acme.frame("1", f"112=TEST{n}|") for n in range(20_000))))
-        await until(lambda: "outbound_bytes" in running.connection()._held)
+        await until(lambda: "outbound_bytes" in running.connection()._pause_reasons)
         most = unsent(running)
         assert most < 16 * LIMIT
         answers = await acme.frames(20_000)
@@ -54,7 +54,7 @@ async def test_a_client_that_asks_and_does_not_read_the_answers_is_not_read_eith
 
 
 async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
-    """A client that reads nothing has its session ended by us; our end of its connection."""
+    """Log out a client that does not read, and return the gateway's end of its connection."""
     acme = await running.logged_on(receive_buffer=4_096)
     bolt = await running.logged_on("BOLT-1")
     await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -63,14 +63,14 @@ async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
     stuck = running.connection()
     assert unsent(running) > 0
     stuck.log_out("enough", ConnectionEnd.LOST)
-    stuck.release("outbound_bytes")
+    stuck.resume_reading("outbound_bytes")
     await acme.send(acme.frame("5"))
     await running.released()
     return stuck
 
 
 @on_uvloop
-async def test_thousands_of_messages_rejected_at_one_moment_cost_nobody_the_gateway() -> None:
+async def test_gateway_survives_a_burst_of_rejects() -> None:
     async with venue() as running:
         client = await running.connect()
         burst = client.frame("A", "98=0|108=30|141=Y|554=demo|")
@@ -82,7 +82,7 @@ async def test_thousands_of_messages_rejected_at_one_moment_cost_nobody_the_gate
 
 
 @on_uvloop
-async def test_thousands_of_mass_requests_that_wait_for_their_answers_cost_nobody_the_gateway() -> None:
+async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
     async with venue(in_flight_orders=5_000) as running:
         client = await running.logged_on()
         await running.stop_client("matcher")
@@ -90,7 +90,7 @@ async def test_thousands_of_mass_requests_that_wait_for_their_answers_cost_nobod
         asking = asyncio.create_task(
             client.send(b"".join(client.frame("q", f"11={name}|530=7|60={utc_now()}|") for name in names))
         )
-        await until(lambda: "in_flight_orders" in running.connection()._held)
+        await until(lambda: "in_flight_orders" in running.connection()._pause_reasons)
         running.start_matcher()
         answers = await client.frames(5_000)
         await asking
@@ -98,7 +98,7 @@ async def test_thousands_of_mass_requests_that_wait_for_their_answers_cost_nobod
 
 
 @on_uvloop
-async def test_a_client_that_never_reads_does_not_keep_its_session_from_the_next_connection(
+async def test_lingering_connection_does_not_block_the_next_logon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 1_000)
@@ -111,7 +111,7 @@ async def test_a_client_that_never_reads_does_not_keep_its_session_from_the_next
 
 
 @on_uvloop
-async def test_a_client_that_never_reads_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_lingering_connection_is_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 0.01)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
@@ -119,13 +119,13 @@ async def test_a_client_that_never_reads_is_cut_off(monkeypatch: pytest.MonkeyPa
 
 
 @on_uvloop
-async def test_at_in_flight_orders_the_client_is_not_read_until_half_of_them_are_answered() -> None:
+async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
     async with venue(in_flight_orders=100) as running:
         acme = await running.logged_on()
         await running.stop_client("matcher")
         orders = b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(12_000))
         sending = asyncio.create_task(acme.send(orders))
-        await until(lambda: "in_flight_orders" in running.connection()._held)
+        await until(lambda: "in_flight_orders" in running.connection()._pause_reasons)
         held_at = running.session().in_flight
         assert 100 <= held_at < 6_000
         running.start_matcher()
@@ -133,11 +133,11 @@ async def test_at_in_flight_orders_the_client_is_not_read_until_half_of_them_are
         await sending
         assert values(reports, 11) == [f"A{n}" for n in range(12_000)]
         assert running.session().in_flight == 0
-        assert running.connection()._held == set()
+        assert running.connection()._pause_reasons == set()
 
 
 @on_uvloop
-async def test_neither_logging_on_again_nor_a_reset_makes_room_for_more_orders_in_flight() -> None:
+async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
     async with venue(in_flight_orders=100) as running:
         acme = await running.logged_on()
         await running.stop_client("matcher")
@@ -146,7 +146,7 @@ async def test_neither_logging_on_again_nor_a_reset_makes_room_for_more_orders_i
         running.connection().abort()
         acme = await running.logged_on()
         await acme.send(b"".join(acme.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(200)))
-        await until(lambda: running.connection()._held == {"in_flight_orders"})
+        await until(lambda: running.connection()._pause_reasons == {"in_flight_orders"})
         assert running.session().in_flight == 250
         running.start_matcher()
         reports = await acme.frames(450)
@@ -155,7 +155,7 @@ async def test_neither_logging_on_again_nor_a_reset_makes_room_for_more_orders_i
 
 
 @on_uvloop
-async def test_a_session_uses_no_more_numbers_than_its_next_owner_would_skip_while_the_disk_is_slow() -> None:
+async def test_replay_respects_unsettled_numbers_on_a_slow_disk() -> None:
     async with venue(unsettled_numbers=100) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -165,10 +165,10 @@ async def test_a_session_uses_no_more_numbers_than_its_next_owner_would_skip_whi
         await bolt.frames(2_000)
         await running.released()
         journal = running.sequencer.appenders["session"].stream("ACME-1")
-        logged_on = journal.end + 2  # where the session stands then, and the answer's number
+        logged_on = journal.end + 2  # the state record and the record of the Logon reply
         running.disk.released.clear()
         running.disk.held = lambda: journal.end > logged_on
-        acme = await running.again(acme, expected=4)
+        acme = await running.reconnect(acme, expected=4)
         await until(lambda: running.fix().next_out > 50)
         fills = await acme.frames(50)
         for _ in range(100):
@@ -180,11 +180,11 @@ async def test_a_session_uses_no_more_numbers_than_its_next_owner_would_skip_whi
 
 
 @on_uvloop
-async def test_what_a_client_asks_for_uses_no_more_numbers_either() -> None:
+async def test_replies_respect_unsettled_numbers() -> None:
     async with venue(unsettled_numbers=100) as running:
         client = await running.logged_on()
         running.hold_disk("session")
-        while "unsettled_numbers" not in running.connection()._held:
+        while "unsettled_numbers" not in running.connection()._pause_reasons:
             await client.heartbeat("A")
         asking = asyncio.create_task(client.send(b"".join(client.frame("1", f"112=B{n}|") for n in range(1_000))))
         for _ in range(100):
@@ -195,11 +195,11 @@ async def test_what_a_client_asks_for_uses_no_more_numbers_either() -> None:
         await asking
         answers = await client.frames(1_000)
         assert values(answers, 112) == [f"B{number}" for number in range(1_000)]
-        await until(lambda: not running.connection()._held and running.session().live)
+        await until(lambda: not running.connection()._pause_reasons and running.session().live)
 
 
 @on_uvloop
-async def test_thousands_of_orders_that_end_at_once_use_no_more_numbers_either() -> None:
+async def test_mass_cancel_reports_respect_unsettled_numbers() -> None:
     async with venue(unsettled_numbers=8_200) as running:
         client = await running.logged_on()
         for start in range(0, 9_000, 3_000):
@@ -212,7 +212,7 @@ async def test_thousands_of_orders_that_end_at_once_use_no_more_numbers_either()
         journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
         end = journal.end
         running.disk.released.clear()
-        running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # reports wait for the rest
+        running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         canceled = await client.frames(8_000)
         assert owned.unsettled_numbers <= 8_200
@@ -223,7 +223,7 @@ async def test_thousands_of_orders_that_end_at_once_use_no_more_numbers_either()
 
 
 @on_uvloop
-async def test_a_client_that_reads_nothing_is_gone_when_it_is_silent_however_much_of_it_is_in_flight() -> None:
+async def test_slow_reader_times_out_even_with_orders_in_flight() -> None:
     async with venue(outbound_bytes=LIMIT, in_flight_orders=100) as running:
         acme = await running.logged_on(heart_bt_int=1, receive_buffer=4_096)
         bolt = await running.logged_on("BOLT-1")
@@ -232,7 +232,7 @@ async def test_a_client_that_reads_nothing_is_gone_when_it_is_silent_however_muc
         await running.stop_client("matcher")
         running.start_matcher(("sym-1",))
         await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 GAMA 9.90") for n in range(100)))
-        await until(lambda: running.connection()._held == {"in_flight_orders"})
+        await until(lambda: running.connection()._pause_reasons == {"in_flight_orders"})
         await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000)))
-        await until(lambda: running.connection()._held == {"in_flight_orders", "outbound_bytes"})
+        await until(lambda: running.connection()._pause_reasons == {"in_flight_orders", "outbound_bytes"})
         await running.released()

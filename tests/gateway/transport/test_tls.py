@@ -1,4 +1,4 @@
-"""Whoever fails at the TLS handshake is rejected like others: the reason is told to the operator."""
+"""A failed TLS handshake is reported to the operator as a rejected logon."""
 
 import asyncio
 import contextlib
@@ -12,8 +12,8 @@ from exchange.streams.tls import TlsEntry, client_context, server_context
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
 
-async def ask_for_certificates(running: Venue) -> Path:
-    """Start the gateway anew, with TLS; the authority that is trusted on both sides."""
+async def enable_mutual_tls(running: Venue) -> Path:
+    """Restart the gateway with mutual TLS, and return the path of the CA certificate."""
     authority, path = trustme.CA(), running.directory / "authority.pem"
     authority.cert_pem.write_to_path(path)
     certificate = running.directory / "venue.pem"
@@ -24,7 +24,7 @@ async def ask_for_certificates(running: Venue) -> Path:
     return path
 
 
-def test_tls_1_2_is_the_oldest_whatever_the_system_allows(tmp_path: Path) -> None:
+def test_minimum_version_is_tls_1_2(tmp_path: Path) -> None:
     certificate = tmp_path / "venue.pem"
     trustme.CA().issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(certificate)
     context = server_context(TlsEntry(str(certificate), str(certificate)))
@@ -32,9 +32,9 @@ def test_tls_1_2_is_the_oldest_whatever_the_system_allows(tmp_path: Path) -> Non
 
 
 @on_uvloop
-async def test_a_handshake_that_fails_is_a_rejected_logon_with_its_reason() -> None:
+async def test_failed_handshake_is_recorded_as_a_rejected_logon() -> None:
     async with venue() as running:
-        path = await ask_for_certificates(running)
+        path = await enable_mutual_tls(running)
         rejected = running.gateway.acceptor.rejected_logons
         with contextlib.suppress(OSError):  # with TLS 1.3 the client learns it when it reads
             reader, writer = await asyncio.open_connection("127.0.0.1", running.port, ssl=client_context(path, None))
@@ -45,6 +45,6 @@ async def test_a_handshake_that_fails_is_a_rejected_logon_with_its_reason() -> N
             plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
             await until(lambda: len(rejected) == 2)
         assert [logon["reason"] for logon in rejected] == [
-            "TLS_FAILED: the TLS handshake has failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
-            "TLS_FAILED: the TLS handshake has failed (WRONG_VERSION_NUMBER)",
+            "TLS_FAILED: the TLS handshake failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
+            "TLS_FAILED: the TLS handshake failed (WRONG_VERSION_NUMBER)",
         ]

@@ -1,4 +1,4 @@
-"""Versions of decoders: one makes the output at a time, and another takes over at a position that the log names."""
+"""Decoder activation: one version produces output at a time, and the next takes over at a recorded position."""
 
 import json
 import os
@@ -27,39 +27,39 @@ from tests.operations.running_demo import (
 from tests.operations.venues import DEMO
 
 MATCHER = "exchange/symbol_partition/matching/matcher.py"
-RULE = "        if ids.knows(cl_ord_id):\n            return self._reject("
-SUPERSTITION = f"""\
+RULE = "        if ids.is_used(cl_ord_id):\n            return self._reject("
+REJECT_QUANTITY_13 = f"""\
         if quantity == 13:
-            return self._reject(Cause(position, now), entrance, fields, Rejection.QUANTITY_TOO_LARGE)
+            return self._reject(Cause(position, now), source, fields, RejectReason.QUANTITY_TOO_LARGE)
 {RULE}"""
 NEXT_VERSION = (f"\nVERSION = {VERSION}\n", f"\nVERSION = {VERSION + 1}\n")
 
 
 def decisions(data: Path, decoder: str = "matcher") -> list[tuple[str, dict[str, Any]]]:
-    """What stands in the command partition about a decoder of sym-1."""
+    """Return the command partition's decisions about a decoder of sym-1."""
     tail = ordinal("tail", str(DEMO), "command", "--stream", "operator", "--json", "--data", str(data))
     payloads = [(line["kind"], line["payload"]) for line in map(json.loads, tail.stdout.splitlines())]
     return [entry for entry in payloads if (entry[1]["decoder"], entry[1]["partition"]) == (decoder, "sym-1")]
 
 
-async def outcome(client: FixClient, cl_ord_id: str, terms: str) -> list[str]:
-    """ExecTypes of what an order is told at once."""
-    await client.order(cl_ord_id, terms)
+async def submit_order(client: FixClient, cl_ord_id: str, order_text: str) -> list[str]:
+    """Send an order and return the ExecType of its first report, as a list."""
+    await client.order(cl_ord_id, order_text)
     return values(await client.frames(1), 150)
 
 
-async def test_another_version_takes_over_where_the_one_before_it_was_stopped(tmp_path: Path) -> None:
-    other = checkout(tmp_path / "other", (MATCHER, RULE, SUPERSTITION), (MATCHER, *NEXT_VERSION))
+async def test_new_version_takes_over_where_the_previous_one_stopped(tmp_path: Path) -> None:
+    other = checkout(tmp_path / "other", (MATCHER, RULE, REJECT_QUANTITY_13), (MATCHER, *NEXT_VERSION))
     data = tmp_path / "data"
     with running_demo(data) as venue:
         client = await logged_on(venue, "ACME-1")
-        assert await outcome(client, "A1", "buy 13 ALFA 9.90") == ["0"]
+        assert await submit_order(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         client.close()
     with running_demo(data, sources=other) as venue:
         client = await logged_on_again(venue, client)
-        assert await outcome(client, "A2", "buy 13 ALFA 9.90") == ["8"]
-        assert await outcome(client, "A3", "sell 12 ALFA 9.90") == ["0"]
-        assert values(await client.frames(2), 11) == ["A1", "A3"], "the book is that of the version before it"
+        assert await submit_order(client, "A2", "buy 13 ALFA 9.90") == ["8"]
+        assert await submit_order(client, "A3", "sell 12 ALFA 9.90") == ["0"]
+        assert values(await client.frames(2), 11) == ["A1", "A3"], "the previous version's book is restored"
         client.close()
     first, second = decisions(data)
     assert first == ("decoder_activated", {
@@ -82,26 +82,26 @@ async def test_another_version_takes_over_where_the_one_before_it_was_stopped(tm
             rf"\(written by version {writer}\); run ordinal audit from a release with matcher version {writer}\n",
             audit.stderr,
         )
-        assert f"sym-1 tape: {equal} records equal what sym-1 derives\n" in audit.stdout
+        assert f"sym-1 tape: {equal} records match the replay of sym-1\n" in audit.stdout
 
 
-async def test_a_new_version_installed_under_a_running_venue_makes_nothing_until_it_is_activated(
+async def test_version_installed_at_run_time_publishes_nothing_until_activated(
     tmp_path: Path,
 ) -> None:
     installed = checkout(tmp_path / "installed")
     with running_demo(tmp_path / "data", sources=installed) as venue:
         client = await logged_on(venue, "ACME-1")
-        assert await outcome(client, "A1", "buy 13 ALFA 9.90") == ["0"]
+        assert await submit_order(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         matcher = installed / MATCHER
-        matcher.write_text(matcher.read_text().replace(RULE, SUPERSTITION).replace(*NEXT_VERSION))
+        matcher.write_text(matcher.read_text().replace(RULE, REJECT_QUANTITY_13).replace(*NEXT_VERSION))
         os.kill(venue.pids()["matcher-b"], signal.SIGKILL)
-        stands_still = standing_still(venue, "matcher:sym-1:b")
-        version = stands_still.split()[2]
-        assert stands_still == (
+        pause_reason = wait_until_paused(venue, "matcher:sym-1:b")
+        version = pause_reason.split()[2]
+        assert pause_reason == (
             f"installed version {version} is not active, {Matcher.version} is: "
             f"ordinal admin CONFIG activate matcher sym-1 --version {version} --why TEXT"
         )
-        assert await outcome(client, "A2", "buy 13 ALFA 9.80") == ["0"], "its replica goes on"
+        assert await submit_order(client, "A2", "buy 13 ALFA 9.80") == ["0"], "the other replica continues"
         admin = ("admin", str(DEMO), "activate", "matcher", "sym-1", "--data", str(venue.data), "--why", "release")
         wrong = ordinal(*admin, "--version", Matcher.version, sources=installed)
         assert (wrong.returncode, wrong.stderr) == (
@@ -112,9 +112,9 @@ async def test_a_new_version_installed_under_a_running_venue_makes_nothing_until
         assert [line.split(" from position ")[0] for line in done.stdout.splitlines()] == [
             f"matcher of sym-1: version {version}", f"matcher of sym-2: version {version}",
         ]  # fmt: skip
-        assert await outcome(client, "A3", "buy 13 ALFA 9.70") == ["8"]
+        assert await submit_order(client, "A3", "buy 13 ALFA 9.70") == ["8"]
         await client.order("A4", "sell 26 ALFA 9.80")
-        assert values(await client.frames(5), 11) == ["A4", "A1", "A4", "A2", "A4"], "the book went with it"
+        assert values(await client.frames(5), 11) == ["A4", "A1", "A4", "A2", "A4"], "the book survives"
         assert [name for name, process in venue.processes().items() if process["deaths"]] == ["matcher-b"]
         client.close()
     assert [kind for kind, _ in decisions(venue.data)] == [
@@ -124,8 +124,8 @@ async def test_a_new_version_installed_under_a_running_venue_makes_nothing_until
     ]
 
 
-def standing_still(venue: RunningVenue, role: str) -> str:
-    """Why a copy stands still, once it does."""
+def wait_until_paused(venue: RunningVenue, role: str) -> str:
+    """Wait until a replica pauses because its version is inactive, and return the reason."""
     deadline = time.monotonic() + DEADLINE_S
     while True:
         status = json.loads(ordinal("status", str(DEMO), "--data", str(venue.data), "--json").stdout)
@@ -136,7 +136,7 @@ def standing_still(venue: RunningVenue, role: str) -> str:
 
 
 def follow_audit(data: Path, sources: Path) -> subprocess.Popen[str]:
-    """A version that runs beside the venue and compares what it would publish with what is published."""
+    """Start `audit --follow` from `sources`, which compares that version with the running venue."""
     command = [ORDINAL, "audit", str(DEMO), "sym-1", "--follow", "--data", str(data)]
     return subprocess.Popen(
         command, env=environment(sources), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -144,10 +144,10 @@ def follow_audit(data: Path, sources: Path) -> subprocess.Popen[str]:
 
 
 def interrupted_audit(data: Path, sources: Path) -> list[str]:
-    """What it prints at Ctrl-C. Nothing tells when it has begun to follow: what comes too early is tried again."""
-    for patience_s in (2, 4, 8, 16):
+    """Return the audit's output after Ctrl-C. It signals no readiness, so retry with longer delays."""
+    for delay_s in (2, 4, 8, 16):
         shadow = follow_audit(data, sources)
-        time.sleep(patience_s)
+        time.sleep(delay_s)
         shadow.send_signal(signal.SIGINT)
         printed, _ = shadow.communicate(timeout=DEADLINE_S)
         if shadow.returncode == 0 and printed:
@@ -156,17 +156,17 @@ def interrupted_audit(data: Path, sources: Path) -> list[str]:
 
 
 @pytest.mark.long
-async def test_a_version_that_derives_otherwise_what_was_published_may_not_take_over(tmp_path: Path) -> None:
+async def test_version_that_does_not_reproduce_published_output_cannot_take_over(tmp_path: Path) -> None:
     other, data = (
-        checkout(tmp_path / "other", (MATCHER, RULE, SUPERSTITION), (MATCHER, *NEXT_VERSION)),
+        checkout(tmp_path / "other", (MATCHER, RULE, REJECT_QUANTITY_13), (MATCHER, *NEXT_VERSION)),
         tmp_path / "data",
     )
     with running_demo(data) as venue:
         client = await logged_on(venue, "ACME-1")
-        assert await outcome(client, "A1", "buy 12 ALFA 9.90") == ["0"]
+        assert await submit_order(client, "A1", "buy 12 ALFA 9.90") == ["0"]
         assert re.fullmatch(r"sym-1: no difference below position \d+", interrupted_audit(data, other)[-1])
         shadow = follow_audit(data, other)
-        assert await outcome(client, "A2", "buy 13 ALFA 9.90") == ["0"]
+        assert await submit_order(client, "A2", "buy 13 ALFA 9.90") == ["0"]
         printed, difference = shadow.communicate(timeout=DEADLINE_S)
         assert (shadow.returncode, printed) == (1, "")
         assert [line.split()[:2] for line in difference.splitlines()] == [
@@ -177,14 +177,14 @@ async def test_a_version_that_derives_otherwise_what_was_published_may_not_take_
         venue.process.wait(DEADLINE_S)
     rejected = ordinal("run", str(DEMO), "--data", str(data), "--port-base", str(venue.port_base), sources=other)
     assert (rejected.returncode, rejected.stdout) == (1, "")
-    told = [line for line in rejected.stderr.splitlines() if not line.startswith("{")]
-    assert told[0].startswith("matcher of sym-1: installed version ")
-    assert "may not take over: since the last checkpoint, at 0, the previous version has published" in told[0]
-    assert told[1:] == difference.splitlines()
+    error_lines = [line for line in rejected.stderr.splitlines() if not line.startswith("{")]
+    assert error_lines[0].startswith("matcher of sym-1: installed version ")
+    assert "cannot take over: since the last checkpoint, at 0, the previous version has published" in error_lines[0]
+    assert error_lines[1:] == difference.splitlines()
     with running_demo(data):
         pass
     with running_demo(data, sources=other) as venue:
         client = await logged_on(venue, "ACME-1")
-        assert values(await client.frames(2), 11) == ["A1", "A2"], "what it is owed comes first"
-        assert await outcome(client, "A3", "buy 13 ALFA 9.90") == ["8"]
+        assert values(await client.frames(2), 11) == ["A1", "A2"], "pending reports arrive first"
+        assert await submit_order(client, "A3", "buy 13 ALFA 9.90") == ["8"]
         client.close()

@@ -1,4 +1,4 @@
-"""`ordinal admin` on a running venue: what it prints, what members notice, and what stands in the records."""
+"""`ordinal admin` on a running venue: its output, its effect on members and the records it writes."""
 
 import io
 import json
@@ -34,27 +34,27 @@ def run_admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) ->
 
 
 def admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> tuple[int, str]:
-    """Exit code and output, positions as N."""
+    """Run an admin command. Return its exit code and output, with positions replaced by N."""
     done = run_admin(venue, *arguments, stdin=stdin)
     return done.returncode, re.sub(r"position \d+", "position N", done.stdout + done.stderr)
 
 
 def records(venue: RunningVenue, partition: str, stream: str) -> list[tuple[int, str, dict[str, Any]]]:
-    """Position, kind and fields of what stands in a stream."""
+    """Return the position, kind and fields of each record in a stream."""
     found = (record for record in read_log(venue.data).records(partition) if record.stream == stream)
     return [(record.position, *describe_payload(record.payload)) for record in found]
 
 
-def told(frames: list[str]) -> list[tuple[str, str]]:
-    """ExecType(150) and the code of Text(58) of each report."""
+def summarize_reports(frames: list[str]) -> list[tuple[str, str]]:
+    """Return the ExecType(150) and the code in Text(58) of each report."""
     texts = [text.split(":")[0] if (text := "".join(values([frame], 58))) else "" for frame in frames]
     return list(zip(values(frames, 150), texts, strict=True))
 
 
-async def test_a_halt_rejects_orders_and_lets_cancels_pass(venue: RunningVenue) -> None:
+async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> None:
     client = await logged_on(venue, "ACME-1")
     await client.order("H1", "buy 10 ALFA 9.90")
-    assert told(await client.frames(1)) == [("0", "")]
+    assert summarize_reports(await client.frames(1)) == [("0", "")]
     assert admin(venue, "instrument", "halt", "ALFA", "--why", "news pending") == (
         0, "ALFA halted: sym-1 position N\n",
     )  # fmt: skip
@@ -62,12 +62,12 @@ async def test_a_halt_rejects_orders_and_lets_cancels_pass(venue: RunningVenue) 
     assert json.loads(status.stdout)["halted"] == [{"symbol": "ALFA", "partition": "sym-1"}]
     await client.order("H2", "buy 10 ALFA 9.90")
     await client.cancel("H3", "H1")
-    assert told(await client.frames(2)) == [("8", "INSTRUMENT_HALTED"), ("4", "")]
+    assert summarize_reports(await client.frames(2)) == [("8", "INSTRUMENT_HALTED"), ("4", "")]
     again = "rejected: NOTHING_TO_DO (ALFA is halted already): sym-1 position N\n"
     assert admin(venue, "instrument", "halt", "ALFA") == (1, again)
     assert admin(venue, "instrument", "resume", "ALFA") == (0, "ALFA resumed: sym-1 position N\n")
     await client.order("H4", "buy 10 ALFA 9.90")
-    assert told(await client.frames(1)) == [("0", "")]
+    assert summarize_reports(await client.frames(1)) == [("0", "")]
     await client.log_off()
     tail = ordinal("tail", str(DEMO), "sym-1", "--stream", "operator", "--json", "--data", str(venue.data))
     assert [(line["kind"], line["payload"]) for line in map(json.loads, tail.stdout.splitlines())] == [
@@ -77,7 +77,7 @@ async def test_a_halt_rejects_orders_and_lets_cancels_pass(venue: RunningVenue) 
     ]
 
 
-async def test_an_order_is_canceled_on_behalf_of_its_member_who_is_told(venue: RunningVenue) -> None:
+async def test_cancel_on_behalf_is_reported_to_the_member(venue: RunningVenue) -> None:
     client = await logged_on(venue, "CRUX-1")
     await client.order("C1", "buy 10 GAMA 9.90")
     (order_id,) = values(await client.frames(1), 37)
@@ -108,10 +108,10 @@ async def add_and_trade_btc(venue: RunningVenue) -> None:
     await client.log_off()
 
 
-async def test_a_reset_session_begins_again_at_1(venue: RunningVenue) -> None:
+async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue) -> None:
     client = await logged_on(venue, "BOLT-1")
     assert admin(venue, "session", "reset", "BOLT-1", "--why", "store lost") == (
-        0, "BOLT-1 begins again at 1: sym-2 position N\n",
+        0, "BOLT-1 sequence numbers reset to 1: sym-2 position N\n",
     )  # fmt: skip
     assert values(await client.frames(1), 58) == ["SESSION_RESET: log on again with MsgSeqNum(34)=1"]
     await client.send(client.frame("5"))
@@ -122,21 +122,21 @@ async def test_a_reset_session_begins_again_at_1(venue: RunningVenue) -> None:
     await client.log_off()
 
 
-async def test_what_is_added_trades_at_once_and_in_a_second_run_and_the_audit_holds(tmp_path: Path) -> None:
+async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
         assert admin(venue, "instrument", "add", "EPSI", *EPSI) == (0, "EPSI added: sym-1 position N\n")
         assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2") == (
             0, "DUNE added: sym-1 position N, sym-2 position N\n",
         )  # fmt: skip
         assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n") == (
-            0, "DUNE-1 may log on: sym-1 position N\n",
+            0, "DUNE-1 added: sym-1 position N\n",
         )  # fmt: skip
         dune, acme = await logged_on(venue, "DUNE-1", "secret"), await logged_on(venue, "ACME-1")
         await dune.order("D1", "sell 10 EPSI 1.05")
-        assert told(await dune.frames(1)) == [("0", "")]
+        assert summarize_reports(await dune.frames(1)) == [("0", "")]
         await acme.order("A1", "buy 4 EPSI 1.05")
-        assert told(await acme.frames(2)) == [("0", ""), ("F", "")]
-        assert told(await dune.frames(1)) == [("F", "")]
+        assert summarize_reports(await acme.frames(2)) == [("0", ""), ("F", "")]
+        assert summarize_reports(await dune.frames(1)) == [("F", "")]
         dune.close()
         acme.close()
         await add_and_trade_btc(venue)
@@ -166,7 +166,7 @@ largest_order = 1000
 """
 
 
-async def test_a_participant_added_by_a_command_is_answered_in_a_partition_that_the_config_gains(
+async def test_participant_added_by_command_can_trade_in_a_new_partition(
     tmp_path: Path,
 ) -> None:
     with running_demo(tmp_path / "data") as venue:
@@ -177,14 +177,14 @@ async def test_a_participant_added_by_a_command_is_answered_in_a_partition_that_
     with running_demo(tmp_path / "data", write_demo(tmp_path, *roles, append=SYM_3)) as venue:
         dune = await logged_on(venue, "DUNE-1", "secret")
         await dune.order("D1", "buy 10 HOTL 1.05")
-        assert told(await dune.frames(1)) == [("0", "")]
+        assert summarize_reports(await dune.frames(1)) == [("0", "")]
         dune.close()
         (added,) = (fields for _, _, fields in records(venue, "sym-3", "refdata") if "DUNE" in fields.values())
         assert added == {"participant": "DUNE", "user_partition": "user-2", "who": "ana", "why": "joined"}
 
 
-async def is_let_in(venue: RunningVenue, comp_id: str, password: str) -> bool:
-    """Whether a Logon holds."""
+async def can_log_on(venue: RunningVenue, comp_id: str, password: str) -> bool:
+    """Return whether a Logon is accepted."""
     client = await FixClient.connect(venue.port_base + 1, comp_id)
     await client.log_on(f"98=0|108=30|141=Y|554={password}|")
     if "35=A|" not in await client.first_frame():
@@ -194,51 +194,49 @@ async def is_let_in(venue: RunningVenue, comp_id: str, password: str) -> bool:
     return True
 
 
-async def test_a_new_password_holds_over_the_config_and_over_the_one_that_a_session_was_added_with(
+async def test_new_password_overrides_the_initial_one(
     venue: RunningVenue,
 ) -> None:
     assert admin(venue, "session", "password", "ACME-2", "--why", "forgotten", stdin="fresh\n") == (
-        0, "ACME-2 has another password: session position N\n",
+        0, "ACME-2 password changed: session position N\n",
     )  # fmt: skip
-    assert [await is_let_in(venue, "ACME-2", password) for password in ("demo", "fresh")] == [False, True]
+    assert [await can_log_on(venue, "ACME-2", password) for password in ("demo", "fresh")] == [False, True]
     add = ("session", "add", "ACME-8", "--participant", "ACME")
     assert admin(venue, *add, stdin="first\n")[0] == 0
     assert admin(venue, "session", "password", "ACME-8", stdin="second\n")[0] == 0
     assert admin(venue, "session", "remove", "ACME-8")[0] == 0
     assert admin(venue, *add, stdin="third\n")[0] == 0
-    let_in = [await is_let_in(venue, "ACME-8", password) for password in ("first", "second", "third")]
-    assert let_in == [False, False, True]
+    logon_results = [await can_log_on(venue, "ACME-8", password) for password in ("first", "second", "third")]
+    assert logon_results == [False, False, True]
     assert admin(venue, "session", "remove", "ACME-8")[0] == 0
 
 
 async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_password(venue: RunningVenue) -> None:
     add = ("session", "add", "ACME-7", "--participant", "ACME")
     remove = ("session", "remove", "ACME-7", "--why", "password lost")
-    assert admin(venue, *add, stdin="secret\n") == (0, "ACME-7 may log on: sym-1 position N\n")
+    assert admin(venue, *add, stdin="secret\n") == (0, "ACME-7 added: sym-1 position N\n")
     client = await logged_on(venue, "ACME-7", "secret")
     assert admin(venue, *remove) == (0, "ACME-7 removed: sym-1 position N\n")
-    assert values(await client.frames(1), 58) == [
-        "SESSION_REMOVED: the operator has withdrawn the session, or its password"
-    ]
+    assert values(await client.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
     await client.send(client.frame("5"))
     assert await client.until_closed() == []
-    assert not await is_let_in(venue, "ACME-7", "secret")
-    assert admin(venue, *remove) == (2, "no session ACME-7 was added; allowed: none, for none was\n")
-    assert admin(venue, *add, stdin="other\n") == (0, "ACME-7 may log on: sym-1 position N\n")
-    assert [await is_let_in(venue, "ACME-7", password) for password in ("secret", "other")] == [False, True]
+    assert not await can_log_on(venue, "ACME-7", "secret")
+    assert admin(venue, *remove) == (2, "no session ACME-7 was added; allowed: none\n")
+    assert admin(venue, *add, stdin="other\n") == (0, "ACME-7 added: sym-1 position N\n")
+    assert [await can_log_on(venue, "ACME-7", password) for password in ("secret", "other")] == [False, True]
     assert admin(venue, *remove)[0] == 0
     assert records(venue, "sym-1", "refdata")[-1][1:] == (
         "session_removed", {"session": "ACME-7", "who": "ana", "why": "password lost"},
     )  # fmt: skip
 
 
-async def test_the_old_password_of_a_session_that_the_config_has_had_never_comes_back(tmp_path: Path) -> None:
-    """ACME-7 comes into the config of a running venue, ACME-8 into that of the next start."""
+async def test_original_password_stays_invalid_after_a_session_moves_to_the_config(tmp_path: Path) -> None:
+    """ACME-7 is moved into the config by a reload, and ACME-8 by a restart."""
     config = write_demo(tmp_path)
     credentials = tmp_path / "demo.credentials.toml"
     before, hashes_before = config.read_text(), credentials.read_text()
 
-    def take_into_config(comp_id: str) -> None:
+    def move_into_config(comp_id: str) -> None:
         with config.open("a") as tables, credentials.open("a") as hashes:
             tables.write(
                 f'[[session]]\ncomp_id = "{comp_id}"\nparticipant = "ACME"\npurpose = "order_entry"\n'
@@ -246,30 +244,30 @@ async def test_the_old_password_of_a_session_that_the_config_has_had_never_comes
             )
             hashes.write(f'{comp_id} = "{hashed_password("other")}"\n')
 
-    async def let_in(comp_id: str) -> list[bool]:
-        return [await is_let_in(venue, comp_id, password) for password in ("secret", "other")]
+    async def logon_results(comp_id: str) -> list[bool]:
+        return [await can_log_on(venue, comp_id, password) for password in ("secret", "other")]
 
     with running_demo(tmp_path / "data", config) as venue:
         for comp_id in ("ACME-7", "ACME-8"):
             assert admin(venue, "session", "add", comp_id, "--participant", "ACME", stdin="secret\n")[0] == 0
-        take_into_config("ACME-7")
+        move_into_config("ACME-7")
         assert admin(venue, "reload") == (0, "session[ACME-7] added\n")
-        assert admin(venue, "reload") == (0, "nothing to add: the venue has all that the config has\n")
-        assert (await let_in("ACME-7"), await let_in("ACME-8")) == ([False, True], [True, False])
-    take_into_config("ACME-8")
+        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [True, False])
+    move_into_config("ACME-8")
     with running_demo(tmp_path / "data", config) as venue:
-        assert (await let_in("ACME-7"), await let_in("ACME-8")) == ([False, True], [False, True])
+        assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [False, True])
     config.write_text(before)
     credentials.write_text(hashes_before)
     with running_demo(tmp_path / "data", config) as venue:
-        assert (await let_in("ACME-7"), await let_in("ACME-8")) == ([False, False], [False, False])
+        assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, False], [False, False])
 
 
-async def test_a_reload_publishes_what_the_config_has_by_now_and_rejects_changes(tmp_path: Path) -> None:
+async def test_reload_publishes_additions_and_rejects_changes(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
     before = config.read_text()
     with running_demo(tmp_path / "data", config) as venue:
-        assert admin(venue, "reload") == (0, "nothing to add: the venue has all that the config has\n")
+        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
         config.write_text(
             before + '[[instrument]]\nsymbol = "EPSI"\npartition = "sym-2"\ntick = "0.01"\nlot = "1"\n'
             'largest_order = 5\n[[participant]]\nname = "DUNE"\nuser_partition = "user-1"\n[[session]]\n'
@@ -282,25 +280,25 @@ async def test_a_reload_publishes_what_the_config_has_by_now_and_rejects_changes
             "session[DUNE-1] added\n"
             "participant[DUNE], instrument[EPSI] added: sym-1 position N, sym-2 position N, sym-2 position N\n",
         )
-        assert admin(venue, "reload") == (0, "nothing to add: the venue has all that the config has\n")
+        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
         dune = await logged_on(venue, "DUNE-1", "secret")
         await dune.order("D1", "buy 5 EPSI 1.05")
-        assert told(await dune.frames(1)) == [("0", "")]
+        assert summarize_reports(await dune.frames(1)) == [("0", "")]
         await dune.log_off()
         added = [fields for _, _, fields in records(venue, "sym-2", "refdata") if "EPSI" in fields.values()]
         assert [(fields["who"], fields["why"]) for fields in added] == [("config", "reload by ana: new member")]
         config.write_text(config.read_text().replace("largest_order = 5\n", "largest_order = 6\n"))
         assert admin(venue, "reload") == (
-            2, f"{config}: instrument[EPSI].largest_order: changed to 6; allowed: as published, 5\n",
+            2, f"{config}: instrument[EPSI].largest_order: changed to 6; must keep the published value 5\n",
         )  # fmt: skip
 
 
-def test_of_three_operators_at_once_one_adds_and_the_others_are_told(tmp_path: Path) -> None:
+def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
     command = ("participant", "add", "FERN", "--user-partition", "user-1")
     with running_demo(tmp_path / "data") as venue, ThreadPoolExecutor(3) as operators:
         outcomes = sorted(operators.map(lambda _: admin(venue, *command), range(3)))
-    told_so = (2, "participant[FERN]: is there already; allowed: a new name\n")
-    assert outcomes == [(0, "FERN added: sym-1 position N, sym-2 position N\n"), told_so, told_so]
+    duplicate = (2, "participant[FERN]: already exists; choose a new name\n")
+    assert outcomes == [(0, "FERN added: sym-1 position N, sym-2 position N\n"), duplicate, duplicate]
     for partition in ("sym-1", "sym-2"):
         participants = [fields.get("participant") for _, _, fields in records(venue, partition, "refdata")]
         assert participants.count("FERN") == 1
@@ -310,7 +308,7 @@ def test_of_three_operators_at_once_one_adds_and_the_others_are_told(tmp_path: P
     ("arguments", "output"),
     [
         (["instrument", "halt", "NOPE"], "no instrument NOPE; allowed: ALFA, BETA, GAMA, DLTA"),
-        (["instrument", "add", "ALFA", *EPSI], "instrument[ALFA]: trades in sym-1 already; allowed: a new symbol"),
+        (["instrument", "add", "ALFA", *EPSI], "instrument[ALFA]: already exists in sym-1; choose a new symbol"),
         (["instrument", "add", "X", *EPSI, "--tick", "0.00"],
          "admin: instrument[X].tick: zero; allowed: a decimal above zero in quotes"),
         (["instrument", "add", "X", *EPSI, "--partition", "sym-9"],
@@ -318,25 +316,25 @@ def test_of_three_operators_at_once_one_adds_and_the_others_are_told(tmp_path: P
         (["participant", "add", "A/B", "--user-partition", "user-1"],
          'admin: participant[A/B].name: "A/B" is not allowed; allowed: 1 to 32 of A-Z a-z 0-9 _ . - in quotes'),
         (["participant", "add", "ACME", "--user-partition", "user-2"],
-         "participant[ACME]: is told in user-1; allowed: the user partition that it has"),
+         "participant[ACME]: is assigned to user-1; its user partition cannot change"),
         (["session", "add", "ACME-1", "--participant", "ACME"],
-         "session[ACME-1]: is there already; allowed: a new comp_id"),
+         "session[ACME-1]: already exists; choose a new comp_id"),
         (["session", "add", "GNU-1", "--participant", "GNU"],
          'admin: session[GNU-1].participant: "GNU" is not allowed; allowed: ACME, BOLT, CRUX'),
         (["session", "remove", "ACME-1"],
-         "session[ACME-1]: the config has it; allowed: to take it out there and start the venue again"),
+         "session[ACME-1]: defined in the config; remove it there and restart the venue"),
         (["session", "reset", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "
          "ACME-DC, BOLT-DC, CRUX-DC"),
         (["session", "password", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "
          "ACME-DC, BOLT-DC, CRUX-DC"),
-        (["cancel", "sym-1"], "sym-1 is no OrderID; allowed: PARTITION-POSITION with one of sym-1, sym-2"),
-        (["cancel", "user-1-5"], "user-1-5 is no OrderID; allowed: PARTITION-POSITION with one of sym-1, sym-2"),
+        (["cancel", "sym-1"], "sym-1 is not an OrderID; expected PARTITION-POSITION with one of sym-1, sym-2"),
+        (["cancel", "user-1-5"], "user-1-5 is not an OrderID; expected PARTITION-POSITION with one of sym-1, sym-2"),
         (["reload", "--by", "config"], '--by: "config" is not allowed; allowed: the name of a person or a program'),
         (["instrument", "halt", "ALFA", "--why", "x" * 66_000, "--by", "ana"],
-         "--by, --why: 480 bytes too long; allowed: a shorter text"),
+         "--by, --why: 480 bytes too long; shorten the text"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_is_told_in_one_line_and_nothing_is_published(
+def test_invalid_command_prints_one_line_and_publishes_nothing(
     venue: RunningVenue,
     arguments: list[str],
     output: str,
@@ -355,10 +353,10 @@ def test_what_is_wrong_is_told_in_one_line_and_nothing_is_published(
     assert published() == before
 
 
-def test_a_venue_that_does_not_run_cannot_be_steered(tmp_path: Path) -> None:
+def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
     done = ordinal("admin", str(DEMO), "instrument", "halt", "ALFA", "--data", str(tmp_path))
     assert (done.returncode, done.stdout, done.stderr) == (
-        3, "", f"{tmp_path}: the venue does not run; nothing was published\n",
+        3, "", f"{tmp_path}: the venue is not running; nothing was published\n",
     )  # fmt: skip
 
 
@@ -367,8 +365,6 @@ def test_a_venue_that_does_not_run_cannot_be_steered(tmp_path: Path) -> None:
     ["instrument add", "instrument halt", "instrument resume", "participant add", "session add", "session remove",
      "session reset", "cancel", "reload"],
 )  # fmt: skip
-def test_every_command_of_the_operator_has_help_and_an_example(
-    command: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_every_admin_command_has_help_and_an_example(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["admin", str(DEMO), *command.split(), "--help"]) == 0
     assert f"Example: ordinal admin config/demo.toml {command}" in capsys.readouterr().out

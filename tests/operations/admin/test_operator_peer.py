@@ -1,4 +1,4 @@
-"""What an operator is told when nobody answers, so that no command is given twice."""
+"""Timeout messages state whether a command was published, so that the operator does not issue it twice."""
 
 import asyncio
 import os
@@ -10,13 +10,13 @@ import pytest
 
 from exchange.telemetry.status import serve_status
 from operations.admin import operator_peer as peers
-from operations.admin.client import Signature, operator_desk
+from operations.admin.client import Attribution, connect_admin
 from operations.admin.operator_peer import operator_peer
 from operations.errors import CheckFailedError, UnreachableError
 from tests.operations.running_demo import RunningVenue, running_demo
 from tests.operations.venues import DEMO, demo_venue
 
-ANA = Signature("ana", "")
+ANA = Attribution("ana", "")
 
 
 @pytest.fixture(scope="module")
@@ -25,83 +25,85 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
         yield running
 
 
-async def test_a_command_that_no_matcher_answers_is_told_with_its_position_and_obeyed_later(
+async def test_matcher_timeout_reports_the_position_and_the_command_applies_later(
     running: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     matchers = [pid for name, pid in running.pids().items() if name.startswith("matcher")]
     for pid in matchers:
         os.kill(pid, signal.SIGSTOP)
     try:
-        async with operator_desk(demo_venue(), running.data, ANA) as desk:
-            with monkeypatch.context() as impatient, pytest.raises(CheckFailedError) as caught:
-                impatient.setattr(peers, "PATIENCE_S", 2.0)
-                await desk.halt("ALFA")
+        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+            with monkeypatch.context() as patch, pytest.raises(CheckFailedError) as caught:
+                patch.setattr(peers, "TIMEOUT_S", 2.0)
+                await admin_client.halt("ALFA")
     finally:
         for pid in matchers:
             os.kill(pid, signal.SIGCONT)
     (line,) = caught.value.lines
     assert re.sub(r"\b\d+\b(?! s)", "N", line) == (
-        "sym-N position N: published, and no matcher has answered in 2 s. It will be obeyed when one runs: do not "
-        f"repeat it, but look at ordinal tail {DEMO} sym-N --stream tape --from N"
+        "sym-N position N: published, but no matcher responded in 2 s. It will be applied when one runs. Do not "
+        f"repeat it; check ordinal tail {DEMO} sym-N --stream tape --from N"
     )
-    async with operator_desk(demo_venue(), running.data, ANA) as desk:
-        assert re.fullmatch(r"ALFA resumed: sym-1 position \d+", await desk.resume("ALFA"))
+    async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+        assert re.fullmatch(r"ALFA resumed: sym-1 position \d+", await admin_client.resume("ALFA"))
 
 
-async def test_nothing_is_said_to_be_published_when_the_sequencer_hangs_before_anything_was_sent(
+async def test_sequencer_timeout_before_sending_reports_nothing_published(
     running: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers, "PATIENCE_S", 0.5)
+    monkeypatch.setattr(peers, "TIMEOUT_S", 0.5)
     sequencer = running.pids()["sequencer"]
     async with operator_peer(demo_venue(), running.data) as peer:
         await peer.open("sym-1", "refdata")
         before = await peer.read("sym-1", "refdata")
         os.kill(sequencer, signal.SIGSTOP)
         try:
-            for asked in (peer.publish("sym-1", "refdata", [b"\xc1"]), peer.read("sym-1", "refdata")):
+            for request in (peer.publish("sym-1", "refdata", [b"\xc1"]), peer.read("sym-1", "refdata")):
                 with pytest.raises(UnreachableError) as caught:
-                    await asked
+                    await request
                 assert caught.value.lines == (
-                    "sym-1: the sequencer has not answered in 0.5 s; nothing was published there",
+                    "sym-1: the sequencer did not respond within 0.5 s; nothing was published there",
                 )
         finally:
             os.kill(sequencer, signal.SIGCONT)
         assert await peer.read("sym-1", "refdata") == before
 
 
-async def test_while_one_operator_writes_another_waits_and_is_told_when_it_takes_long(
+async def test_second_operator_waits_for_the_first_or_times_out(
     running: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with operator_peer(demo_venue(), running.data) as first:
         await first.open("sym-1", "operator")
-        async with operator_desk(demo_venue(), running.data, ANA) as desk:
-            with monkeypatch.context() as impatient, pytest.raises(UnreachableError) as caught:
-                impatient.setattr(peers, "PATIENCE_S", 0.5)
-                await desk.halt("BETA")
+        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+            with monkeypatch.context() as patch, pytest.raises(UnreachableError) as caught:
+                patch.setattr(peers, "TIMEOUT_S", 0.5)
+                await admin_client.halt("BETA")
         assert caught.value.lines == (
-            "sym-1: in 0.5 s another operator's command has not ended, or the sequencer has not answered; "
+            "sym-1: timed out after 0.5 s waiting for another operator's command or for the sequencer; "
             "nothing was published",
         )
-        async with operator_desk(demo_venue(), running.data, ANA) as desk:
-            waiting = asyncio.create_task(desk.halt("BETA"))
+        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+            waiting = asyncio.create_task(admin_client.halt("BETA"))
             await asyncio.sleep(0)
             await first.close()
             assert re.fullmatch(r"BETA halted: sym-1 position \d+", await waiting)
 
 
-async def test_a_gateway_that_starts_again_and_does_not_know_its_commands_yet_is_waited_for(
+async def test_command_waits_for_a_restarting_gateway(
     running: RunningVenue,
 ) -> None:
     gateway = running.data / "run" / "gateway-1.sock"
     aside = gateway.rename(gateway.with_suffix(".aside"))
-    ends = iter([None, None, 1_000])  # when it is asked for its sessions, then twice for what it has taken
+    ends = iter([None, None, 1_000])  # one poll for the sessions, then two for the applied commands
     sessions = [{"name": "ACME-1", "home_partition": "sym-1"}]
     starting = await serve_status(
         gateway, "gateway-1", lambda: {"sessions": sessions, "operator": {"sym-1": next(ends)}}
     )
     try:
-        async with operator_desk(demo_venue(), running.data, ANA) as desk:
-            assert re.fullmatch(r"ACME-1 begins again at 1: sym-1 position \d+", await desk.reset_session("ACME-1"))
+        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+            assert re.fullmatch(
+                r"ACME-1 sequence numbers reset to 1: sym-1 position \d+", await admin_client.reset_session("ACME-1")
+            )
     finally:
         starting.close()
         aside.rename(gateway)

@@ -1,4 +1,4 @@
-"""Reference data: what the venue lacks is published, what was published never changes."""
+"""Missing reference data is published, and published entries cannot change."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -54,7 +54,7 @@ price_band = "2.5"
 """
 
 
-def test_an_empty_venue_lacks_all_that_the_config_has() -> None:
+def test_first_start_publishes_all_config_entries() -> None:
     assert missing_entries(demo_venue(), "sym-1", []) == SYM_1
     assert configured_entries(demo_venue(), "sym-1") == SYM_1
 
@@ -63,22 +63,22 @@ def test_a_second_start_publishes_no_reference_data() -> None:
     assert missing_entries(demo_venue(), "sym-1", SYM_1) == []
 
 
-def test_a_start_that_was_cut_short_publishes_the_rest() -> None:
+def test_interrupted_start_publishes_the_rest() -> None:
     assert missing_entries(demo_venue(), "sym-1", SYM_1[:2]) == SYM_1[2:]
 
 
-def test_what_the_config_adds_is_published(tmp_path: Path) -> None:
+def test_config_additions_are_published(tmp_path: Path) -> None:
     file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
     assert missing_entries(load_venue(file), "sym-1", SYM_1) == [participant_added("DUNE", "user-2")]
 
 
-def test_a_partition_that_the_config_gains_is_told_of_every_participant_that_another_knows() -> None:
+def test_new_partition_gets_every_known_participant() -> None:
     published = {"sym-1": [*SYM_1, EPSI, DUNE, DUNE_1], "sym-2": []}
     missing = missing_at_start(demo_venue(), published)
     assert missing == {"sym-1": [], "sym-2": [*configured_entries(demo_venue(), "sym-2"), DUNE]}
 
 
-def test_a_participant_that_the_config_has_by_now_is_told_elsewhere_as_it_was_added(tmp_path: Path) -> None:
+def test_participant_moved_to_the_config_keeps_its_original_record(tmp_path: Path) -> None:
     file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
     missing = missing_at_start(load_venue(file), {"sym-1": [*SYM_1, DUNE], "sym-2": []})
     assert missing == {"sym-1": [], "sym-2": [*configured_entries(demo_venue(), "sym-2"), DUNE]}
@@ -98,14 +98,14 @@ home_partition = "sym-1"
 
 
 def with_dune_1(directory: Path) -> Path:
-    """The demo config with DUNE-1, whose password is another than the one that it was added with."""
+    """Write the demo config with DUNE-1, using a different password from the one it was added with."""
     file = write_demo(directory, append=DUNE_1_TEXT)
     with (directory / "demo.credentials.toml").open("a") as credentials:
         credentials.write(f'DUNE-1 = "{HASHES["ACME-1"]}"\n')
     return file
 
 
-def test_a_session_that_a_command_added_has_the_config_s_password_once_the_config_has_it(tmp_path: Path) -> None:
+def test_session_moved_to_the_config_uses_the_configured_password(tmp_path: Path) -> None:
     venue = load_venue(with_dune_1(tmp_path))
     removed = session_removed("DUNE-1", "config", "")
     assert missing_entries(venue, "sym-1", [*SYM_1, DUNE, DUNE_1]) == [removed]
@@ -113,10 +113,10 @@ def test_a_session_that_a_command_added_has_the_config_s_password_once_the_confi
     assert missing_at_start(venue, {"sym-1": [*SYM_1, DUNE, DUNE_1], "sym-2": sym_2})["sym-1"] == [removed]
 
 
-def test_a_removed_session_is_no_entry_until_it_is_added_again() -> None:
+def test_removed_session_is_omitted_until_added_again() -> None:
     removed, again = session_removed("DUNE-1", "ana", ""), DUNE_1._replace(password_hash="$argon2id$2")
-    for records, standing in (([DUNE, DUNE_1, removed], [DUNE]), ([DUNE, DUNE_1, removed, again], [DUNE, again])):
-        assert read_entries(demo_venue(), "sym-1", [*map(encode, records)]) == standing
+    for records, expected in (([DUNE, DUNE_1, removed], [DUNE]), ([DUNE, DUNE_1, removed, again], [DUNE, again])):
+        assert read_entries(demo_venue(), "sym-1", [*map(encode, records)]) == expected
 
 
 def rejected(file: Path, *added: ReferenceData) -> list[str]:
@@ -134,22 +134,22 @@ def test_a_changed_entry_is_rejected_naming_the_key(tmp_path: Path) -> None:
         append="[limits]\nremembered_orders = 5\n",
     )
     assert rejected(file) == [
-        "venue.toml: limits.remembered_orders: changed to 5; allowed: as published, 100000",
-        'venue.toml: venue.day_end: changed to "22:30"; allowed: as published, "00:00"',
-        'venue.toml: instrument[ALFA].tick: changed to "0.05"; allowed: as published, "0.01"',
-        'venue.toml: instrument[ALFA].lot: changed to "10"; allowed: as published, "1"',
-        'venue.toml: instrument[ALFA].price_band: changed to "7.5"; allowed: as published, none',
-        'venue.toml: participant[BOLT].user_partition: changed to "user-1"; allowed: as published, "user-2"',
+        "venue.toml: limits.remembered_orders: changed to 5; must keep the published value 100000",
+        'venue.toml: venue.day_end: changed to "22:30"; must keep the published value "00:00"',
+        'venue.toml: instrument[ALFA].tick: changed to "0.05"; must keep the published value "0.01"',
+        'venue.toml: instrument[ALFA].lot: changed to "10"; must keep the published value "1"',
+        'venue.toml: instrument[ALFA].price_band: changed to "7.5"; must keep the published value none',
+        'venue.toml: participant[BOLT].user_partition: changed to "user-1"; must keep the published value "user-2"',
     ]
 
 
-def test_a_session_that_a_command_added_is_in_the_config_as_it_is_or_not_at_all(tmp_path: Path) -> None:
+def test_session_moved_to_the_config_must_be_unchanged(tmp_path: Path) -> None:
     file = with_dune_1(tmp_path)
     changed = 'comp_id = "DUNE-1"\nparticipant = "ACME"\nthrottle = true\n'
     file.write_text(file.read_text().replace('comp_id = "DUNE-1"\nparticipant = "DUNE"\n', changed))
     assert rejected(file, DUNE, DUNE_1) == [
-        'venue.toml: session[DUNE-1].participant: changed to "ACME"; allowed: as published, "DUNE"',
-        "venue.toml: session[DUNE-1].throttle: changed to true; allowed: as published, false",
+        'venue.toml: session[DUNE-1].participant: changed to "ACME"; must keep the published value "DUNE"',
+        "venue.toml: session[DUNE-1].throttle: changed to true; must keep the published value false",
     ]
     file.write_text(
         file.read_text().replace(
@@ -158,11 +158,11 @@ def test_a_session_that_a_command_added_is_in_the_config_as_it_is_or_not_at_all(
         )
     )
     assert rejected(file, DUNE, DUNE_1) == [
-        'venue.toml: session[DUNE-1].home_partition: changed to "sym-2"; allowed: as published, "sym-1"',
+        'venue.toml: session[DUNE-1].home_partition: changed to "sym-2"; must keep the published value "sym-1"',
     ]
 
 
-def test_an_entry_taken_out_is_rejected(tmp_path: Path) -> None:
+def test_removing_a_published_entry_is_rejected(tmp_path: Path) -> None:
     file = write_demo(
         tmp_path,
         ('day_end = "00:00"', ""),
@@ -172,8 +172,8 @@ def test_an_entry_taken_out_is_rejected(tmp_path: Path) -> None:
         ),
     )
     assert rejected(file) == [
-        'venue.toml: venue.day_end: missing; allowed: what sym-1 was told, day_end = "00:00"',
-        "venue.toml: instrument[ALFA]: missing; allowed: what sym-1 was told, "
+        'venue.toml: venue.day_end: missing; restore it as published in sym-1: day_end = "00:00"',
+        "venue.toml: instrument[ALFA]: missing; restore it as published in sym-1: "
         'tick = "0.01", lot = "1", largest_order = 1000000',
     ]
 
@@ -185,32 +185,32 @@ def test_an_entry_moved_to_another_partition_is_rejected(tmp_path: Path) -> None
         append=EPSI_TEXT.replace("sym-1", "sym-2"),
     )
     assert rejected(file, EPSI) == [
-        'venue.toml: instrument[ALFA].partition: changed to "sym-2"; allowed: as published, "sym-1"',
-        'venue.toml: instrument[EPSI].partition: changed to "sym-2"; allowed: as published, "sym-1"',
+        'venue.toml: instrument[ALFA].partition: changed to "sym-2"; must keep the published value "sym-1"',
+        'venue.toml: instrument[EPSI].partition: changed to "sym-2"; must keep the published value "sym-1"',
     ]
 
 
-def test_what_the_operator_added_may_be_missing_in_the_config_or_added_to_it_as_it_is(tmp_path: Path) -> None:
+def test_operator_entries_may_be_absent_from_the_config_but_not_changed(tmp_path: Path) -> None:
     published = [*SYM_1, EPSI, DUNE, DUNE_1]
     assert missing_entries(demo_venue(), "sym-1", published) == []
     assert missing_entries(load_venue(write_demo(tmp_path, append=EPSI_TEXT)), "sym-1", published) == []
     changed = write_demo(tmp_path, append=EPSI_TEXT.replace("2.5", "3"))
     assert rejected(changed, EPSI, DUNE) == [
-        'venue.toml: instrument[EPSI].price_band: changed to "3"; allowed: as published, "2.5"'
+        'venue.toml: instrument[EPSI].price_band: changed to "3"; must keep the published value "2.5"'
     ]
 
 
-def test_what_the_operator_s_entries_need_stays_in_the_config(tmp_path: Path) -> None:
+def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Path) -> None:
     assert rejected(write_demo(tmp_path), participant_added("DUNE", "user-3", "ana"), DUNE_1) == [
-        "venue.toml: partition.user-3: missing; allowed: to keep it, as participant[DUNE] is told there",
+        "venue.toml: partition.user-3: missing; restore it, because participant[DUNE] is assigned to it",
     ]
 
 
-def test_a_venue_without_passwords_does_not_go_on_where_something_was_traded() -> None:
+def test_echo_venue_rejects_the_data_of_a_trading_venue() -> None:
     file = DEMO.with_name("certification.toml")
     with pytest.raises(ConfigError) as rejected:
         missing_entries(load_venue(file), "sym-1", [EPSI])
-    why = "has been traded here; allowed with --echo: a data directory of its own"
+    why = "is listed in this data directory; use a separate one for --echo"
     assert rejected.value.lines == (f"{file}: instrument[EPSI]: {why}",)
 
 
@@ -221,7 +221,7 @@ def test_reference_data_of_a_later_version_is_rejected(tmp_path: Path) -> None:
     assert caught.value.lines == (f"{venue.file}: sym-1 holds reference data that this version cannot read",)
 
 
-def test_the_scope_of_a_drop_copy_is_published_when_it_has_changed() -> None:
+def test_changed_drop_copy_scope_is_published() -> None:
     venue = demo_venue()
     acme = drop_copy_scope_set("ACME-DC", ("ACME",), (), (), CONFIG, "")
     crux = drop_copy_scope_set("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
@@ -231,19 +231,19 @@ def test_the_scope_of_a_drop_copy_is_published_when_it_has_changed() -> None:
     assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux, other))]) == [acme]
 
 
-def test_a_schedule_of_resets_is_published_when_it_has_changed(tmp_path: Path) -> None:
+def test_changed_reset_schedule_is_published(tmp_path: Path) -> None:
     without, daily = demo_venue(), replace(demo_venue(), session_reset="daily 17:00 UTC")
-    told = {name: [*map(encode, configured_entries(without, name))] for name in ("sym-1", "sym-2")}
-    told["sym-1"] += map(encode, missing_scopes(without, "sym-1", []))
-    told["sym-2"] += map(encode, missing_scopes(without, "sym-2", []))
-    for payloads in told.values():
+    recorded = {name: [*map(encode, configured_entries(without, name))] for name in ("sym-1", "sym-2")}
+    recorded["sym-1"] += map(encode, missing_scopes(without, "sym-1", []))
+    recorded["sym-2"] += map(encode, missing_scopes(without, "sym-2", []))
+    for payloads in recorded.values():
         payloads.append(encode(limit_set("stall_timeout_ms", 3_000)))
-    assert missing_records(without, told) == {"sym-1": [], "sym-2": []}
-    news = reset_schedule_set("daily 17:00 UTC")
-    assert missing_records(daily, told) == {"sym-1": [news], "sym-2": [news]}
-    told["sym-1"].append(encode(news))
-    assert missing_records(daily, told) == {"sym-1": [], "sym-2": [news]}
-    assert missing_records(without, told) == {"sym-1": [reset_schedule_set("")], "sym-2": []}
+    assert missing_records(without, recorded) == {"sym-1": [], "sym-2": []}
+    schedule = reset_schedule_set("daily 17:00 UTC")
+    assert missing_records(daily, recorded) == {"sym-1": [schedule], "sym-2": [schedule]}
+    recorded["sym-1"].append(encode(schedule))
+    assert missing_records(daily, recorded) == {"sym-1": [], "sym-2": [schedule]}
+    assert missing_records(without, recorded) == {"sym-1": [reset_schedule_set("")], "sym-2": []}
 
 
 def test_a_changed_stall_timeout_is_published() -> None:
@@ -253,7 +253,7 @@ def test_a_changed_stall_timeout_is_published() -> None:
     assert missing_records(changed, published) == {"sym-1": [limit_set("stall_timeout_ms", 900)]}
 
 
-def test_the_scope_of_a_copy_that_reads_projections_is_theirs(tmp_path: Path) -> None:
+def test_drop_copy_of_projections_gets_their_combined_scope(tmp_path: Path) -> None:
     text = """
 [projection.desk]
 partition = "user-1"

@@ -1,4 +1,4 @@
-"""The audit derives every published byte again, and shows the first that is not what its input says."""
+"""The audit replays the input and reports the first published record that differs."""
 
 import json
 import re
@@ -41,9 +41,9 @@ INPUT: Writes = [
 
 
 async def sequence_input(directory: Path) -> list[bytes]:
-    """A log with the input of one trade; the tape that a matcher derives from it.
+    """Write a log with the input for one trade, and return the tape that a matcher derives from it.
 
-    Derived bytes hold sequencing times, so a correct output is derived from the very log that it is written into.
+    Output contains sequencing times, so it must be derived from the same log that it is written to.
     """
     await write_log(directory, INPUT)
     outputs = rederive(lambda: Matcher("sym-1"), open_log(directory).records("sym-1"))
@@ -53,7 +53,7 @@ async def sequence_input(directory: Path) -> list[bytes]:
 
 
 async def sequence_trade(directory: Path) -> Writes:
-    """A log with input and tape; what a partitioner then has to write."""
+    """Write a log with input and tape, and return the writes that a partitioner would make."""
     tape = await sequence_input(directory)
     await write_log(directory, [("sym-1", "tape", "a", tape)])
     outputs = rederive(lambda: UserPartitioner("sym-1"), open_log(directory).records("sym-1"))
@@ -78,7 +78,7 @@ TAPES = [
 ]
 
 
-async def test_a_log_that_its_input_explains_has_no_difference(tmp_path: Path) -> None:
+async def test_correct_log_has_no_difference(tmp_path: Path) -> None:
     await write_log(tmp_path, await sequence_trade(tmp_path))
     assert audit(tmp_path) == [
         *TAPES,
@@ -89,7 +89,7 @@ async def test_a_log_that_its_input_explains_has_no_difference(tmp_path: Path) -
     ]
 
 
-async def test_what_is_not_written_yet_is_counted_and_no_difference(tmp_path: Path) -> None:
+async def test_unwritten_output_is_counted_but_is_not_a_difference(tmp_path: Path) -> None:
     writes = await sequence_trade(tmp_path)
     await write_log(tmp_path, writes[:3])
     assert (writes[2][:2], audit(tmp_path)) == (
@@ -111,7 +111,7 @@ async def test_one_partition_can_be_audited_alone(tmp_path: Path) -> None:
         audit(tmp_path, "sym-9")
 
 
-async def test_a_record_with_other_bytes_is_the_first_difference(tmp_path: Path) -> None:
+async def test_altered_record_is_the_first_difference(tmp_path: Path) -> None:
     tape = await sequence_input(tmp_path)
     forged = encode((*decode_fields(tape[1])[:5], "C9", *decode_fields(tape[1])[6:]))
     await write_log(tmp_path, [("sym-1", "tape", "a", [tape[0], forged, tape[2]])])
@@ -122,17 +122,17 @@ async def test_a_record_with_other_bytes_is_the_first_difference(tmp_path: Path)
     ]
 
 
-async def test_a_difference_is_told_to_tools(tmp_path: Path) -> None:
+async def test_difference_is_reported_as_json(tmp_path: Path) -> None:
     tape = await sequence_input(tmp_path)
     await write_log(tmp_path, [("sym-1", "tape", "a", [tape[1]])])
     done = ordinal("audit", str(DEMO), "--data", str(tmp_path), "--json")
-    told = json.loads(done.stdout)["difference"]
+    reported = json.loads(done.stdout)["difference"]
     assert done.returncode == 1
-    assert [told[key] for key in ("partition", "position", "stream", "stream_position", "source")] == [
+    assert [reported[key] for key in ("partition", "position", "stream", "stream_position", "source")] == [
         "sym-1", 17, "tape", 0, "sym-1",
     ]  # fmt: skip
-    assert (told["kind"], told["payload"]) == describe_as_json(tape[1])
-    assert (told["derived"]["kind"], told["derived"]["payload"]) == describe_as_json(tape[0])
+    assert (reported["kind"], reported["payload"]) == describe_as_json(tape[1])
+    assert (reported["derived"]["kind"], reported["derived"]["payload"]) == describe_as_json(tape[0])
 
 
 def describe_as_json(payload: bytes) -> tuple[str, object]:
@@ -140,7 +140,7 @@ def describe_as_json(payload: bytes) -> tuple[str, object]:
     return kind, json.loads(json.dumps(fields))
 
 
-async def test_a_record_that_nothing_caused_is_a_difference(tmp_path: Path) -> None:
+async def test_record_without_a_cause_is_a_difference(tmp_path: Path) -> None:
     tape = await sequence_input(tmp_path)
     await write_log(tmp_path, [("sym-1", "tape", "a", [*tape, tape[2]])])
     assert difference(tmp_path) == [
@@ -165,7 +165,7 @@ def test_a_directory_where_no_venue_has_run_cannot_be_audited(tmp_path: Path) ->
         audit(tmp_path / "none")
 
 
-async def test_a_tool_that_meets_removed_history_says_so_in_one_line(tmp_path: Path) -> None:
+async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
     await write(tmp_path)
     await retain(tmp_path, REMOVE, SEALED)
     done = ordinal("tail", str(DEMO), "sym-1", "--data", str(tmp_path))

@@ -1,4 +1,4 @@
-"""The role `auditor`: what is published is proved while the venue runs, and the venue says how far."""
+"""The `auditor` role verifies published records while the venue runs, and reports its progress."""
 
 import json
 import os
@@ -38,11 +38,11 @@ def status(venue: RunningVenue) -> Any:
 
 
 def proved(venue: RunningVenue) -> dict[str, int]:
-    """How far the auditor has come in each partition."""
+    """Return the auditor's position in each partition."""
     return {entry["partition"]: entry["position"] for entry in status(venue)["decoders"] if entry["name"] == "auditor"}
 
 
-def test_an_auditor_passes_where_the_venue_stood_when_it_or_the_sequencer_was_killed(venue: RunningVenue) -> None:
+def test_auditor_catches_up_after_it_or_the_sequencer_is_killed(venue: RunningVenue) -> None:
     for name in ("auditor-1", "sequencer"):
         ends = {entry["name"]: entry["levels"]["sequenced"] for entry in status(venue)["partitions"]}
         os.kill(venue.pids()[name], signal.SIGKILL)
@@ -56,9 +56,9 @@ def test_an_auditor_passes_where_the_venue_stood_when_it_or_the_sequencer_was_ki
     ]
 
 
-def test_a_quick_look_says_that_it_is_one(venue: RunningVenue) -> None:
+def test_audit_from_checkpoint_warns_that_it_is_partial(venue: RunningVenue) -> None:
     arguments = ("audit", str(venue.config), "sym-1", "--data", str(venue.data))
     whole, quick = ordinal(*arguments), ordinal(*arguments, "--from-checkpoint")
     assert (whole.returncode, quick.returncode, whole.stderr + quick.stderr) == (0, 0, "")
-    warning = ", from the latest checkpoints on; what lies before them was not looked at"
+    warning = " since the latest checkpoints; earlier records were not checked"
     assert [warning in done.stdout for done in (whole, quick)] == [False, True]

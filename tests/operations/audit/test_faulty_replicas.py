@@ -1,6 +1,6 @@
-"""A copy that is wrong is found: by its replica's states when it remembers wrongly, by deriving again when it says so.
+"""Faulty replicas are detected: wrong state by comparing checkpoints, and wrong output by replay.
 
-The copies are real ones on a real sequencer, and take a checkpoint every ten records.
+The replicas run against a real sequencer and take a checkpoint every ten records.
 """
 
 import os
@@ -12,7 +12,7 @@ import pytest
 
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.snapshot import whole
+from exchange.decoding.snapshot import encode_snapshot
 from exchange.hosting.process_config import Role
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
@@ -24,11 +24,11 @@ from exchange.records.trading.reference_data import instrument_added, participan
 from exchange.records.trading.trade_tape import Trade
 from exchange.streams.local.storage.log_reader import LogReader, open_log
 from exchange.symbol_partition.matching.matcher import Matcher
-from operations.audit.continuous_audit import ContinuousAudit, settled_of
+from operations.audit.continuous_audit import ContinuousAudit, merge_settled_ends
 from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
 from operations.history.record_text import payload_text
 from operations.monitoring.replica_states import ReplicaStates, StateDifference
-from tests.exchange.decoding.echo_venue import EchoVenue, echo_copy, echo_venue
+from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.exchange.streams.local.harness import until
 from tests.operations.venues import demo_venue
 
@@ -36,19 +36,19 @@ REFDATA = [
     encode(instrument_added("ALFA", (1, 2, 1, 0), 1_000_000)),
     encode(participant_added("ACME", "user-1")),
 ]
-NAMES = "checkpoints/matcher/sym-1/"
-Copies = tuple[DecoderDriver, DecoderDriver]
+CHECKPOINTS = "checkpoints/matcher/sym-1/"
+Replicas = tuple[DecoderDriver, DecoderDriver]
 
 
-class RightMatcher(Matcher):
-    """As it should be."""
+class CorrectMatcher(Matcher):
+    """The unmodified matcher."""
 
     def __init__(self) -> None:
         super().__init__("sym-1")
 
 
-class ForgetfulMatcher(RightMatcher):
-    """Remembers one lot too many of the order at position 15."""
+class CorruptStateMatcher(CorrectMatcher):
+    """Stores one lot too many for the order at position 15."""
 
     def outputs(self, position: int, *fields: object) -> Outputs:
         outputs = super().outputs(position, *fields)  # type: ignore[arg-type]
@@ -57,11 +57,11 @@ class ForgetfulMatcher(RightMatcher):
         return outputs
 
 
-class ClockReadingMatcher(RightMatcher):
-    """Stamps trades with a clock of its own, which is a nanosecond ahead."""
+class ClockReadingMatcher(CorrectMatcher):
+    """Timestamps trades with its own clock, which is one nanosecond ahead."""
 
     def outputs(self, position: int, *fields: object) -> Outputs:
-        return [(place, _stamped(payload)) for place, payload in super().outputs(position, *fields)]  # type: ignore[arg-type]
+        return [(destination, _stamped(payload)) for destination, payload in super().outputs(position, *fields)]  # type: ignore[arg-type]
 
 
 def _stamped(payload: bytes) -> bytes:
@@ -73,13 +73,13 @@ def _stamped(payload: bytes) -> bytes:
 
 
 @asynccontextmanager
-async def replicas(venue: EchoVenue, *makes: Callable[[], Matcher]) -> AsyncIterator[Copies]:
-    async with echo_copy(venue, makes[0], "a") as one, echo_copy(venue, makes[1], "b") as other:
+async def replicas(venue: EchoVenue, *factories: Callable[[], Matcher]) -> AsyncIterator[Replicas]:
+    async with echo_replica(venue, factories[0], "a") as one, echo_replica(venue, factories[1], "b") as other:
         yield one, other
 
 
 async def enter(venue: EchoVenue, number: int, side: Side, price: int) -> None:
-    """An order, until it is answered."""
+    """Publish an order and wait for the matcher's response."""
     terms = (OrderType.LIMIT, TimeInForce.DAY, 5, price)
     order = new_order(1, number, f"C{number}", None, "ALFA", side, *terms)
     await publish(venue, "orders/ACME/ACME-1", [encode(order)])
@@ -93,26 +93,26 @@ async def publish(venue: EchoVenue, stream: str, payloads: list[bytes], partitio
     await venue.operator.settled(writer)
 
 
-def difference_of(copies: Copies) -> list[StateDifference]:
-    """What a monitor that has just started finds."""
+def state_differences(drivers: Replicas) -> list[StateDifference]:
+    """Return the state differences that a newly started monitor would find."""
     states = ReplicaStates()
-    for copy in copies:
-        status = copy.status()
+    for driver in drivers:
+        status = driver.status()
         states.observe(Role(status["kind"], status["partition"], status["tag"]), status)
     return list(states.differences.values())
 
 
-async def traded_by(venue: EchoVenue, *makes: Callable[[], Matcher]) -> list[StateDifference]:
-    """Nine buys, and a sell that meets the best of them; what the replicas' states say then."""
-    async with replicas(venue, *makes) as copies:
+async def run_trades(venue: EchoVenue, *factories: Callable[[], Matcher]) -> list[StateDifference]:
+    """Enter nine buys and a sell that matches the best one. Return the replicas' state differences."""
+    async with replicas(venue, *factories) as drivers:
         await publish(venue, "refdata", REFDATA)
         for number in range(1, 10):
             await enter(venue, number, Side.BUY, 1000 + number)
-            if number == 4:  # the cut below it must be named before the next is due, or that is passed over
-                await until(lambda: all(copy.status()["checkpoint"] == 11 for copy in copies))
+            if number == 4:  # a checkpoint is skipped if the previous one is not published yet
+                await until(lambda: all(driver.status()["checkpoint"] == 11 for driver in drivers))
         await enter(venue, 10, Side.SELL, 1009)
-        await until(lambda: all(copy.status()["checkpoint"] == 21 for copy in copies))
-        return difference_of(copies)
+        await until(lambda: all(driver.status()["checkpoint"] == 21 for driver in drivers))
+        return state_differences(drivers)
 
 
 def audited(data: Path) -> list[AuditedStream]:
@@ -125,9 +125,9 @@ def first_difference(data: Path) -> DifferenceError:
     return caught.value
 
 
-async def test_replicas_that_are_right_have_equal_states_and_pass_the_audit(tmp_path: Path) -> None:
+async def test_correct_replicas_have_equal_states_and_pass_the_audit(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
-        assert await traded_by(venue, RightMatcher, RightMatcher) == []
+        assert await run_trades(venue, CorrectMatcher, CorrectMatcher) == []
     assert sorted(audited(tmp_path), key=lambda entry: entry.stream) == [
         AuditedStream("command", "checkpoints/matcher/sym-1/a", "sym-1", equal=2),
         AuditedStream("command", "checkpoints/matcher/sym-1/b", "sym-1", equal=2),
@@ -135,37 +135,37 @@ async def test_replicas_that_are_right_have_equal_states_and_pass_the_audit(tmp_
     ]
 
 
-async def test_a_copy_that_remembers_wrongly_is_found_by_its_replica_and_still_after_every_restart(
+async def test_state_difference_is_detected_before_and_after_a_restart(
     tmp_path: Path,
 ) -> None:
     found = StateDifference("matcher", "sym-1", position=21, equal_at=11)
     async with echo_venue(tmp_path) as venue:
-        assert await traded_by(venue, RightMatcher, ForgetfulMatcher) == [found]
-        async with replicas(venue, RightMatcher, ForgetfulMatcher) as copies:
-            assert difference_of(copies) == [found]
+        assert await run_trades(venue, CorrectMatcher, CorruptStateMatcher) == [found]
+        async with replicas(venue, CorrectMatcher, CorruptStateMatcher) as drivers:
+            assert state_differences(drivers) == [found]
 
 
-async def test_the_audit_says_which_copy_remembers_wrongly(tmp_path: Path) -> None:
+async def test_audit_identifies_the_replica_with_corrupt_state(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
-        await traded_by(venue, RightMatcher, ForgetfulMatcher)
+        await run_trades(venue, CorrectMatcher, CorruptStateMatcher)
     records = list(open_log(tmp_path).records("command"))
     right, wrong = (
-        next(record for record in records if (record.stream, record.stream_position) == (f"{NAMES}{tag}", 1))
+        next(record for record in records if (record.stream, record.stream_position) == (f"{CHECKPOINTS}{tag}", 1))
         for tag in ("a", "b")
     )
-    spelled = payload_text(wrong.payload)
+    written_text = payload_text(wrong.payload)
     digests = [Checkpoint(*decode_fields(record.payload)).digest.hex() for record in (wrong, right)]
     assert first_difference(tmp_path).lines == (
         f"command position {wrong.position}: checkpoints/matcher/sym-1/b[1] differs from sym-1 "
         f"(written by version {Matcher.version})",
-        f"  written: {spelled}",
-        f"  derived: {spelled.replace(*digests)}",
+        f"  written: {written_text}",
+        f"  derived: {written_text.replace(*digests)}",
     )
 
 
-async def test_a_copy_that_reads_a_clock_has_its_replica_s_state_and_is_found_by_deriving_again(tmp_path: Path) -> None:
+async def test_clock_reading_replica_passes_state_comparison_but_fails_replay(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
-        assert await traded_by(venue, ClockReadingMatcher, ClockReadingMatcher) == []
+        assert await run_trades(venue, ClockReadingMatcher, ClockReadingMatcher) == []
     records = list(open_log(tmp_path).records("sym-1"))
     cause, wrote = records[23], records[25]
     right = Trade(*decode_fields(wrote.payload))._replace(transact_time=cause.sequencing_time)
@@ -176,62 +176,64 @@ async def test_a_copy_that_reads_a_clock_has_its_replica_s_state_and_is_found_by
     )
 
 
-def go_on(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[str]]:
-    """From where on and how far sym-1 is proved, once all that is settled has been compared; the differences."""
-    audit.go_on(settled_of(venue.sequencer.status(), venue.sequencer.status(), 1), lambda name, done, total: None)
+def advance(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[str]]:
+    """Audit all settled records. Return the start and end of sym-1's verified range, and the differences."""
+    audit.advance(
+        merge_settled_ends(venue.sequencer.status(), venue.sequencer.status(), 1), lambda name, done, total: None
+    )
     proof = audit.audits["sym-1"]
-    return proof.begun, proof.proved, [difference.lines[0] for difference in audit.differences.values()]
+    return proof.start, proof.proved, [difference.lines[0] for difference in audit.differences.values()]
 
 
-async def test_an_audit_that_follows_proves_what_is_settled_since_and_stops_at_what_no_input_caused(
+async def test_continuous_audit_advances_until_a_record_without_a_cause(
     tmp_path: Path,
 ) -> None:
     audit = ContinuousAudit(tmp_path, ["sym-1"], ["sym-1"])
     async with echo_venue(tmp_path) as venue:
-        await traded_by(venue, RightMatcher, RightMatcher)
-        assert go_on(audit, venue) == (22, 26, [])
-        async with replicas(venue, RightMatcher, RightMatcher):
+        await run_trades(venue, CorrectMatcher, CorrectMatcher)
+        assert advance(audit, venue) == (22, 26, [])
+        async with replicas(venue, CorrectMatcher, CorrectMatcher):
             await enter(venue, 12, Side.BUY, 1000)
-        assert go_on(audit, venue) == (22, 28, [])
+        assert advance(audit, venue) == (22, 28, [])
     async with echo_venue(tmp_path) as venue:  # another epoch
         await publish(venue, "tape", venue.payloads("sym-1", "tape")[-1:])
         proved = (22, 28, ["sym-1 position 28: tape[12] differs from sym-1"])
-        assert go_on(audit, venue) == proved
-        assert go_on(audit, venue) == proved
+        assert advance(audit, venue) == proved
+        assert advance(audit, venue) == proved
 
 
-async def test_an_audit_that_follows_goes_on_when_an_epoch_has_cut_what_it_had_seen(tmp_path: Path) -> None:
+async def test_continuous_audit_survives_truncation_by_a_new_epoch(tmp_path: Path) -> None:
     audit = ContinuousAudit(tmp_path, ["sym-1"], ["sym-1"])
     async with echo_venue(tmp_path) as venue:
-        await traded_by(venue, RightMatcher, RightMatcher)
+        await run_trades(venue, CorrectMatcher, CorrectMatcher)
         await publish(venue, "last", [bytes(1000)], "user-1")
-        assert go_on(audit, venue) == (22, 26, [])
+        assert advance(audit, venue) == (22, 26, [])
     log = open_log(tmp_path)
     (*_, (last, _)) = log.blocks_of_all(log.partitions["user-1"].number, Position(0))
     os.truncate(log.segments[-1].path, log.segments[-1].path.stat().st_size - last.size)
     async with echo_venue(tmp_path) as venue:
-        await publish(venue, "elsewhere", [b"x"])  # behind the record that binds the name
-        assert go_on(audit, venue) == (22, 28, [])
+        await publish(venue, "elsewhere", [b"x"])  # preceded by the record that binds the stream name
+        assert advance(audit, venue) == (22, 28, [])
 
 
-async def test_a_tool_starts_at_the_last_checkpoint_at_or_below_its_position_that_verifies(tmp_path: Path) -> None:
+async def test_restore_uses_the_last_valid_checkpoint_at_or_below_the_position(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
-        await traded_by(venue, RightMatcher, RightMatcher)
+        await run_trades(venue, CorrectMatcher, CorrectMatcher)
         for tag in ("a", "b"):
-            latest = Checkpoint(*decode_fields(venue.payloads("command", f"{NAMES}{tag}")[-1]))
-            spoilt = latest._replace(cut=[("sym-1", None, 25, 25)], contents_at=0)
-            await venue.spoil(spoilt, names=f"{NAMES}{tag}")
+            latest = Checkpoint(*decode_fields(venue.payloads("command", f"{CHECKPOINTS}{tag}")[-1]))
+            corrupt = latest._replace(cut=[("sym-1", None, 25, 25)], contents_at=0)
+            await venue.write_checkpoints(corrupt, names=f"{CHECKPOINTS}{tag}")
     log = open_log(tmp_path)
-    found = {end: restore_nearest(log, RightMatcher, "sym-1", End(end)) for end in (0, 10, 11, 20, 21, 26)}
+    found = {end: restore_nearest(log, CorrectMatcher, "sym-1", End(end)) for end in (0, 10, 11, 20, 21, 26)}
     assert {end: cut.end for end, (_, cut) in found.items()} == {0: 0, 10: 0, 11: 11, 20: 11, 21: 21, 26: 21}
     for decoder, cut in found.values():
-        assert whole(decoder.snapshot()) == state_at(log, cut.end)
+        assert encode_snapshot(decoder.snapshot()) == state_at(log, cut.end)
 
 
 def state_at(log: LogReader, end: End) -> bytes:
-    """The state of a matcher that has read everything below `end` from position 0."""
-    matcher = RightMatcher()
+    """Return the state of a matcher that has read positions 0 to `end` (exclusive)."""
+    matcher = CorrectMatcher()
     for record in log.records("sym-1", end=end):
         if matcher.reads(record.stream):
             matcher.apply(record)
-    return whole(matcher.snapshot())
+    return encode_snapshot(matcher.snapshot())

@@ -1,4 +1,4 @@
-"""The commands on a running venue and on what it left behind: what they print, and their exit codes."""
+"""Output and exit codes of the `ordinal` commands, on running and stopped venues."""
 
 import json
 import os
@@ -33,7 +33,7 @@ ORDER_ENTRY = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "CRUX-2")
 DROP_COPIES = ("ACME-DC", "BOLT-DC", "CRUX-DC")
 CONFIG = str(DEMO)
 PARTITIONS = "sym-1, sym-2, user-1, user-2, command, state, session"
-NO_LOG = f"{Path.cwd()}/none/log: no log of a venue; --data chooses another data directory"
+NO_LOG = f"{Path.cwd()}/none/log: no venue log found; use --data to select another data directory"
 
 
 @pytest.fixture(scope="module")
@@ -54,12 +54,12 @@ def test_a_healthy_start_has_no_warnings(venue: RunningVenue) -> None:
     assert [event for event in start if event["level"] != "info"] == []
 
 
-def test_two_terminals_cross(venue: RunningVenue) -> None:
+def test_orders_from_two_terminals_match(venue: RunningVenue) -> None:
     assert client(venue, "ACME-1", "sell ALFA 100 @ 10.50 gtc\n") == (
         0,
         ["logged on as ACME-1; help shows the commands", "#1 accepted: sell 100 ALFA @ 10.50 gtc, OrderID sym-1-N"],
     )
-    # The order of its own that is not matched is asked for last, so that the trade has been told when it is answered.
+    # The extra order and its cancel keep the client connected until the fill has arrived.
     assert client(venue, "BOLT-1", "buy ALFA 40 @ 10.50\nbuy ALFA 1 @ 1\ncancel 2\n") == (
         0,
         [
@@ -67,7 +67,7 @@ def test_two_terminals_cross(venue: RunningVenue) -> None:
             "#1 accepted: buy 40 ALFA @ 10.50 day, OrderID sym-1-N",
             "#1 traded: buy 40 ALFA @ 10.50, 0 left, average 10.50, ExecID sym-1-N-2",
             "#2 accepted: buy 1 ALFA @ 1.00 day, OrderID sym-1-N",
-            "#2 canceled, 0 done, OrderID sym-1-N",
+            "#2 canceled, 0 filled, OrderID sym-1-N",
         ],
     )
     # The maker logs on again and is sent what it missed.
@@ -76,12 +76,12 @@ def test_two_terminals_cross(venue: RunningVenue) -> None:
         [
             "logged on as ACME-1; help shows the commands",
             "traded: sell 40 ALFA @ 10.50, 60 left, average 10.50, ExecID sym-1-N-1, OrderID sym-1-N",
-            "#1 rejected: UNKNOWN_SYMBOL: Symbol(55) is no instrument of this venue (NOPE), OrderID sym-1-N",
+            "#1 rejected: UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NOPE), OrderID sym-1-N",
         ],
     )
 
 
-def test_an_order_is_replaced_asked_for_and_canceled_by_its_number(venue: RunningVenue) -> None:
+def test_terminal_replaces_queries_and_cancels_an_order_by_number(venue: RunningVenue) -> None:
     typed = (
         "sell BETA 100 @ 10.50 gtc\nreplace 1 90\nreplace 1 @ 10.60\nstatus 1\ncancel 1\nreplace 1 80\n"
         "buy BETA 9 @ 1 fok\n"
@@ -91,18 +91,18 @@ def test_an_order_is_replaced_asked_for_and_canceled_by_its_number(venue: Runnin
         [
             "logged on as CRUX-2; help shows the commands",
             "#1 accepted: sell 100 BETA @ 10.50 gtc, OrderID sym-1-N",
-            "#1 replaced: sell 90 BETA @ 10.50 gtc, 90 left, place kept, OrderID sym-1-N",
-            "#1 replaced: sell 90 BETA @ 10.60 gtc, 90 left, place lost, OrderID sym-1-N",
+            "#1 replaced: sell 90 BETA @ 10.50 gtc, 90 left, kept time priority, OrderID sym-1-N",
+            "#1 replaced: sell 90 BETA @ 10.60 gtc, 90 left, lost time priority, OrderID sym-1-N",
             "#1 live: sell 90 BETA @ 10.60 gtc, 90 left, average 0.00, OrderID sym-1-N",
-            "#1 canceled, 0 done, OrderID sym-1-N",
-            "#1 replace rejected: ORDER_ENDED: the order has ended",
+            "#1 canceled, 0 filled, OrderID sym-1-N",
+            "#1 replace rejected: ORDER_ENDED: the order is no longer open",
             "#2 accepted: buy 9 BETA @ 1.00 fok, OrderID sym-1-N",
-            "#2 canceled: FILL_OR_KILL: the whole quantity could not trade at once, 0 done, OrderID sym-1-N",
+            "#2 canceled: FILL_OR_KILL: the whole quantity could not trade at once, 0 filled, OrderID sym-1-N",
         ],
     )
 
 
-def test_the_book_and_the_trace_of_a_running_venue_are_those_of_the_stopped_one(tmp_path: Path) -> None:
+def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
         address, data = f"127.0.0.1:{venue.port_base + 1}", str(venue.data)
         typed = "buy GAMA 7 @ 10.40\nsell GAMA 5 @ 10.55\nsell GAMA 20 @ 10.60\norders\n"
@@ -112,7 +112,7 @@ def test_the_book_and_the_trace_of_a_running_venue_are_those_of_the_stopped_one(
         latest = ["tail", CONFIG, "sym-2", "--stream", "orders/ACME/ACME-1", "--last", "2"]
         asked = (["book", CONFIG, "GAMA", "--as-of", str(after)], ["trace", CONFIG, order_id], latest)
         running = [ordinal(*command, "--data", data, "--json").stdout for command in asked]
-        for_people = ordinal(*asked[0], "--data", data).stdout
+        table = ordinal(*asked[0], "--data", data).stdout
         following = [ORDINAL, "tail", CONFIG, "sym-2", "--data", data, "--follow", "--stream", "clock"]
         follower = subprocess.Popen(following, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         assert follower.stdout is not None
@@ -132,15 +132,15 @@ def test_the_book_and_the_trace_of_a_running_venue_are_those_of_the_stopped_one(
         ("sym-2", "tape", "order_accepted", f"{order_id}-0"),
         ("user-1", "sym-2/ACME", "order_accepted", f"{order_id}-0"),
     ]
-    assert [line.split() for line in for_people.splitlines()] == [
+    assert [line.split() for line in table.splitlines()] == [
         ["GAMA", "at", "position", str(after)],
         ["orders", "quantity", "bid", "ask", "quantity", "orders"],
         ["1", "7", "10.40", "10.55", "5", "1"],
         ["10.60", "20", "1"],
     ]
     assert [ordinal(*command, "--data", data, "--json").stdout for command in asked] == running
-    _, said = follower.communicate(timeout=DEADLINE_S)
-    assert (follower.returncode, said) == (3, f"{data}: the venue has stopped\n")
+    _, error_text = follower.communicate(timeout=DEADLINE_S)
+    assert (follower.returncode, error_text) == (3, f"{data}: the venue has stopped\n")
 
 
 def test_a_wrong_password_ends_the_terminal(venue: RunningVenue) -> None:
@@ -152,29 +152,28 @@ def test_a_wrong_password_ends_the_terminal(venue: RunningVenue) -> None:
     assert "CRUX-1" in [rejected["session"] for rejected in status["rejected_logons"]]
 
 
-def test_a_connection_that_is_closed_without_a_word_is_explained(venue: RunningVenue) -> None:
+def test_disconnect_without_logout_is_explained(venue: RunningVenue) -> None:
     address = f"127.0.0.1:{venue.port_base + 1}"
     done = ordinal("client", address, "--session", "NOBODY", "--password", "demo", stdin="")
     assert (done.returncode, done.stdout, done.stderr) == (
         1,
         "",
-        "the venue closed the connection without a word: it does not know --session or --target, the password is "
-        "wrong, the session is logged on already, this is not its order-entry port, or --tls or --certificate is "
-        "missing\n"
-        "which of them it was stands in the venue's log and in: ordinal status CONFIG\n",
+        "the venue closed the connection without a reply. Possible causes: unknown --session or --target, wrong "
+        "password, session already logged on, wrong port, or missing --tls or --certificate\n"
+        "for the exact reason, see the venue's log or run: ordinal status CONFIG\n",
     )
 
 
-def test_nobody_listening_is_not_reached() -> None:
+def test_refused_connection_exits_with_3() -> None:
     done = ordinal("client", "127.0.0.1:1", "--session", "ACME-1", "--password", "demo", stdin="")
     assert (done.returncode, done.stdout, done.stderr) == (3, "", "127.0.0.1:1: Connection refused\n")
 
 
-def test_tls_to_a_port_without_it_is_explained(venue: RunningVenue, tmp_path: Path) -> None:
+def test_tls_to_a_plain_tcp_port_is_explained(venue: RunningVenue, tmp_path: Path) -> None:
     trustme.CA().cert_pem.write_to_path(tmp_path / "authority.pem")
     address = f"127.0.0.1:{venue.port_base + 1}"
     who = ("--session", "ACME-1", "--password", "demo", "--tls", str(tmp_path / "authority.pem"))
-    why = f"{address}: closed during the TLS handshake, as by a venue whose config has no [tls] table\n"
+    why = f"{address}: connection closed during the TLS handshake; check that the venue's config has a [tls] table\n"
     script = str(SCENARIOS / "session" / "logon.fix")
     for done in (ordinal("client", address, *who, stdin=""), ordinal("certify", address, *who, "--script", script)):
         assert (done.returncode, done.stdout, done.stderr) == (3, "", why)
@@ -205,7 +204,7 @@ def test_status_has_processes_partitions_decoders_sessions_and_health(venue: Run
         for partition in ("sym-1", "sym-2")
         for tag in ("a", "b")
     )
-    # A clock's end is one of ticks; beside the ends of partitions it would look like lag.
+    # Clocks are listed separately: their ends count ticks, and would look like lag next to partition ends.
     assert sorted((clock["partition"], clock["tag"]) for clock in status["clocks"]) == [
         ("sym-1", "a"), ("sym-1", "b"), ("sym-2", "a"), ("sym-2", "b"),
     ]  # fmt: skip
@@ -230,7 +229,7 @@ def test_health_metrics_and_console_answer(venue: RunningVenue) -> None:
     assert "<h1>demo: " in console
 
 
-def test_tail_shows_records_and_ends_where_it_is_told(venue: RunningVenue) -> None:
+def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
     data = str(venue.data)
     lines = ordinal("tail", CONFIG, "sym-1", "--data", data, "--to", "7", "--json").stdout.splitlines()
     records = [json.loads(line) for line in lines]
@@ -249,7 +248,7 @@ def test_tail_shows_records_and_ends_where_it_is_told(venue: RunningVenue) -> No
     assert live.stdout.splitlines() == lines
 
 
-def test_tail_shows_the_latest(venue: RunningVenue) -> None:
+def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
     def positions(*options: str) -> list[int]:
         done = ordinal("tail", CONFIG, "sym-1", "--data", str(venue.data), "--json", *options)
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
@@ -262,44 +261,44 @@ def test_tail_shows_the_latest(venue: RunningVenue) -> None:
     assert positions("--last", "3", "--to", "9") == [6, 7, 8]
     assert positions("--last", "3", "--to", "9", "--follow") == [6, 7, 8]
     log = venue.data / "log"
-    aside = log.rename(venue.data / "aside")  # a running venue is asked: its log would be read from a segment's begin
+    aside = log.rename(venue.data / "aside")  # tail must query the running venue instead of scanning a segment
     try:
         assert len(positions("--last", "3")) == 3
     finally:
         aside.rename(log)
 
 
-def test_tail_of_a_stream_that_is_not_there_says_which_are(venue: RunningVenue) -> None:
+def test_tail_of_an_unknown_stream_lists_the_streams(venue: RunningVenue) -> None:
     wrong = ordinal("tail", CONFIG, "sym-1", "--data", str(venue.data), "--stream", "nope")
     assert (wrong.returncode, wrong.stdout) == (2, "")
-    assert wrong.stderr.startswith("--stream: nope is no stream of sym-1; allowed: clock, ")
+    assert wrong.stderr.startswith("--stream: nope is not a stream of sym-1; allowed: clock, ")
 
 
 @pytest.mark.parametrize("command", [["book", "ALFA"], ["trace", "sym-1-1"], ["tail", "user-3"]])
-def test_a_partition_that_the_config_has_by_now_and_the_running_venue_lacks_is_named(
+def test_partition_missing_from_the_running_venue_is_an_error(
     venue: RunningVenue, command: list[str], tmp_path: Path
 ) -> None:
     config = write_demo(tmp_path, append='[partition.user-3]\nhome = "sequencer"\n')
     done = ordinal(command[0], str(config), *command[1:], "--data", str(venue.data))
     assert (done.returncode, done.stdout, done.stderr) == (
-        2, "", f"{config}: partition: changed; allowed: as the venue runs, {PARTITIONS}\n",
+        2, "", f"{config}: partition: changed; the running venue has {PARTITIONS}\n",
     )  # fmt: skip
 
 
-def test_tail_follows_what_is_sequenced_from_now_on(venue: RunningVenue) -> None:
+def test_tail_follows_new_records(venue: RunningVenue) -> None:
     data = str(venue.data)
     end = 20
     followed = ordinal("tail", CONFIG, "sym-2", "--data", data, "--follow", "--to", str(end), "--json")
     assert [json.loads(line)["position"] for line in followed.stdout.splitlines()] == list(range(end))
 
 
-def test_audit_holds_on_a_running_venue(venue: RunningVenue) -> None:
+def test_audit_passes_on_a_running_venue(venue: RunningVenue) -> None:
     done = ordinal("audit", CONFIG, "--data", str(venue.data))
     assert (done.returncode, done.stderr) == (0, "")
     assert {"sym-1 tape", "sym-2 tape"} <= {line.split(":")[0] for line in done.stdout.splitlines()}
     assert re.fullmatch(r"no difference in \d+ records", done.stdout.splitlines()[-1])
     audited = json.loads(ordinal("audit", CONFIG, "sym-1", "--data", str(venue.data), "--json").stdout)
-    # The states of matchers are beside it, if one was kept by now.
+    # Matcher checkpoint streams are listed too, if a checkpoint has been taken.
     (tape,) = (entry for entry in audited["streams"] if entry["stream"] == "tape")
     assert (audited["difference"], sorted(tape)) == (
         None,
@@ -330,13 +329,13 @@ def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
     assert (as_text.returncode, as_json.returncode) == (1, 1)
     status = json.loads(as_json.stdout)
     assert {process["state"] for process in status["processes"]} == {"stopped"}
-    assert status["health"] == {"status": "failed", "checks": [], "reason": "the venue does not run"}
+    assert status["health"] == {"status": "failed", "checks": [], "reason": "the venue is not running"}
     end = next(p["levels"]["committed:1"] for p in status["partitions"] if p["name"] == "sym-1")
     assert len(ordinal("tail", CONFIG, "sym-1", "--data", data).stdout.splitlines()) == end
     assert ordinal("audit", CONFIG, "--data", data).returncode == 0
     followed = ordinal("tail", CONFIG, "sym-1", "--data", data, "--follow")
     assert (followed.returncode, followed.stderr) == (
-        3, f"{data}: the venue does not run, so there is nothing to follow\n",
+        3, f"{data}: the venue is not running, so there is nothing to follow\n",
     )  # fmt: skip
 
 
@@ -354,23 +353,23 @@ def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
         (["book", CONFIG, "ALFA", "--data", "none"], 3, NO_LOG),
         (["trace", CONFIG, "sym-1-1", "--data", "none"], 3, NO_LOG),
         (["admin", CONFIG, "accept-loss", "--why", "it burnt", "--data", "none"], 3,
-         f"{Path.cwd()}/none: no venue has run here; --data chooses another data directory"),
-        (["trace", CONFIG, "x"], 2, "x is no OrderID; allowed: PARTITION-POSITION with one of sym-1, sym-2"),
+         f"{Path.cwd()}/none: no venue has run here; use --data to select another data directory"),
+        (["trace", CONFIG, "x"], 2, "x is not an OrderID; expected PARTITION-POSITION with one of sym-1, sym-2"),
         (["client", "\x1b", "--session", "A"], 2, "\\x1b is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001"),
         (["client", "x", "--session", "A"], 2, "x is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001"),
         (["client", "x:1", "--session", "A", "--password", "", "--certificate", "a.pem"], 2,
-         "--certificate a.pem: allowed with --tls"),
+         "--certificate a.pem: requires --tls"),
         (["certify", "x:1", "--script", ".", "--session", "A", "--listen", "--tls", "a.pem"], 2,
-         "--tls a.pem: allowed without --listen"),
+         "--tls a.pem: cannot be used with --listen"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_is_told_in_one_line(
+def test_errors_are_reported_in_one_line(
     arguments: list[str], code: int, line: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert (run_command(arguments), *capsys.readouterr()) == (code, "", f"{line}\n")
 
 
-def test_without_a_command_there_is_help_and_nothing_else() -> None:
+def test_no_command_prints_only_help() -> None:
     done = ordinal()
     assert (done.returncode, done.stdout.strip(), done.stderr) == (2, ordinal("--help").stdout.strip(), "")
 
@@ -389,7 +388,7 @@ def test_an_empty_password_is_rejected(arguments: list[str], command: str) -> No
     )  # fmt: skip
 
 
-def test_a_process_that_the_config_does_not_have_is_rejected(tmp_path: Path) -> None:
+def test_unknown_process_is_rejected(tmp_path: Path) -> None:
     done = ordinal("process", CONFIG, "matcher-c", "--data", str(tmp_path))
     assert (done.returncode, done.stderr) == (
         2,
@@ -398,7 +397,7 @@ def test_a_process_that_the_config_does_not_have_is_rejected(tmp_path: Path) -> 
     )
 
 
-def test_the_version_is_that_of_the_package() -> None:
+def test_version_matches_the_package() -> None:
     done = ordinal("--version")
     assert (done.returncode, done.stdout) == (0, f"ordinal {version('ordinal-exchange')}\n")
 
@@ -425,7 +424,7 @@ def test_the_shell_completes_the_names_of_a_config(typed: list[str], names: list
     assert (done.stdout.split(), done.stderr) == (names, "")
 
 
-def test_a_dictionary_is_one_that_quickfix_reads(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_quickfix_loads_the_dictionary(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["dictionary", "--dialect", "extended"]) == 0
     printed = tmp_path / "ORDINAL44.xml"
     printed.write_text(capsys.readouterr().out)
@@ -449,7 +448,7 @@ def test_every_command_has_help_and_an_example(command: str, capsys: pytest.Capt
     assert f"Example: ordinal {command}" in capsys.readouterr().out
 
 
-def test_the_conformance_list_holds_and_leaves_a_record(venue: RunningVenue, tmp_path: Path) -> None:
+def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path: Path) -> None:
     record = tmp_path / "crux.json"
     for port, session, script in ((1, "CRUX-2", "order-entry"), (2, "CRUX-DC", "drop-copy")):
         directory = DEMO.parent / "conformance" / script
@@ -457,17 +456,17 @@ def test_the_conformance_list_holds_and_leaves_a_record(venue: RunningVenue, tmp
             "certify", f"127.0.0.1:{venue.port_base + port}", "--session", session, "--password", "demo",
             "--symbol", "GAMA", "--script", str(directory), "--record", str(record),
         )  # fmt: skip
-        holding = [f"{file.name}: holds" for file in sorted(directory.iterdir())]
-        assert (played.returncode, played.stdout.splitlines(), played.stderr) == (0, holding, "")
-        assert json.loads(record.read_text())["held"]
+        expected = [f"{file.name}: PASS" for file in sorted(directory.iterdir())]
+        assert (played.returncode, played.stdout.splitlines(), played.stderr) == (0, expected, "")
+        assert json.loads(record.read_text())["passed"]
 
 
-def test_a_process_that_hangs_is_told_from_one_that_works(venue: RunningVenue) -> None:
+def test_hung_process_degrades_health(venue: RunningVenue) -> None:
     wait_until_healthy(venue.port_base + 80)
     hung = venue.pids()["matcher-a"]
     os.kill(hung, signal.SIGSTOP)
     try:
-        # First its positions stand still, then its poll is given up.
+        # Its positions stall first, and then the status poll times out.
         wait_for_reason(venue, "matcher:sym-1:a", "matcher-a did not answer within 2 s")
         status, answer = http(venue.port_base + 80, "/health/ready")
     finally:
@@ -487,14 +486,14 @@ def wait_for_reason(venue: RunningVenue, name: str, reason: str) -> None:
 
 
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-"])
-def test_a_command_does_its_work_though_its_caller_has_closed_a_stream(venue: RunningVenue, closed: str) -> None:
+def test_command_works_with_a_closed_standard_stream(venue: RunningVenue, closed: str) -> None:
     command = shlex.join([ORDINAL, "book", CONFIG, "ALFA", "--data", str(venue.data)])
     done = subprocess.run(f"{command} {closed}", check=False, shell=True, capture_output=True, text=True)
     assert (done.returncode, done.stderr, bool(done.stdout)) == (0, "", closed != ">&-")
 
 
-def test_what_cannot_be_written_is_said_in_a_line(venue: RunningVenue) -> None:
+def test_write_failure_is_reported_in_one_line(venue: RunningVenue) -> None:
     with Path("/dev/full").open("w") as full:
         command = [ORDINAL, "tail", CONFIG, "sym-1", "--data", str(venue.data), "--to", "20"]
         done = subprocess.run(command, check=False, stdout=full, stderr=subprocess.PIPE, text=True)
-    assert (done.returncode, done.stderr) == (1, "ordinal: not everything could be written: No space left on device\n")
+    assert (done.returncode, done.stderr) == (1, "ordinal: write failed: No space left on device\n")

@@ -1,4 +1,4 @@
-"""What is typed at a real terminal: the client's line and its end, and a new password."""
+"""Commands on a pseudo-terminal: the client's line editing and exit, and password prompts."""
 
 import os
 import pty
@@ -15,39 +15,39 @@ import pytest
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, RunningVenue, ordinal, running_demo
 from tests.operations.venues import DEMO
 
-UP, LEFT, RUB_OUT, ENTER, CTRL_C = "\x1b[A", "\x1b[D", "\x7f", "\r", "\x03"
+UP, LEFT, BACKSPACE, ENTER, CTRL_C = "\x1b[A", "\x1b[D", "\x7f", "\r", "\x03"
 PROMPT = "ACME-1>"
 _ERASED_OR_ENDED = re.compile(r"\x1b\[J|\r\n")
-_STEERING = re.compile(r"\x1b\[[?0-9;]*[a-zA-Z]")
+_ESCAPE_SEQUENCE = re.compile(r"\x1b\[[?0-9;]*[a-zA-Z]")
 
 
-class AtTerminal:
-    """`ordinal` on a pseudo-terminal; with `log` its stderr goes there."""
+class TerminalProcess:
+    """Runs `ordinal` on a pseudo-terminal. If `log` is given, stderr goes there."""
 
     def __init__(self, *arguments: str, log: IO[str] | None = None) -> None:
         self._keyboard, self._terminal = pty.openpty()
         self._settings = self.settings()
         self._shown = ""
-        # Nobody here answers where the cursor is.
+        # This terminal does not answer cursor position requests.
         environment = os.environ | {"TERM": "xterm", "PROMPT_TOOLKIT_NO_CPR": "1"}
         terminal: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), self._terminal)
         terminal["stderr"] = log or self._terminal
         self._process = subprocess.Popen([ORDINAL, *arguments], **terminal, env=environment, start_new_session=True)
 
     def settings(self) -> list[Any]:
-        """How the terminal treats what is typed."""
+        """Return the terminal attributes."""
         return termios.tcgetattr(self._terminal)
 
     def press(self, *keys: str) -> None:
-        """Type."""
+        """Send keystrokes."""
         os.write(self._keyboard, "".join(keys).encode())
 
     def wait_for(self, *texts: str) -> list[str]:
-        """The lines shown since the last wait, once they have all these texts in this order; positions are N."""
+        """Wait for `texts` in order. Return the lines shown since the last call, with positions replaced by N."""
         awaited = re.compile(".*".join(map(re.escape, texts)), re.DOTALL)
         while True:
             lines = _ERASED_OR_ENDED.sub("\n", self._shown)
-            plain = re.sub(r"sym-(\d)-\d+", r"sym-\1-N", _STEERING.sub("", lines))
+            plain = re.sub(r"sym-(\d)-\d+", r"sym-\1-N", _ESCAPE_SEQUENCE.sub("", lines))
             if awaited.search(plain):
                 self._shown = ""
                 return [line.strip() for line in plain.split("\n")]
@@ -55,13 +55,13 @@ class AtTerminal:
             self._shown += os.read(self._keyboard, 65536).decode()
 
     def end(self) -> int:
-        """Its exit code; it has left the terminal as it was."""
+        """Wait for the exit code, and check that the terminal attributes were restored."""
         code = self._process.wait(DEADLINE_S)
         assert self.settings() == self._settings
         return code
 
     def close(self) -> None:
-        """Take the terminal away."""
+        """Kill the process and close the terminal."""
         self._process.kill()
         self._process.wait()
         os.close(self._keyboard)
@@ -75,8 +75,8 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
 
 
 @pytest.fixture
-def client(venue: RunningVenue) -> Iterator[AtTerminal]:
-    client = AtTerminal("client", f"127.0.0.1:{venue.port_base + 1}", "--session", "ACME-1", "--password", "demo")
+def client(venue: RunningVenue) -> Iterator[TerminalProcess]:
+    client = TerminalProcess("client", f"127.0.0.1:{venue.port_base + 1}", "--session", "ACME-1", "--password", "demo")
     try:
         client.wait_for("logged on as ACME-1", PROMPT)
         yield client
@@ -84,12 +84,12 @@ def client(venue: RunningVenue) -> Iterator[AtTerminal]:
         client.close()
 
 
-def test_a_line_is_edited_remembered_and_not_torn_by_reports(client: AtTerminal, venue: RunningVenue) -> None:
-    client.press("sell ALFA 10 @ 10.59", LEFT, RUB_OUT, "4", ENTER)
+def test_line_editing_and_history_work_while_reports_arrive(client: TerminalProcess, venue: RunningVenue) -> None:
+    client.press("sell ALFA 10 @ 10.59", LEFT, BACKSPACE, "4", ENTER)
     assert "#1 accepted: sell 10 ALFA @ 10.49 day, OrderID sym-1-N" in client.wait_for("#1 accepted", PROMPT)
     client.press("x")
-    client.wait_for("x")  # a prompt that has answered a key remembers the lines before it
-    client.press(RUB_OUT, UP, ENTER)
+    client.wait_for("x")  # the history is loaded once the prompt has echoed a key
+    client.press(BACKSPACE, UP, ENTER)
     assert "#2 accepted: sell 10 ALFA @ 10.49 day, OrderID sym-1-N" in client.wait_for("#2 accepted", PROMPT)
     client.press("buy BETA 1")
     client.wait_for("buy BETA 1")
@@ -103,7 +103,7 @@ def test_a_line_is_edited_remembered_and_not_torn_by_reports(client: AtTerminal,
     client.wait_for("#2 canceled", PROMPT)
     client.press(CTRL_C)
     assert client.wait_for("3  buy", "\n")[-4:] == [
-        "#  side  quantity  symbol  price  for  left  average  OrderID",
+        "#  side  quantity  symbol  price  TIF  left  average  OrderID",
         "1  sell        10  ALFA    10.49  day     6    10.49  sym-1-N",
         "3  buy         17  BETA     9.00  day    17     0.00  sym-1-N",
         "",
@@ -111,7 +111,7 @@ def test_a_line_is_edited_remembered_and_not_torn_by_reports(client: AtTerminal,
     assert client.end() == 0
 
 
-def test_a_session_that_the_venue_ends_leaves_the_terminal_as_it_was(client: AtTerminal, venue: RunningVenue) -> None:
+def test_terminal_is_restored_after_a_logout_by_the_venue(client: TerminalProcess, venue: RunningVenue) -> None:
     client.press("buy BETA 5 @ 8", ENTER, "buy BETA 6", ENTER, "half a li")
     client.wait_for("#1 accepted", "half a li")
     ordinal("admin", str(DEMO), "session", "reset", "ACME-1", "--data", str(venue.data))
@@ -120,37 +120,40 @@ def test_a_session_that_the_venue_ends_leaves_the_terminal_as_it_was(client: AtT
         ["1", "buy", "5", "BETA", "8.00", "day", "5", "0.00", "sym-1-N"]
     ]
     assert shown[-3].startswith("the venue ended the session: SESSION_RESET")
-    assert shown[-2] == "to log on again run the same command; if nobody answers, start the venue: ordinal run CONFIG"
+    assert shown[-2] == "to log on again, rerun this command; if it cannot connect, start the venue: ordinal run CONFIG"
     assert client.end() == 1
 
 
-def test_an_audit_that_follows_says_so_when_its_bars_are_full(venue: RunningVenue) -> None:
-    terminal = AtTerminal("audit", str(DEMO), "sym-1", "--follow", "--data", str(venue.data))
+def test_audit_follow_prints_a_notice_once_caught_up(venue: RunningVenue) -> None:
+    terminal = TerminalProcess("audit", str(DEMO), "sym-1", "--follow", "--data", str(venue.data))
     try:
-        terminal.wait_for("\rfollowing, no difference so far; Ctrl-C ends\n", "100%")
+        terminal.wait_for("\rfollowing, no difference so far; press Ctrl-C to stop\n", "100%")
     finally:
         terminal.close()
 
 
-def test_why_a_venue_does_not_open_is_told_on_the_terminal_when_its_log_goes_to_a_file(tmp_path: Path) -> None:
-    told = "none.toml: no such file or directory; allowed: a readable file"
+def test_startup_error_reaches_the_terminal_when_stderr_is_redirected(tmp_path: Path) -> None:
+    expected = "none.toml: no such file or directory; allowed: a readable file"
     with (tmp_path / "venue.log").open("w") as log:
-        terminal = AtTerminal("run", "none.toml", log=log)
+        terminal = TerminalProcess("run", "none.toml", log=log)
     try:
-        assert terminal.wait_for("none.toml", "\n") == [told, ""]
+        assert terminal.wait_for("none.toml", "\n") == [expected, ""]
         assert terminal.end() == 2
     finally:
         terminal.close()
-    assert (tmp_path / "venue.log").read_text() == f"{told}\n"
+    assert (tmp_path / "venue.log").read_text() == f"{expected}\n"
 
 
-def test_a_new_password_is_asked_for_until_it_is_typed_twice_alike() -> None:
-    terminal = AtTerminal("hash-password")
+def test_password_prompt_repeats_until_both_entries_match() -> None:
+    terminal = TerminalProcess("hash-password")
     try:
-        for question, answer in (
-            ("Password: ", "demo"), ("Once more: ", "dmeo"), ("Password: ", "demo"), ("Once more: ", "demo"),
-        ):  # fmt: skip
-            terminal.wait_for(question)  # with its last blank, which comes when what is typed is hidden
+        for prompt, answer in (
+            ("Password: ", "demo"),
+            ("Repeat password: ", "dmeo"),
+            ("Password: ", "demo"),
+            ("Repeat password: ", "demo"),
+        ):
+            terminal.wait_for(prompt)  # the trailing space is printed only after echo is turned off
             terminal.press(answer, ENTER)
         terminal.wait_for("$argon2id$", "\n")
         assert terminal.end() == 0

@@ -1,4 +1,4 @@
-"""A config either runs a venue or is rejected, every fault in one line with file, key and what is allowed."""
+"""Config validation reports each error on one line, with the file, the key and the allowed values."""
 
 from pathlib import Path
 
@@ -14,8 +14,8 @@ from tests.operations.venues import DEMO, write_demo
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000'
 
 
-def faults(directory: Path, *replacements: tuple[str, str], append: str = "") -> list[str]:
-    """The fault lines of the changed demo config, without the directory."""
+def config_errors(directory: Path, *replacements: tuple[str, str], append: str = "") -> list[str]:
+    """Return the error lines for a modified demo config, without the directory prefix."""
     file = write_demo(directory, *replacements, append=append)
     with pytest.raises(ConfigError) as caught:
         load_venue(file, plain_tcp=False)
@@ -27,7 +27,7 @@ def test_common_symbol_formats_are_valid(tmp_path: Path, symbol: str) -> None:
     assert load_venue(write_demo(tmp_path, ('"ALFA"', f'"{symbol}"'))).instruments[0].symbol == symbol
 
 
-def test_the_demo_venue_is_what_its_description_says() -> None:
+def test_demo_config_matches_its_documentation() -> None:
     venue = load_venue(DEMO)
     assert (venue.name, venue.comp_id, venue.host, venue.port_base) == ("demo", "ORDINAL", "127.0.0.1", 9000)
     assert list(venue.processes) == [
@@ -62,12 +62,12 @@ def test_the_demo_venue_is_what_its_description_says() -> None:
 @pytest.mark.parametrize(
     ("text", "hundredths"), [("10", 1_000), ("2.5", 250), ("0.01", 1), ("9999.99", 999_999), ("100.0", 10_000)]
 )
-def test_a_price_band_is_told_in_hundredths_of_a_percent(tmp_path: Path, text: str, hundredths: int) -> None:
+def test_price_band_is_stored_in_hundredths_of_a_percent(tmp_path: Path, text: str, hundredths: int) -> None:
     venue = load_venue(write_demo(tmp_path, ('price_band = "10" ', f'price_band = "{text}" ')))
     assert [instrument.band for instrument in venue.instruments] == [None, None, None, hundredths]
 
 
-def test_a_day_end_is_told_in_seconds_after_midnight(tmp_path: Path) -> None:
+def test_day_end_is_stored_in_seconds_after_midnight(tmp_path: Path) -> None:
     assert load_venue(write_demo(tmp_path, ('day_end = "00:00"', 'day_end = "22:30"'))).day_end == 81_000
     assert load_venue(write_demo(tmp_path, ('day_end = "00:00"', ""))).day_end is None
 
@@ -76,18 +76,18 @@ def with_reset(schedule: str) -> tuple[str, str]:
     return "port_base = 9000", f"port_base = 9000\nsession_reset = {schedule}"
 
 
-def test_sessions_are_reset_by_a_schedule_that_exists(tmp_path: Path) -> None:
+def test_session_reset_schedule_is_validated(tmp_path: Path) -> None:
     weekly = "sunday 17:00 America/New_York"
     assert load_venue(write_demo(tmp_path, with_reset(f'"{weekly}"'))).session_reset == weekly
     assert load_venue(DEMO).session_reset == ""
     allowed = '"daily" or a weekday, a time of day and a time zone, such as "daily 17:00 America/New_York"'
-    assert [*faults(tmp_path, with_reset("17")), *faults(tmp_path, with_reset('"17:00 EST"'))] == [
+    assert [*config_errors(tmp_path, with_reset("17")), *config_errors(tmp_path, with_reset('"17:00 EST"'))] == [
         f"venue.toml: venue.session_reset: 17 is not allowed; allowed: {allowed}",
         f'venue.toml: venue.session_reset: "17:00 EST" is not allowed; allowed: {allowed}',
     ]
-    assert faults(tmp_path, with_reset('"daily 17:00 New_York"')) == [
+    assert config_errors(tmp_path, with_reset('"daily 17:00 New_York"')) == [
         'venue.toml: venue.session_reset: "daily 17:00 New_York" is not allowed; '
-        "allowed: a time zone as the IANA names it, such as America/New_York or UTC",
+        "allowed: an IANA time zone name, such as America/New_York or UTC",
     ]
 
 
@@ -153,16 +153,16 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
             'venue.toml: instrument[ALFA].partition: "user-1" is not allowed; allowed: sym-1, sym-2',
         ]),
         ([('symbol = "BETA"', 'symbol = "ALFA"')], [
-            "venue.toml: instrument[ALFA].symbol: there are 2 of it; allowed: once",
+            "venue.toml: instrument[ALFA].symbol: defined 2 times; must be unique",
         ]),
         ([('runs = ["gateway"]\n', 'runs = ["gateway"]\nhttp_port = 9081\n')], [
-            "venue.toml: process.gateway-1.http_port: nothing reads it; allowed: in a process that runs monitor",
+            "venue.toml: process.gateway-1.http_port: unused; applies only to a process that runs monitor",
         ]),
         ([("http_port = 9080", "http_port = 9001")], [
-            "venue.toml: process.monitor.http_port: 9001 is taken by gateway-1; allowed: another",
+            "venue.toml: process.monitor.http_port: 9001 is used by gateway-1; choose another port",
         ]),
         ([('"matcher:sym-2:a"', '"matcher:sym-2:c"')], [
-            'venue.toml: process.matcher-a.runs: "matcher:sym-2:c" is no role; allowed: sequencer, committer, '
+            'venue.toml: process.matcher-a.runs: "matcher:sym-2:c" is not a role; allowed: sequencer, committer, '
             "gateway, monitor, auditor:P, or matcher:P:T, partitioner:P:T, clock:P:T, projection:NAME:T with "
             "T = a or b",
         ]),
@@ -170,80 +170,80 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
             'venue.toml: process.matcher-a.runs: "sym-9" is not allowed; allowed: sym-1, sym-2',
         ]),
         ([("[process.clock-b]", "[process.operator]")], [
-            "venue.toml: process.operator: no such name; allowed: 1 to 32 of a-z 0-9 -, "
+            "venue.toml: process.operator: invalid name; allowed: 1 to 32 of a-z 0-9 -, "
             "none of node, observer, operator",
         ]),
         ([('home = "sequencer"', 'home = "gateway-1"')], [
             'venue.toml: partition.sym-1.home: "gateway-1" is not allowed; allowed: sequencer',
         ]),
         ([('comp_id = "ACME-2"', 'comp_id = "ORDINAL"')], [
-            "venue.toml: session[ORDINAL].comp_id: the venue's own; allowed: a CompID of its own",
+            "venue.toml: session[ORDINAL].comp_id: same as the venue's CompID; choose a different one",
         ]),
         ([('comp_id = "ACME-2"', 'comp_id = "ACME-9"')], [
-            "demo.credentials.toml: passwords.ACME-2: nothing reads it; allowed: the name of a session",
+            "demo.credentials.toml: passwords.ACME-2: unused; expected the name of a session",
             'demo.credentials.toml: passwords.ACME-9: missing; allowed: session = "argon2 hash" '
             "(ordinal hash-password makes one)",
         ]),
     ],
 )  # fmt: skip
-def test_every_fault_is_one_line_with_file_key_and_what_is_allowed(
+def test_each_error_names_the_file_key_and_allowed_values(
     tmp_path: Path, replacements: list[tuple[str, str]], expected: list[str]
 ) -> None:
-    assert faults(tmp_path, *replacements) == expected
+    assert config_errors(tmp_path, *replacements) == expected
 
 
 def test_replicas_never_share_a_process(tmp_path: Path) -> None:
     both = [('runs = ["matcher:sym-1:a", "matcher:sym-2:a"]', 'runs = ["matcher:sym-1:a", "matcher:sym-1:b"]')]
-    assert faults(tmp_path, *both) == [
-        "venue.toml: process.matcher-a.runs: both copies of matcher:sym-1; allowed: replicas in two processes",
-        "venue.toml: process.matcher-b.runs: matcher:sym-1:b runs in matcher-a too; allowed: once",
+    assert config_errors(tmp_path, *both) == [
+        "venue.toml: process.matcher-a.runs: both replicas of matcher:sym-1; run them in separate processes",
+        "venue.toml: process.matcher-b.runs: matcher:sym-1:b runs in matcher-a too; assign it to one process",
     ]
 
 
 def test_roles_of_different_families_never_share_a_process(tmp_path: Path) -> None:
-    assert faults(tmp_path, ('runs = ["sequencer"]', 'runs = ["sequencer", "clock:sym-1:a"]')) == [
+    assert config_errors(tmp_path, ('runs = ["sequencer"]', 'runs = ["sequencer", "clock:sym-1:a"]')) == [
         "venue.toml: process.sequencer.runs: decoders and sequencer in one process; allowed: roles of one family",
     ]
 
 
 def test_a_partition_without_a_matcher_is_rejected(tmp_path: Path) -> None:
     alone = [('"matcher:sym-1:a", ', ""), ('"matcher:sym-1:b", ', "")]
-    assert faults(tmp_path, *alone) == [
-        "venue.toml: partition.sym-1: no process runs matcher:sym-1:a or b; allowed: one of each",
+    assert config_errors(tmp_path, *alone) == [
+        "venue.toml: partition.sym-1: no process runs matcher:sym-1:a or b; add at least one replica",
     ]
 
 
-def test_a_limit_that_nothing_reads_is_rejected(tmp_path: Path) -> None:
-    (line,) = faults(tmp_path, append="[limits]\nremembered_order = 5\n")
+def test_unknown_limit_is_rejected(tmp_path: Path) -> None:
+    (line,) = config_errors(tmp_path, append="[limits]\nremembered_order = 5\n")
     assert line.startswith("venue.toml: limits.remembered_order: no such key; allowed: frame_bytes, record_bytes, ")
 
 
-def test_a_limit_takes_a_whole_number(tmp_path: Path) -> None:
-    assert faults(tmp_path, append="[limits]\nin_flight_orders = 0\nsegment_bytes = 1.5\n") == [
+def test_limit_must_be_a_positive_integer(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, append="[limits]\nin_flight_orders = 0\nsegment_bytes = 1.5\n") == [
         "venue.toml: limits.in_flight_orders: 0 is not allowed; allowed: a whole number from 1",
         "venue.toml: limits.segment_bytes: 1.5 is not allowed; allowed: a whole number from 1",
     ]
 
 
 def test_a_limit_that_does_not_fit_into_another_is_rejected(tmp_path: Path) -> None:
-    assert faults(tmp_path, append="[limits]\nblock_bytes = 33554432\n") == [
+    assert config_errors(tmp_path, append="[limits]\nblock_bytes = 33554432\n") == [
         "venue.toml: limits.block_bytes: above limits.frame_bytes; allowed: at most 16777216",
     ]
 
 
-def test_a_limit_of_identifiers_is_no_longer_than_a_matcher_reads(tmp_path: Path) -> None:
-    assert faults(tmp_path, append="[limits]\nidentifier_bytes = 1025\n") == [
+def test_identifier_limit_must_fit_a_matcher_record(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, append="[limits]\nidentifier_bytes = 1025\n") == [
         "venue.toml: limits.identifier_bytes: too large; allowed: at most 1024",
     ]
     assert load_venue(write_demo(tmp_path, append="[limits]\nidentifier_bytes = 1024\n"))
 
 
-def test_a_limit_of_the_config_replaces_the_default(tmp_path: Path) -> None:
+def test_configured_limit_overrides_the_default(tmp_path: Path) -> None:
     venue = load_venue(write_demo(tmp_path, append="[limits]\nin_flight_orders = 7\n"))
     assert venue.limits == load_venue(DEMO).limits | {"in_flight_orders": 7}
 
 
-def test_a_file_that_is_not_there_or_not_toml_is_rejected(tmp_path: Path) -> None:
+def test_missing_or_malformed_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load_venue(tmp_path / "none.toml")
     assert caught.value.lines == (f"{tmp_path}/none.toml: no such file or directory; allowed: a readable file",)
@@ -265,17 +265,17 @@ def test_a_password_that_is_not_a_hash_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load_venue(file)
     assert caught.value.lines == (
-        f"{credentials}: passwords.ACME-1: not an argon2 hash; allowed: what ordinal hash-password prints",
+        f"{credentials}: passwords.ACME-1: not an argon2 hash; create one with ordinal hash-password",
     )
 
 
-def test_ports_speak_plain_tcp_on_loopback_alone_unless_somebody_says_so(tmp_path: Path) -> None:
+def test_plain_tcp_is_loopback_only_by_default(tmp_path: Path) -> None:
     everywhere = ('host = "127.0.0.1"', 'host = "0.0.0.0"')
     line = (
         'venue.toml: venue.host: "0.0.0.0" is not allowed with plain TCP; allowed: a loopback address such as '
         "127.0.0.1, a table [tls], or venue.plain_tcp = true (--plain-tcp)"
     )
-    assert faults(tmp_path, everywhere) == [line]
+    assert config_errors(tmp_path, everywhere) == [line]
     assert (
         load_venue(write_demo(tmp_path, (everywhere[0], f"{everywhere[1]}\nplain_tcp = true")), plain_tcp=False).host
         == "0.0.0.0"
@@ -288,16 +288,16 @@ def test_ports_speak_plain_tcp_on_loopback_alone_unless_somebody_says_so(tmp_pat
         with pytest.raises(ConfigError) as caught:
             load_venue(demo, host=host, plain_tcp=False)
         assert caught.value.lines == (f"{tmp_path}/{line.replace('0.0.0.0', host)}",)
-        assert load_venue(demo, host=host).host == host  # as those do who open no port
+        assert load_venue(demo, host=host).host == host  # the default, for commands that open no port
 
 
 def test_streams_over_tcp_need_a_shared_secret(tmp_path: Path) -> None:
     listening = ('runs = ["sequencer"]', 'runs = ["sequencer"]\nstreams_port = 9010')
-    assert faults(tmp_path, listening) == [
+    assert config_errors(tmp_path, listening) == [
         'demo.credentials.toml: secrets.sequencer: missing; allowed: process = "shared secret of its streams_port"',
     ]
     reaching = ('runs = ["gateway"]', 'runs = ["gateway"]\nreach_sequencer = "tcp"')
-    assert faults(tmp_path, reaching) == [
+    assert config_errors(tmp_path, reaching) == [
         'venue.toml: process.gateway-1.reach_sequencer: "tcp" is not allowed; '
         'allowed: "unix", as no other process has a streams_port',
     ]
@@ -306,28 +306,28 @@ def test_streams_over_tcp_need_a_shared_secret(tmp_path: Path) -> None:
 COMMITTER = '\n[process.committer-2]\nruns = ["committer"]\n'
 
 
-def test_a_record_can_settle_at_as_many_committers_as_there_are(tmp_path: Path) -> None:
+def test_settle_level_is_limited_by_the_committer_count(tmp_path: Path) -> None:
     two = ("settle_level = 1 ", "settle_level = 2 ")
     file = write_demo(tmp_path, two, append=f'{COMMITTER}directory = "other-disk"\n')
     assert load_venue(file).settle_level == 2
     three = ("settle_level = 1 ", "settle_level = 3 ")
-    assert faults(tmp_path, three, append=f'{COMMITTER}directory = "other-disk"\n') == [
+    assert config_errors(tmp_path, three, append=f'{COMMITTER}directory = "other-disk"\n') == [
         "venue.toml: durability.settle_level: 3 is not allowed; allowed: 1 to the number of committers, 2",
     ]
 
 
-def test_a_committer_has_a_directory_of_its_own_and_nobody_else_has_one(tmp_path: Path) -> None:
-    assert faults(tmp_path, append=COMMITTER) == [
-        "venue.toml: process.committer-2.directory: missing; allowed: a path in quotes, on a disk of its own; "
-        "of a committer only",
+def test_directory_is_required_unique_and_for_committers_only(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, append=COMMITTER) == [
+        "venue.toml: process.committer-2.directory: missing; allowed: a path in quotes, on a separate disk; "
+        "committers only",
     ]
-    assert faults(tmp_path, ('runs = ["sequencer"]', 'runs = ["sequencer"]\ndirectory = "here"')) == [
-        "venue.toml: process.sequencer.directory: nothing reads it; allowed: in a process that runs committer",
+    assert config_errors(tmp_path, ('runs = ["sequencer"]', 'runs = ["sequencer"]\ndirectory = "here"')) == [
+        "venue.toml: process.sequencer.directory: unused; applies only to a process that runs committer",
     ]
     one_disk = 'directory = "x"\n'
     again = f"{COMMITTER}{one_disk}{COMMITTER.replace('committer-2', 'committer-3')}{one_disk}"
-    assert faults(tmp_path, append=again) == [
-        "venue.toml: process.committer-3.directory: taken by committer-2; allowed: one of its own",
+    assert config_errors(tmp_path, append=again) == [
+        "venue.toml: process.committer-3.directory: used by committer-2; choose another directory",
     ]
 
 
@@ -341,7 +341,7 @@ home_partition = "sym-1"
 
 
 def with_drop_copy(directory: Path, *keys: str, port: str = "drop_copy_port = 9002") -> Path:
-    """The demo config with a drop-copy session that has these keys."""
+    """Write the demo config with a drop-copy session that has these keys."""
     file = write_demo(directory, ("drop_copy_port = 9002", port))
     file.write_text(file.read_text() + DROP_COPY + "\n".join(keys))
     password_hash = load_venue(DEMO).password_hashes["ACME-1"]
@@ -356,7 +356,7 @@ def rejected(file: Path) -> list[str]:
     return [line.replace(f"{file.parent}/", "") for line in caught.value.lines]
 
 
-def test_a_session_has_options_and_each_its_default(tmp_path: Path) -> None:
+def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
     assert load_venue(DEMO).sessions[0].options == SessionOptions()
     assert SessionOptions()._asdict() == {
         "committed": None, "cancel_on_disconnect": False, "disconnect_grace_s": 0, "cancel_good_till_cancel": False,
@@ -371,12 +371,14 @@ def test_a_session_has_options_and_each_its_default(tmp_path: Path) -> None:
         'cancel_on_logout = true\nmass_cancel = "participant"\nthrottle = true\nstale_after_s = 0\n'
         "orders_at_logon = true\n"
     )
-    entering = load_venue(write_demo(tmp_path, ('comp_id = "ACME-1"', f'comp_id = "ACME-1"\n{keys}'))).sessions[0]
-    asked_for = SessionOptions(1, True, 5, True, True, "participant", True, stale_after_s=0, orders_at_logon=True)
-    assert entering.options == asked_for
+    order_entry = load_venue(write_demo(tmp_path, ('comp_id = "ACME-1"', f'comp_id = "ACME-1"\n{keys}'))).sessions[0]
+    expected_options = SessionOptions(
+        1, True, 5, True, True, "participant", True, stale_after_s=0, orders_at_logon=True
+    )
+    assert order_entry.options == expected_options
 
 
-def test_a_drop_copy_without_a_scope_copies_its_participant(tmp_path: Path) -> None:
+def test_drop_copy_scope_defaults_to_its_participant(tmp_path: Path) -> None:
     venue = load_venue(with_drop_copy(tmp_path, "beacon_s = 60"), port_base=9100)
     assert venue.sessions[-1].options == SessionOptions(copies_participants=("ACME",), beacon_s=60)
     assert venue.processes["gateway-1"].drop_copy_port == 9102
@@ -387,77 +389,78 @@ def test_a_drop_copy_without_a_scope_copies_its_participant(tmp_path: Path) -> N
     assert scoped.options == SessionOptions(copies_accounts=("A1",), copies_sessions=("BOLT-1",))
 
 
-def test_a_session_s_option_that_its_purpose_does_not_read_is_rejected(tmp_path: Path) -> None:
-    assert faults(tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nbeacon_s = 60\ncommitted = 2')) == [
-        'venue.toml: session[ACME-1].beacon_s: nothing reads it; allowed: with purpose = "drop_copy"',
+def test_invalid_or_inapplicable_session_option_is_rejected(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nbeacon_s = 60\ncommitted = 2')) == [
+        'venue.toml: session[ACME-1].beacon_s: unused; requires purpose = "drop_copy"',
         "venue.toml: session[ACME-1].committed: 2 is not allowed; allowed: settle_level to the number of committers, "
         "1 to 1",
     ]
-    assert faults(tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nversions = ["FIX.4.3"]')) == [
+    assert config_errors(tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nversions = ["FIX.4.3"]')) == [
         'venue.toml: session[ACME-1].versions: "FIX.4.3" is not allowed; allowed: "FIX.4.2", "FIX.4.4" and '
-        '"FIX.5.0SP2" in brackets, or some of them; none: all',
+        '"FIX.5.0SP2" in brackets, or a subset; default: all',
     ]
     assert rejected(with_drop_copy(tmp_path, 'dialect = "fix5"')) == [
         'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: "strict" or "extended"',
     ]
     keys = ("throttle = true", 'copies_participants = ["GNU"]', 'copies_sessions = ["RISK-DC"]')
     assert rejected(with_drop_copy(tmp_path, *keys)) == [
-        'venue.toml: session[RISK-DC].throttle: nothing reads it; allowed: with purpose = "order_entry"',
+        'venue.toml: session[RISK-DC].throttle: unused; requires purpose = "order_entry"',
         'venue.toml: session[RISK-DC].copies_participants: "GNU" is not allowed; allowed: ACME, BOLT, CRUX',
         'venue.toml: session[RISK-DC].copies_sessions: "RISK-DC" is not allowed; '
         "allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2",
     ]
 
 
-def test_a_drop_copy_copies_no_more_names_than_can_be_read(tmp_path: Path) -> None:
-    """Else the venue would start once, and never again."""
+def test_drop_copy_scope_must_fit_in_a_record(tmp_path: Path) -> None:
+    """Without the limit, the venue would start once and then fail to restart."""
     names = [f"ACCOUNT-{number:04}" for number in range(3_000)]
     accounts = "".join(f'[[account]]\nname = "{name}"\nparticipant = "ACME"\n' for name in names)
     assert rejected(with_drop_copy(tmp_path, f"copies_accounts = {names}\n", accounts)) == [
-        "venue.toml: session[RISK-DC]: the names that it copies take 57024 bytes; allowed: 49152, "
-        "fewer or shorter names",
+        "venue.toml: session[RISK-DC]: the names in its scope take 57024 bytes; allowed: 49152, fewer or shorter names",
     ]
     venue = load_venue(with_drop_copy(tmp_path, f"copies_accounts = {names[:2_400]}\n", accounts))
-    told = [encode(scope) for scope in missing_scopes(venue, "sym-1", [])]
-    assert missing_scopes(venue, "sym-1", told) == []
+    published = [encode(scope) for scope in missing_scopes(venue, "sym-1", [])]
+    assert missing_scopes(venue, "sym-1", published) == []
 
 
-def test_a_drop_copy_reads_no_more_streams_than_its_journal_can_say_where_it_stands(tmp_path: Path) -> None:
+def test_drop_copy_stream_positions_must_fit_in_a_journal_record(tmp_path: Path) -> None:
     names = [f"MEMBER-{number:03}" for number in range(800)]
     members = "".join(f'[[participant]]\nname = "{name}"\nuser_partition = "user-1"\n' for name in names)
     assert rejected(with_drop_copy(tmp_path, f"copies_participants = {names}\n", members)) == [
-        "venue.toml: session[RISK-DC]: copies 1600 streams, one of each participant in each symbol partition: "
+        "venue.toml: session[RISK-DC]: copies 1600 streams, one per participant and symbol partition: "
         "204800 bytes; allowed: 196608, three quarters of record_bytes",
     ]
     load_venue(with_drop_copy(tmp_path, f"copies_participants = {names[:768]}\n", members))
 
 
-def test_drop_copies_have_a_port_of_their_own(tmp_path: Path) -> None:
+def test_drop_copy_requires_a_separate_port(tmp_path: Path) -> None:
     assert rejected(with_drop_copy(tmp_path, port="")) == [
         "venue.toml: process.gateway-1.drop_copy_port: missing; allowed: a port, 1 to 65535, as there are drop-copy "
         "sessions",
     ]
     assert rejected(with_drop_copy(tmp_path, port="drop_copy_port = 9001")) == [
-        "venue.toml: process.gateway-1.drop_copy_port: 9001 is taken by gateway-1; allowed: another",
+        "venue.toml: process.gateway-1.drop_copy_port: 9001 is used by gateway-1; choose another port",
     ]
 
 
 GATEWAY_2 = '\n[process.gateway-2]\nruns = ["gateway"]\norder_entry_port = 9001\n'
 
 
-def test_gateways_share_a_port_that_serves_one_purpose(tmp_path: Path) -> None:
+def test_gateways_share_a_port_only_for_the_same_purpose(tmp_path: Path) -> None:
     venue = load_venue(write_demo(tmp_path, append=GATEWAY_2))
-    assert [gateway.order_entry_port for gateway in venue.of_family("gateway")] == [9001, 9001]
+    assert [gateway.order_entry_port for gateway in venue.processes_in_family("gateway")] == [9001, 9001]
     crossed = GATEWAY_2.replace("order_entry_port = 9001", "order_entry_port = 9003\ndrop_copy_port = 9001")
-    assert faults(tmp_path, append=crossed) == [
-        "venue.toml: process.gateway-2.drop_copy_port: 9001 is taken by gateway-1; allowed: another",
+    assert config_errors(tmp_path, append=crossed) == [
+        "venue.toml: process.gateway-2.drop_copy_port: 9001 is used by gateway-1; choose another port",
     ]
 
 
-def test_several_faults_are_told_at_once(tmp_path: Path) -> None:
-    lines = faults(tmp_path, (ALFA, 'symbol = "ALFA"\npartition = 1'), ("port_base = 9000", 'port_base = "9000"'))
+def test_several_errors_are_reported_together(tmp_path: Path) -> None:
+    lines = config_errors(
+        tmp_path, (ALFA, 'symbol = "ALFA"\npartition = 1'), ("port_base = 9000", 'port_base = "9000"')
+    )
     assert lines == [
-        'venue.toml: venue.port_base: "9000" is not allowed; allowed: 1 to 65000: what --port-base replaces',
+        'venue.toml: venue.port_base: "9000" is not allowed; allowed: 1 to 65000 (overridden by --port-base)',
         "venue.toml: instrument[ALFA].partition: 1 is not allowed; "
         "allowed: the name of a symbol partition of this file",
         'venue.toml: instrument[ALFA].tick: missing; allowed: decimal text in quotes such as "0.01" (never a number)',
@@ -477,13 +480,13 @@ participant = "BOLT"
 """
 
 
-def test_an_account_belongs_to_a_participant_and_a_session_may_have_its_own_by_default(tmp_path: Path) -> None:
+def test_default_account_must_belong_to_the_same_participant(tmp_path: Path) -> None:
     default = ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\ndefault_account = "A1"')
     venue = load_venue(write_demo(tmp_path, default, append=ACCOUNTS))
     assert [(account.name, account.participant) for account in venue.accounts] == [("A1", "ACME"), ("B1", "BOLT")]
     assert venue.sessions[0].options.default_account == "A1"
     wrong = ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\ndefault_account = "B1"')
-    assert faults(tmp_path, wrong, append=ACCOUNTS.replace('"BOLT"', '"GNU"')) == [
+    assert config_errors(tmp_path, wrong, append=ACCOUNTS.replace('"BOLT"', '"GNU"')) == [
         'venue.toml: account[B1].participant: "GNU" is not allowed; allowed: ACME, BOLT, CRUX',
         'venue.toml: session[ACME-1].default_account: "B1" is not allowed; allowed: A1',
     ]

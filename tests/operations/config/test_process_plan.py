@@ -1,4 +1,4 @@
-"""What each process is told, and what it may do: the least that its roles need."""
+"""Each process gets only the config and the permissions that its roles need."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from tests.operations.venues import demo_venue, write_demo
 DATA = Path("/venue")
 
 
-def test_processes_may_read_and_write_what_their_roles_need() -> None:
+def test_permissions_follow_from_roles() -> None:
     of_gateway_and_matcher = [row for row in access_table(demo_venue()) if row.process in ("gateway-1", "matcher-a")]
     assert of_gateway_and_matcher == [
         Access("matcher-a", "sym-1", ("*",), ("heartbeat", "tape")),
@@ -52,7 +52,7 @@ def test_processes_may_read_and_write_what_their_roles_need() -> None:
     ]
 
 
-def test_no_process_but_a_matcher_writes_a_tape_and_no_gateway_reads_one() -> None:
+def test_only_matchers_write_the_tape_and_no_gateway_reads_it() -> None:
     rows = access_table(demo_venue())
     of_symbols = [row for row in rows if row.partition.startswith("sym-")]
     assert {row.process for row in of_symbols if {"tape", "*"} & set(row.writes)} == {"matcher-a", "matcher-b"}
@@ -73,24 +73,24 @@ def test_the_operator_writes_reference_data_and_commands_and_the_observer_nothin
     ]  # fmt: skip
 
 
-def test_only_the_sequencer_is_told_the_access_of_others() -> None:
+def test_only_the_sequencer_gets_the_full_access_table() -> None:
     plan = plan_processes(demo_venue(), DATA)
-    told = {name: {row.process for row in config.access} for name, config in plan.items()}
-    assert told["sequencer"] >= {"gateway-1", "matcher-a", "operator", "observer"}
-    assert all(processes <= {name} for name, processes in told.items() if name != "sequencer")
+    visible = {name: {row.process for row in config.access} for name, config in plan.items()}
+    assert visible["sequencer"] >= {"gateway-1", "matcher-a", "operator", "observer"}
+    assert all(processes <= {name} for name, processes in visible.items() if name != "sequencer")
 
 
-def test_only_a_gateway_is_told_password_hashes() -> None:
+def test_only_gateways_get_password_hashes() -> None:
     plan = plan_processes(demo_venue(), DATA)
     assert [name for name, config in plan.items() if "argon2" in config.to_json()] == ["gateway-1"]
 
 
-def test_a_config_survives_the_file_it_is_written_to() -> None:
+def test_process_config_round_trips_through_json() -> None:
     for config in plan_processes(demo_venue(), DATA).values():
         assert ProcessConfig.from_json(config.to_json()) == config
 
 
-def test_starting_and_stopping_have_an_order() -> None:
+def test_start_and_stop_order() -> None:
     processes = demo_venue().processes
     assert sorted(processes, key=lambda name: start_rank(processes[name])) == [
         "sequencer", "clock-a", "clock-b", "matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "gateway-1",

@@ -1,4 +1,4 @@
-"""Transcripts say what holds and what does not, in words; one end can be played against the other."""
+"""Transcript parsing, message comparison and playback as initiator and acceptor."""
 
 import asyncio
 import json
@@ -11,17 +11,23 @@ import pytest
 
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from operations.errors import UnreachableError, UsageError
-from operations.fix_tools.certify import Certification, play_all, record_of
-from operations.fix_tools.transcript import Side, TranscriptError, difference, frame_to_send, read_transcript
+from operations.fix_tools.certify import Certification, play_all, render_record
+from operations.fix_tools.transcript import (
+    Placeholders,
+    TranscriptError,
+    compare_messages,
+    frame_to_send,
+    read_transcript,
+)
 from tests.gateway.fix_client import framed
 from tests.gateway.in_process_venue import until
 from tests.operations.running_demo import ordinal
 
 NAMES = {"SENDER": "US", "TARGET": "THEM", "PASSWORD": "secret", "VERSION": "FIX.4.4", "EMPTY": ""}
-SIDE = Side(NAMES, 7, 4, 50)
+PLACEHOLDERS = Placeholders(NAMES, 7, 4, 50)
 NOW = 1_767_603_600 * NANOSECONDS_PER_SECOND
 
-INITIATOR = """# waits for nobody
+INITIATOR = """# connects first
 iCONNECT
 I35=A|98=0|108=30|
 E35=A|98=0|108=30|
@@ -48,45 +54,45 @@ iDISCONNECT
         ("8=FIX.4.4|35=D|11=<ID>|41=<ID+2>|554=<EMPTY>|", "8=FIX.4.4|9=17|35=D|11=50|41=52|10=249|"),
     ],
 )
-def test_a_message_is_sent_as_it_stands_but_for_what_it_leaves_out(message: str, sent: str) -> None:
-    assert frame_to_send(message, SIDE, NOW) == sent.replace("|", "\x01").encode()
+def test_missing_fields_are_added_when_sending(message: str, sent: str) -> None:
+    assert frame_to_send(message, PLACEHOLDERS, NOW) == sent.replace("|", "\x01").encode()
 
 
 @pytest.mark.parametrize(
-    ("expected", "received", "said"),
+    ("expected", "received", "output"),
     [
         ("35=0|", "8=FIX.4.4|35=0|34=4|56=US|49=THEM|52=20260105-09:00:00|", ""),
         ("35=0|112=A<ANY>Z|52=<NONE>|34=<IN+1>|", "8=FIX.4.4|35=0|49=THEM|56=US|34=5|112=AtoZ|", ""),
         (
             "35=0|112=A|",
             "8=FIX.4.4|35=1|49=THEM|56=US|34=4|52=now|58=why|",
-            "35 is 1, not 0; 52 is now, not <TIME>; lacks 112=A; has 58=why",
+            "35 is 1, not 0; 52 is now, not <TIME>; missing 112=A; unexpected 58=why",
         ),
         ("8=FIX.4.4|9=5|35=0|52=00000000-00:00:00|10=0|", "8=FIX.4.4|35=0|52=20260105-09:00:00.123|", ""),
         ("8=FIX.4.4|35=5|58=<OUT>|", "8=FIX.4.4|35=5|58=8|", "58 is 8, not <OUT>"),
         (
             "8=FIX.4.4|35=A|554=right|925=<NONE>|",
             "8=FIX.4.4|35=A|95=5|96=a|1=b|554=wrong|925=new|",
-            "554 is ***, not ***; has 925=***; has 95=5; has 96=***",
+            "554 is ***, not ***; unexpected 925=***; unexpected 95=5; unexpected 96=***",
         ),
     ],
 )
-def test_a_difference_is_told_tag_by_tag(expected: str, received: str, said: str) -> None:
-    assert difference(expected, received, SIDE) == said
+def test_differences_are_reported_per_tag(expected: str, received: str, output: str) -> None:
+    assert compare_messages(expected, received, PLACEHOLDERS) == output
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "output"),
     [
-        ("iCONNECT\nx", "line 2: allowed: #, and i, e, I, E or W with what follows it"),
-        ("iCONECT", "line 1: allowed behind i: CONNECT, DISCONNECT, PAUSE"),
-        ("\nI34=1|", "line 2: a message begins with 8= or 35="),
+        ("iCONNECT\nx", "line 2: expected a # comment, or a step starting with i, e, I, E or W"),
+        ("iCONECT", "line 1: allowed after i: CONNECT, DISCONNECT, PAUSE"),
+        ("\nI34=1|", "line 2: a message must start with 8= or 35="),
     ],
 )
-def test_a_line_that_is_none_of_the_language_is_named(text: str, said: str) -> None:
+def test_syntax_error_names_the_line(text: str, output: str) -> None:
     with pytest.raises(TranscriptError) as rejected:
         read_transcript(text)
-    assert str(rejected.value) == said
+    assert str(rejected.value) == output
 
 
 def free_port() -> int:
@@ -96,8 +102,8 @@ def free_port() -> int:
         return port
 
 
-def is_taken(port: int) -> bool:
-    """Whether somebody listens there, found out without a connection."""
+def is_in_use(port: int) -> bool:
+    """Whether the port is in use. Does not connect to it."""
     with socket.socket() as probe:
         try:
             probe.bind(("127.0.0.1", port))
@@ -113,44 +119,44 @@ async def test_an_initiator_and_an_acceptor_can_be_played_against_each_other(tmp
         (tmp_path / f"{name}.fix").write_text(text)
     acceptor = Certification("127.0.0.1", port, theirs, listen=True)
     listening = play_all(acceptor, tmp_path / "acceptor.fix")
-    held = asyncio.ensure_future(anext(listening))
-    await until(lambda: is_taken(port))
+    acceptor_result = asyncio.ensure_future(anext(listening))
+    await until(lambda: is_in_use(port))
     initiator = Certification("127.0.0.1", port, NAMES)
     outcomes = [outcome async for outcome in play_all(initiator, tmp_path / "initiator.fix")]
-    assert [outcome.failure for outcome in (*outcomes, await held)] == ["", ""]
+    assert [outcome.failure for outcome in (*outcomes, await acceptor_result)] == ["", ""]
     await listening.aclose()
-    assert json.loads(record_of(acceptor, outcomes, NOW, NOW + NANOSECONDS_PER_SECOND)) == {
-        "began": "20260105-09:00:00.000000",
+    assert json.loads(render_record(acceptor, outcomes, NOW, NOW + NANOSECONDS_PER_SECOND)) == {
+        "started": "20260105-09:00:00.000000",
         "ended": "20260105-09:00:01.000000",
         "program": f"ordinal {version('ordinal-exchange')}",
         "address": f"127.0.0.1:{port}",
-        "tried": "initiator",
+        "peer_role": "initiator",
         "tls": False,
         "any_text": False,
         "sender": "THEM",
         "target": "US",
         "version": "FIX.4.4",
-        "held": True,
+        "passed": True,
         "transcripts": [
             {"name": "initiator.fix", "sha256": sha256(INITIATOR.encode()).hexdigest(), "failure": ""},
         ],
     }
 
 
-async def test_a_peer_that_cuts_the_connection_is_a_transcript_that_does_not_hold(tmp_path: Path) -> None:
-    def cut(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def test_connection_reset_fails_the_transcript(tmp_path: Path) -> None:
+    def reset(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.transport.abort()
 
     (tmp_path / "a.fix").write_text("iCONNECT\nE35=0|\n")
     (tmp_path / "b.fix").write_text("iCONNECT\n" + 10 * "I35=0|\n" + "eDISCONNECT\n")
-    async with await asyncio.start_server(cut, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(reset, "127.0.0.1", 0) as server:
         played = Certification("127.0.0.1", server.sockets[0].getsockname()[1], NAMES)
         outcomes = [outcome.failure async for outcome in play_all(played, tmp_path)]
-    assert outcomes[0] == "line 2: expect 35=0|: the connection was closed instead"
+    assert outcomes[0] == "line 2: expect 35=0|: the peer closed the connection"
     assert outcomes[1].endswith(": send 35=0|: Connection lost")
 
 
-async def test_nobody_there_and_no_transcript_are_no_failure_of_the_peer(tmp_path: Path) -> None:
+async def test_missing_transcript_and_unreachable_peer_raise(tmp_path: Path) -> None:
     played = Certification("127.0.0.1", free_port(), NAMES)
     with pytest.raises(UsageError, match=r"no transcript; allowed: a file, or a directory with \*\.fix or \*\.def"):
         await anext(play_all(played, tmp_path))
@@ -166,7 +172,7 @@ async def test_nobody_there_and_no_transcript_are_no_failure_of_the_peer(tmp_pat
         (b"8=FIX.4.4\x019=70000\x01", "line 2: expect 35=0|: MESSAGE_TOO_LONG: a message is longer than 65536 bytes"),
     ],
 )
-async def test_whatever_a_peer_says_is_an_outcome(tmp_path: Path, answer: bytes, failure: str) -> None:
+async def test_oversized_peer_input_produces_a_result(tmp_path: Path, answer: bytes, failure: str) -> None:
     (tmp_path / "a.fix").write_text("iCONNECT\nE35=0|\n")
     loop = asyncio.get_running_loop()
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -180,36 +186,36 @@ async def test_whatever_a_peer_says_is_an_outcome(tmp_path: Path, answer: bytes,
     await played.aclose()
 
 
-async def test_what_is_waited_for_may_come_behind_other_messages(tmp_path: Path) -> None:
-    async def say(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def test_wait_step_skips_other_messages(tmp_path: Path) -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for number, (msg_type, rest) in enumerate((("1", "112=A|"), ("0", "112=A|"), ("0", "112=B|"), ("5", "")), 1):
             writer.write(framed(f"35={msg_type}|49=THEM|56=US|34={number}|52=20260105-09:00:00|{rest}"))
         await reader.read()
         writer.close()
         await writer.wait_closed()
-        gone.release()
+        closed.release()
 
-    gone = asyncio.Semaphore(0)
+    closed = asyncio.Semaphore(0)
     (tmp_path / "a.def").write_text("iCONNECT\niPAUSE\nW35=0|112=B|\nE35=5|\n")
     (tmp_path / "b.fix").write_text("iCONNECT\nW35=0|112=C|\n")
-    async with await asyncio.start_server(say, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         played = Certification("127.0.0.1", server.sockets[0].getsockname()[1], NAMES, wait_s=0.6)
         outcomes = [outcome.failure async for outcome in play_all(played, tmp_path)]
         for _ in outcomes:
-            await gone.acquire()
-    last = "112 is B, not C; this came: 8=FIX.4.4|35=0|49=THEM|56=US|34=3|52=20260105-09:00:00|112=B|"
-    assert outcomes == ["", f"line 2: wait for 35=0|112=C|: nothing came within 0.6 s, but this: {last}"]
+            await closed.acquire()
+    last = "112 is B, not C; received: 8=FIX.4.4|35=0|49=THEM|56=US|34=3|52=20260105-09:00:00|112=B|"
+    assert outcomes == ["", f"line 2: wait for 35=0|112=C|: timed out after 0.6 s; last mismatch: {last}"]
 
 
-def test_the_command_ends_with_1_when_a_transcript_does_not_hold(tmp_path: Path) -> None:
+def test_command_exits_with_1_when_a_transcript_fails(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         (tmp_path / "a.fix").write_text("iCONNECT\nE35=0|\n")
         address = f"127.0.0.1:{server.getsockname()[1]}"
         command = ("certify", address, "--script", str(tmp_path), "--session", "US", "--wait", "0.1")
-        said = ordinal(*command)
+        output = ordinal(*command)
         unwritten = ordinal(*command, "--record", str(tmp_path))
-    outcome = "a.fix: line 2: expect 35=0|: nothing came within 0.1 s\n"
-    assert (said.returncode, said.stdout, said.stderr) == (1, outcome, "1 of 1 transcripts do not hold\n")
+    outcome = "a.fix: line 2: expect 35=0|: timed out after 0.1 s\n"
+    assert (output.returncode, output.stdout, output.stderr) == (1, outcome, "1 of 1 transcripts failed\n")
     assert (unwritten.returncode, unwritten.stdout, unwritten.stderr) == (
-        2, outcome, f"--record {tmp_path}: Is a directory; allowed: a file to write\n",
+        2, outcome, f"--record {tmp_path}: Is a directory; choose a writable path\n",
     )  # fmt: skip

@@ -1,11 +1,11 @@
-"""The page that a firm's developer reads is the table of messages."""
+"""The message reference page matches the message table."""
 
 from pathlib import Path
 
 from operations.fix_tools.messages_page import messages_page
 
 
-def test_the_page_of_messages_is_made_of_the_table() -> None:
+def test_messages_page_is_up_to_date() -> None:
     page = Path(__file__).parents[3] / "docs" / "reference" / "messages.md"
     assert page.read_text() == messages_page(), (
         "python -m operations.fix_tools.messages_page > docs/reference/messages.md"

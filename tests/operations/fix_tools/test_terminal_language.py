@@ -1,4 +1,4 @@
-"""The terminal's language: a line is a FIX body or is not understood, a report is one line."""
+"""The terminal parses commands into FIX messages and formats each report as one line."""
 
 from io import StringIO
 
@@ -7,12 +7,12 @@ from rich.console import Console
 from rich.table import Table
 
 from gateway.fix.codec.fields import Fields
-from operations.fix_tools.terminal_language import HELP, NotUnderstoodError, Terminal
+from operations.fix_tools.terminal_language import HELP, InvalidCommandError, Terminal
 
 NOON = 1_700_000_000_000_000_000
 SENT = "60=20231114-22:13:20.000000"
-TERMS = "55=ALFA|54=1|40=2|59=0|38=100|44=10.50"
-HEAD = f"35=8|37=sym-1-7|11=T-1|{TERMS}"
+ATTRIBUTES = "55=ALFA|54=1|40=2|59=0|38=100|44=10.50"
+HEAD = f"35=8|37=sym-1-7|11=T-1|{ATTRIBUTES}"
 ACCEPTED = f"{HEAD}|17=sym-1-7-0|150=0|39=0|151=100|14=0|6=0"
 
 
@@ -39,11 +39,11 @@ def orders(terminal: Terminal) -> list[str]:
 
 
 def terminal_with_order() -> Terminal:
-    """#1 is a live buy of 100 ALFA at 10.50."""
+    """Return a terminal whose order #1 is a live buy of 100 ALFA at 10.50."""
     terminal = Terminal("T")
     terminal.command("buy ALFA 100 @ 10.50", NOON)
     assert report(terminal, ACCEPTED) == "#1 accepted: buy 100 ALFA @ 10.50 day, OrderID sym-1-7"
-    assert not terminal.waits
+    assert not terminal.has_pending
     return terminal
 
 
@@ -60,7 +60,7 @@ def terminal_with_order() -> Terminal:
         ("status sym-1-7 ALFA sell", "H|790=T-r1|37=sym-1-7|11=NONE|55=ALFA|54=2|"),
     ],
 )
-def test_a_line_is_a_fix_message(line: str, expected: str) -> None:
+def test_command_is_encoded_as_fix(line: str, expected: str) -> None:
     assert body(Terminal("T"), line) == expected
 
 
@@ -74,57 +74,59 @@ def test_a_line_is_a_fix_message(line: str, expected: str) -> None:
         ("replace #1 @10.60", f"G|41=T-1|37=sym-1-7|11=T-r1|55=ALFA|54=1|{SENT}|38=100|40=2|44=10.60|"),
     ],
 )
-def test_a_number_names_an_order_of_this_terminal(line: str, expected: str) -> None:
+def test_order_number_selects_the_order(line: str, expected: str) -> None:
     assert body(terminal_with_order(), line) == expected
 
 
 @pytest.mark.parametrize(
     "line", ["hm", "buy ALFA", "buy ALFA 1 @ 2 soon", "cancel", "cancel 2", "replace 1", "replace 2 5", "replace x 5"]
 )
-def test_what_is_no_command_is_not_understood(line: str) -> None:
+def test_invalid_command_is_rejected(line: str) -> None:
     terminal = terminal_with_order()
-    with pytest.raises(NotUnderstoodError):
+    with pytest.raises(InvalidCommandError):
         terminal.command(line, NOON)
-    assert not terminal.waits
+    assert not terminal.has_pending
 
 
-def test_help_and_an_empty_list_of_orders_are_texts() -> None:
+def test_help_and_empty_order_list_return_text() -> None:
     assert Terminal("T").command("help", NOON) == HELP
-    assert HELP.splitlines()[-1].startswith("On a drop copy reports come by themselves, ")
+    assert HELP.splitlines()[-2].startswith("On a drop-copy session reports arrive automatically, ")
     assert Terminal("T").command("orders", NOON) == "no live orders entered in this terminal"
 
 
-def test_the_life_of_an_order_is_a_line_for_each_report() -> None:
+def test_order_lifecycle_prints_one_line_per_report() -> None:
     terminal = terminal_with_order()
     traded = f"{HEAD}|17=sym-1-9-2|150=F|39=1|32=40|31=10.50|151=60|14=40|6=10.5"
     assert report(terminal, traded) == "#1 traded: buy 40 ALFA @ 10.50, 60 left, average 10.50, ExecID sym-1-9-2"
     assert orders(terminal) == [
-        "#  side  quantity  symbol  price  for  left  average  OrderID",
+        "#  side  quantity  symbol  price  TIF  left  average  OrderID",
         "1  buy        100  ALFA    10.50  day    60    10.50  sym-1-7",
     ]
     terminal.command("replace 1 90 @ 10.60", NOON)
-    assert terminal.waits
-    terms = "55=ALFA|54=1|40=2|59=0|38=90|44=10.60"
-    replaced = f"35=8|37=sym-1-7|17=sym-1-11-0|150=5|39=1|11=T-r1|41=T-1|{terms}|151=50|14=40|6=10.5|638=1"
-    assert report(terminal, replaced) == ("#1 replaced: buy 90 ALFA @ 10.60 day, 50 left, place lost, OrderID sym-1-7")
-    assert not terminal.waits
+    assert terminal.has_pending
+    attributes = "55=ALFA|54=1|40=2|59=0|38=90|44=10.60"
+    replaced = f"35=8|37=sym-1-7|17=sym-1-11-0|150=5|39=1|11=T-r1|41=T-1|{attributes}|151=50|14=40|6=10.5|638=1"
+    assert report(terminal, replaced) == (
+        "#1 replaced: buy 90 ALFA @ 10.60 day, 50 left, lost time priority, OrderID sym-1-7"
+    )
+    assert not terminal.has_pending
     assert orders(terminal)[1] == "1  buy         90  ALFA    10.60  day    50    10.50  sym-1-7"
     assert body(terminal, "cancel 1") == f"F|41=T-r1|37=sym-1-7|11=T-r2|55=ALFA|54=1|{SENT}|"
-    canceled = f"35=8|37=sym-1-7|17=sym-1-12-0|150=4|39=4|11=T-r2|41=T-r1|{terms}|151=0|14=40|6=10.5"
-    assert report(terminal, canceled) == "#1 canceled, 40 done, OrderID sym-1-7"
+    canceled = f"35=8|37=sym-1-7|17=sym-1-12-0|150=4|39=4|11=T-r2|41=T-r1|{attributes}|151=0|14=40|6=10.5"
+    assert report(terminal, canceled) == "#1 canceled, 40 filled, OrderID sym-1-7"
     assert terminal.command("orders", NOON) == "no live orders entered in this terminal"
-    assert not terminal.waits
+    assert not terminal.has_pending
 
 
-def test_a_day_order_expires() -> None:
+def test_expired_order_is_shown() -> None:
     expired = f"{HEAD}|17=sym-1-99-0|150=C|39=C|151=0|14=0|6=0"
-    assert report(terminal_with_order(), expired) == "#1 expired, 0 done, OrderID sym-1-7"
+    assert report(terminal_with_order(), expired) == "#1 expired, 0 filled, OrderID sym-1-7"
 
 
-def test_an_order_that_is_good_till_canceled_lives_on() -> None:
+def test_restated_order_stays_live() -> None:
     terminal = terminal_with_order()
     restated = f"{HEAD}|17=sym-1-99-0|150=D|39=1|151=60|14=40|6=10.5|378=1"
-    assert report(terminal, restated) == "#1 lives on: buy 100 ALFA @ 10.50 day, 60 left, OrderID sym-1-7"
+    assert report(terminal, restated) == "#1 restated: buy 100 ALFA @ 10.50 day, 60 left, OrderID sym-1-7"
     assert orders(terminal)[1] == "1  buy        100  ALFA    10.50  day    60    10.50  sym-1-7"
 
 
@@ -135,43 +137,45 @@ def test_an_order_that_is_good_till_canceled_lives_on() -> None:
         ("replace 1 5", "39=2|434=2|102=0|58=ORDER_ENDED: gone", "#1 replace rejected: ORDER_ENDED: gone"),
     ],
 )
-def test_a_rejected_request_says_which_it_was(line: str, answer: str, expected: str) -> None:
+def test_cancel_reject_names_the_request_type(line: str, answer: str, expected: str) -> None:
     terminal = terminal_with_order()
     terminal.command(line, NOON)
     assert report(terminal, f"35=9|37=sym-1-7|11=T-r1|41=T-1|{answer}") == expected
-    assert not terminal.waits
+    assert not terminal.has_pending
     assert orders(terminal)[1:] == ["1  buy        100  ALFA    10.50  day   100     0.00  sym-1-7"]
 
 
-def test_the_status_of_an_older_order_gives_it_a_number() -> None:
+def test_status_assigns_a_number_to_an_earlier_order() -> None:
     terminal = Terminal("T")
     terminal.command("status sym-1-3 BETA sell", NOON)
-    terms = "55=BETA|54=2|40=2|59=1|38=9|44=2.00"
-    status = f"35=8|37=sym-1-3|17=0|150=I|39=1|11=OLD|790=T-r1|{terms}|151=4|14=5|6=2"
-    assert report(terminal, status) == "#1 partly filled: sell 9 BETA @ 2.00 gtc, 4 left, average 2.00, OrderID sym-1-3"
-    assert not terminal.waits
+    attributes = "55=BETA|54=2|40=2|59=1|38=9|44=2.00"
+    status = f"35=8|37=sym-1-3|17=0|150=I|39=1|11=OLD|790=T-r1|{attributes}|151=4|14=5|6=2"
+    assert (
+        report(terminal, status) == "#1 partially filled: sell 9 BETA @ 2.00 gtc, 4 left, average 2.00, OrderID sym-1-3"
+    )
+    assert not terminal.has_pending
     assert body(terminal, "replace 1 8") == f"G|41=OLD|37=sym-1-3|11=T-r2|55=BETA|54=2|{SENT}|38=8|40=2|44=2.00|"
 
 
-def test_the_status_of_no_order_is_unknown() -> None:
+def test_status_of_unknown_order_is_shown() -> None:
     terminal = Terminal("T")
     terminal.command("status sym-1-3 BETA sell", NOON)
     unknown = "35=8|37=NONE|17=0|150=I|39=8|103=5|11=NONE|790=T-r1|55=BETA|54=2|151=0|14=0|6=0|58=UNKNOWN_ORDER: no"
     assert report(terminal, unknown) == "#1 status unknown: UNKNOWN_ORDER: no"
-    assert not terminal.waits
+    assert not terminal.has_pending
     assert terminal.command("orders", NOON) == "no live orders entered in this terminal"
 
 
-def test_rejections_and_orders_of_others_are_shown_too() -> None:
+def test_rejects_and_fills_of_untracked_orders_are_shown() -> None:
     terminal = Terminal("T")
     terminal.command("buy NOPE 1 @ 1", NOON)
     rejected = "35=8|37=sym-1-5|17=sym-1-5-1|150=8|39=8|11=T-1|55=NOPE|54=1|151=0|14=0|6=0|58=UNKNOWN_SYMBOL: no"
     assert report(terminal, rejected) == "#1 rejected: UNKNOWN_SYMBOL: no, OrderID sym-1-5"
-    filled = f"35=8|37=sym-1-2|11=X|{TERMS}|17=sym-1-9-1|150=F|39=2|32=5|31=9|151=0|14=5|6=9"
+    filled = f"35=8|37=sym-1-2|11=X|{ATTRIBUTES}|17=sym-1-9-1|150=F|39=2|32=5|31=9|151=0|14=5|6=9"
     assert report(terminal, filled) == "traded: buy 5 ALFA @ 9, 0 left, average 9, ExecID sym-1-9-1, OrderID sym-1-2"
 
 
-def test_a_market_order_is_called_one() -> None:
+def test_market_order_is_shown_at_market() -> None:
     terminal = Terminal("T")
     terminal.command("buy ALFA 10", NOON)
     accepted = "35=8|37=sym-1-7|11=T-1|55=ALFA|54=1|40=1|59=0|38=10|17=sym-1-7-0|150=0|39=0|151=10|14=0|6=0"
@@ -179,15 +183,15 @@ def test_a_market_order_is_called_one() -> None:
 
 
 @pytest.mark.parametrize("line", ["buy ALFA 4.00\x1b[D9", "\x1b[A", "buy ALFA\x011=X 5", "buy AL\u202eFA 5"])
-def test_what_cannot_be_seen_is_not_sent(line: str) -> None:
+def test_unprintable_input_is_not_sent(line: str) -> None:
     terminal = Terminal("T")
-    with pytest.raises(NotUnderstoodError) as caught:
+    with pytest.raises(InvalidCommandError) as caught:
         terminal.command(line, NOON)
-    assert str(caught.value) == f"not sent, for it has characters that cannot be seen: {ascii(line)[1:-1]}"
-    assert not terminal.waits
+    assert str(caught.value) == f"not sent: the line contains unprintable characters: {ascii(line)[1:-1]}"
+    assert not terminal.has_pending
 
 
-def test_what_the_venue_repeats_cannot_steer_the_terminal() -> None:
+def test_control_characters_from_the_venue_are_escaped() -> None:
     terminal = Terminal("T")
     terminal.command("buy ALFA 1 @ 1", NOON)
     rejected = "35=8|37=sym-1-5|17=sym-1-5-1|150=8|39=8|11=T-1|55=ALFA|54=1|151=0|14=0|6=0|58=BAD: 4\x1b[D9"
@@ -197,26 +201,26 @@ def test_what_the_venue_repeats_cannot_steer_the_terminal() -> None:
     assert report(terminal, "35=B|148=BEACON|58=none") == "news: BEACON: none"
 
 
-def test_a_copy_says_whose_report_it_is() -> None:
+def test_drop_copy_shows_the_originating_session() -> None:
     copy = "35=8|115=ACME-1|37=sym-1-5|17=sym-1-5-1|150=0|39=0|11=A|55=ALFA|54=1|38=5|40=1|59=0|151=5|14=0|6=0|797=Y"
     assert report(Terminal("T"), copy) == "ACME-1: accepted: buy 5 ALFA at market day, OrderID sym-1-5"
     assert report(Terminal("T"), "35=r|115=ACME-1|37=1|11=M|530=7|531=7|533=3") == (
-        "ACME-1: mass cancel answered: 3 canceled"
+        "ACME-1: mass cancel report: 3 canceled"
     )
 
 
-def test_an_order_that_was_not_answered_may_be_live() -> None:
+def test_unacknowledged_order_is_listed() -> None:
     terminal = Terminal("T")
     assert terminal.live_orders() is None
     terminal.command("sell ALFA 5", NOON)
     assert orders(terminal) == [
-        "#  side  quantity  symbol   price  for  left  average  OrderID",
-        "1  sell         5  ALFA    market  day                 not answered",
+        "#  side  quantity  symbol   price  TIF  left  average  OrderID",
+        "1  sell         5  ALFA    market  day                 unacknowledged",
     ]
 
 
-def test_a_reject_is_the_answer_to_what_was_waited_for() -> None:
+def test_session_reject_clears_pending_requests() -> None:
     terminal = Terminal("T")
     terminal.command("buy ALFA 1 @ 1", NOON)
     assert terminal.rejected(fields("35=3|45=2|58=Required tag missing")).plain == "rejected: Required tag missing"
-    assert not terminal.waits
+    assert not terminal.has_pending

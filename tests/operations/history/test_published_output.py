@@ -1,4 +1,4 @@
-"""How far what was published reaches into the input: what a decision about decoders may still change lies behind it."""
+"""Finding the last input position with published output. Decoder decisions may only affect later positions."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, n
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, make_projection
-from operations.history.published_output import consequences_end
+from operations.history.published_output import published_input_end
 from tests.operations.derived_log import write_derived_log
 from tests.operations.written_log import write_log
 
@@ -21,10 +21,10 @@ def order(number: int, side: Side) -> bytes:
 
 def ends(directory: Path) -> tuple[int, int]:
     log = open_log(directory)
-    return consequences_end(log, "matcher", "sym-1"), consequences_end(log, "partitioner", "sym-1")
+    return published_input_end(log, "matcher", "sym-1"), published_input_end(log, "partitioner", "sym-1")
 
 
-async def test_a_trade_follows_from_the_taker_and_its_reports_from_the_tape(tmp_path: Path) -> None:
+async def test_trade_maps_to_the_taker_order_and_its_reports_to_the_tape(tmp_path: Path) -> None:
     orders = [("sym-1", "orders/ACME/ACME-1", None, [order(1, Side.SELL), order(2, Side.BUY)])]
     await write_log(tmp_path, orders)
     assert ends(tmp_path) == (0, 0)
@@ -36,25 +36,25 @@ async def test_a_trade_follows_from_the_taker_and_its_reports_from_the_tape(tmp_
     assert ends(directory) == (8, 12)
 
 
-async def test_a_beacon_follows_from_its_heartbeat(tmp_path: Path) -> None:
+async def test_feed_heartbeat_maps_to_its_matcher_heartbeat(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, [("sym-1", "clock", "a", [TICK_PAYLOAD] * 3)])
     assert ends(tmp_path) == (0, 13)
 
 
-async def test_a_projection_of_a_scope_follows_from_the_records_that_it_repeats(tmp_path: Path) -> None:
+async def test_scope_projection_output_maps_to_its_source_records(tmp_path: Path) -> None:
     orders = [order(1, Side.SELL), order(2, Side.SELL)]
     await write_derived_log(tmp_path, [("sym-1", "orders/ACME/ACME-1", None, orders), ("sym-1", "clock", "a", [b""])])
     entry = ProjectionEntry("user-1", "user-1", SCOPE, Scope.of(("ACME",), (), ()).encoded())
     records = list(open_log(tmp_path).records("user-1"))
-    told = [(record.position, record.stream) for record in records if record.stream != "streams"]
-    assert told == [(1, "sym-1/ACME"), (2, "sym-1/ACME"), (4, "sym-1/*")]
+    reports = [(record.position, record.stream) for record in records if record.stream != "streams"]
+    assert reports == [(1, "sym-1/ACME"), (2, "sym-1/ACME"), (4, "sym-1/*")]
     derived = [
         ("user-1", it.stream, "a", [it.payload]) for it in rederive(lambda: make_projection("desk", entry), records)
     ]
-    for made, end in ((1, 2), (2, 3), (3, 5)):
-        await write_log(tmp_path, derived[:made])
-        assert consequences_end(open_log(tmp_path), "projection.desk", "user-1") == end
+    for count, end in ((1, 2), (2, 3), (3, 5)):
+        await write_log(tmp_path, derived[:count])
+        assert published_input_end(open_log(tmp_path), "projection.desk", "user-1") == end
     unread = encode(not_projected("user-1", "sym-1/ACME", 1))
     await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [unread])])
-    assert consequences_end(open_log(tmp_path), "projection.other", "user-1") == 3
-    assert consequences_end(open_log(tmp_path), "partitioner", "sym-1") == 15
+    assert published_input_end(open_log(tmp_path), "projection.other", "user-1") == 3
+    assert published_input_end(open_log(tmp_path), "partitioner", "sym-1") == 15

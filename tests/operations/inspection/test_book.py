@@ -1,4 +1,4 @@
-"""The book is what a matcher has after the records below a position: read-only, from the log alone."""
+"""`ordinal book` rebuilds the book at any position from the log alone."""
 
 from io import StringIO
 from pathlib import Path
@@ -19,9 +19,9 @@ from tests.operations.written_log import write_log
 ORDERS = "orders/ACME/ACME-1"
 
 
-def order(number: int, side: Side, quantity: int, price: int) -> bytes:
+def order(seq_num: int, side: Side, quantity: int, price: int) -> bytes:
     return encode(
-        new_order(1, number, f"C{number}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, quantity, price)
+        new_order(1, seq_num, f"C{seq_num}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, quantity, price)
     )
 
 
@@ -33,7 +33,7 @@ ENTERED = [
     order(5, Side.BUY, 15, 1060),
 ]
 FIRST = 6
-"""Where the first order stands: behind the reference data and the records that bind two streams."""
+"""Position of the first order, after the reference data and two stream bindings."""
 
 
 async def write_orders(directory: Path) -> None:
@@ -69,7 +69,7 @@ async def test_the_default_is_the_settled_end(tmp_path: Path) -> None:
     assert view(tmp_path, settled={"sym-1": End(FIRST + 1)}) == view(tmp_path, as_of=FIRST + 1)
 
 
-async def test_json_has_decimal_texts_best_first(tmp_path: Path) -> None:
+async def test_json_has_decimal_text_with_best_prices_first(tmp_path: Path) -> None:
     await write_orders(tmp_path)
     assert view(tmp_path, as_of=FIRST + 4).to_json() == {
         "symbol": "ALFA",
@@ -81,9 +81,9 @@ async def test_json_has_decimal_texts_best_first(tmp_path: Path) -> None:
     assert view(tmp_path).to_json()["halted"] is True
 
 
-async def test_people_see_both_sides_beside_each_other(tmp_path: Path) -> None:
+async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
     await write_orders(tmp_path)
-    assert [shown(view(tmp_path, as_of=FIRST + 4)), shown(view(tmp_path)), shown(view(tmp_path, "BETA"))] == [
+    assert [render(view(tmp_path, as_of=FIRST + 4)), render(view(tmp_path)), render(view(tmp_path, "BETA"))] == [
         [
             "ALFA at position 10",
             "orders  quantity    bid    ask  quantity  orders",
@@ -103,13 +103,13 @@ async def test_people_see_both_sides_beside_each_other(tmp_path: Path) -> None:
     ]
 
 
-def shown(book: BookView) -> list[str]:
+def render(book: BookView) -> list[str]:
     out = StringIO()
     print_book(book, Console(file=out, width=100))
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
-async def test_what_there_is_no_book_of_is_rejected_with_what_is_allowed(tmp_path: Path) -> None:
+async def test_unknown_symbol_position_or_venue_is_rejected(tmp_path: Path) -> None:
     await write_orders(tmp_path)
     with pytest.raises(UsageError) as unknown:
         view(tmp_path, "NOPE")

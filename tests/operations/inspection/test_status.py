@@ -1,4 +1,4 @@
-"""The status for a human: what the venue says, line by line."""
+"""The table output of `ordinal status`."""
 
 from io import StringIO
 
@@ -7,7 +7,7 @@ from rich.console import Console
 from operations.inspection.status import print_status
 
 
-def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
+def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
     status = {
         "health": {"status": "ok", "checks": []},
         "processes": [], "partitions": [], "clocks": [], "sessions": [],
@@ -27,12 +27,12 @@ def test_status_shows_titles_whole_and_what_strangers_wrote_escaped() -> None:
     assert [line.rstrip() for line in out.getvalue().splitlines()] == [
         "health: ok",
         "decoders",
-        "name     partition  tag  position  behind  version",
-        "matcher  sym-1      a    7         2       1",
+        "name     partition  tag  position  lag  version",
+        "matcher  sym-1      a    7         2    1",
         "installed versions",
         "decoder  version",
         "matcher  2",
-        "old history",
+        "retention",
         "sequencer  history  segments",
         "sequencer  archive  3",
         "halted instruments",

@@ -1,4 +1,4 @@
-"""A trace has every record that an order caused or that named it, and none of another order."""
+"""A trace contains every record that an order caused or that refers to it, and no others."""
 
 from io import StringIO
 from pathlib import Path
@@ -15,13 +15,13 @@ from exchange.records.trading.order_entry import (
     TimeInForce,
     cancel_order,
     new_order,
+    poss_dup_request,
     replace_order,
-    sent_again,
     status_request,
 )
 from exchange.records.trading.reference_data import instrument_added, limit_set, participant_added
 from operations.errors import CheckFailedError, UsageError
-from operations.inspection.trace import Traced, print_trace, trace_order
+from operations.inspection.trace import TraceEntry, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
 from tests.operations.venues import demo_venue
 from tests.operations.written_log import Writes
@@ -30,23 +30,25 @@ ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL
 
 
-def order(number: int, cl_ord_id: str, side: Side, quantity: int, symbol: str = "ALFA") -> bytes:
-    return encode(new_order(1, number, cl_ord_id, None, symbol, side, OrderType.LIMIT, TimeInForce.DAY, quantity, 1050))
+def order(seq_num: int, cl_ord_id: str, side: Side, quantity: int, symbol: str = "ALFA") -> bytes:
+    return encode(
+        new_order(1, seq_num, cl_ord_id, None, symbol, side, OrderType.LIMIT, TimeInForce.DAY, quantity, 1050)
+    )
 
 
-def replace(number: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
+def replace(seq_num: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
     return encode(
         replace_order(
-            1, number, cl_ord_id, orig_cl_ord_id, None, None, "ALFA", SELL, OrderType.LIMIT, None, quantity, 1050
+            1, seq_num, cl_ord_id, orig_cl_ord_id, None, None, "ALFA", SELL, OrderType.LIMIT, None, quantity, 1050
         )
     )
 
 
 ORDERS: Writes = [
     ("sym-1", ACME, None, [order(1, "A1", SELL, 100), order(2, "A2", SELL, 100)]),  # 6, 7
-    ("sym-1", BOLT, None, [order(1, "A1", BUY, 40)]),  # 9, behind the binding of its stream
+    ("sym-1", BOLT, None, [order(1, "A1", BUY, 40)]),  # 9, after the binding of its stream
     ("sym-1", ACME, None, [replace(3, "A3", "A1", 90)]),  # 10
-    ("sym-1", ACME, None, [encode(cancel_order(1, 4, "A4", "A1", None, "ALFA", SELL))]),  # 11: by an id it had
+    ("sym-1", ACME, None, [encode(cancel_order(1, 4, "A4", "A1", None, "ALFA", SELL))]),  # 11: by an old ClOrdID
     ("sym-1", ACME, None, [encode(status_request(1, 5, "S1", "A3", None, "ALFA", SELL))]),  # 12
     ("sym-1", ACME, None, [encode(status_request(1, 6, "S2", "A3", None, "ALFA", BUY))]),  # 13: the wrong side
     ("sym-1", BOLT, None, [encode(cancel_order(1, 2, "B2", "A1", None, "ALFA", BUY))]),  # 14: BOLT's own A1
@@ -55,11 +57,11 @@ ORDERS: Writes = [
 ]
 
 
-def trace(directory: Path, order_id: str, settled: dict[str, End] | None = None) -> list[Traced]:
+def trace(directory: Path, order_id: str, settled: dict[str, End] | None = None) -> list[TraceEntry]:
     return trace_order(demo_venue(), directory, settled or {}, order_id, lambda name, done, total: None)[0]
 
 
-def outline(traced: list[Traced]) -> list[str]:
+def outline(traced: list[TraceEntry]) -> list[str]:
     return [
         f"{entry.partition} {entry.record.stream} {entry.kind} {entry.exec_id or '-'} "
         f"{'-' if entry.request is None else ' '.join(map(str, entry.request))}"
@@ -67,9 +69,9 @@ def outline(traced: list[Traced]) -> list[str]:
     ]
 
 
-async def test_everything_about_an_order_is_found_in_order(tmp_path: Path) -> None:
+async def test_trace_lists_all_related_records_in_order(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS)
-    answers = [
+    responses = [
         "order_accepted sym-1-6-0 ACME-1 1 1",
         "trade sym-1-9-1 -",
         "order_replaced sym-1-10-0 ACME-1 1 3",
@@ -87,12 +89,12 @@ async def test_everything_about_an_order_is_found_in_order(tmp_path: Path) -> No
         f"sym-1 {ACME} status_request - ACME-1 1 6",
         "sym-1 operator cancel_on_behalf - -",
         f"sym-1 {ACME} cancel_order - ACME-1 1 7",
-        *(f"sym-1 tape {answer}" for answer in answers),
-        *(f"user-1 sym-1/ACME {answer}".replace(" trade ", " fill ") for answer in answers),
+        *(f"sym-1 tape {answer}" for answer in responses),
+        *(f"user-1 sym-1/ACME {answer}".replace(" trade ", " fill ") for answer in responses),
     ]
 
 
-async def test_the_taker_has_its_own_half_and_no_request_of_another_participant(tmp_path: Path) -> None:
+async def test_taker_trace_has_only_its_own_side_and_requests(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS)
     traced = trace(tmp_path, "sym-1-9")
     assert outline(traced) == [
@@ -109,44 +111,44 @@ async def test_the_taker_has_its_own_half_and_no_request_of_another_participant(
     assert (trade["participant"], trade["last_quantity"], trade["leaves"]) == ("BOLT", 40, 0)
 
 
-def again(request: bytes, may_be_known: bool = False) -> bytes:
-    return encode(sent_again(None, "ALFA", 1, 2, 0, may_be_known, decode(request)))
+def resent(request: bytes, poss_resend: bool = False) -> bytes:
+    return encode(poss_dup_request(None, "ALFA", 1, 2, 0, poss_resend, decode(request)))
 
 
-async def test_an_order_that_was_sent_again_is_found_like_any_other(tmp_path: Path) -> None:
+async def test_resent_order_is_traced(tmp_path: Path) -> None:
     requests = [
-        again(order(1, "A1", SELL, 100)),  # 6
-        again(replace(2, "A2", "A1", 90)),
-        again(order(3, "A2", SELL, 100), may_be_known=True),
-        again(order(4, "A4", SELL, 100), may_be_known=True),
+        resent(order(1, "A1", SELL, 100)),  # 6
+        resent(replace(2, "A2", "A1", 90)),
+        resent(order(3, "A2", SELL, 100), poss_resend=True),
+        resent(order(4, "A4", SELL, 100), poss_resend=True),
     ]
     await write_derived_log(tmp_path, [("sym-1", ACME, None, requests)])
     traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-6", lambda name, done, total: None)
-    answers = [
+    responses = [
         "order_accepted sym-1-6-0 ACME-1 1 1",
         "order_replaced sym-1-7-0 ACME-1 1 2",
         "order_status - ACME-1 1 3",
     ]
     assert outline(traced) == [
-        f"sym-1 {ACME} sent_again - ACME-1 1 1",
-        f"sym-1 {ACME} sent_again - ACME-1 1 2",
-        f"sym-1 {ACME} sent_again - ACME-1 1 3",
-        *(f"sym-1 tape {answer}" for answer in answers),
-        *(f"user-1 sym-1/ACME {answer}" for answer in answers),
+        f"sym-1 {ACME} poss_dup_request - ACME-1 1 1",
+        f"sym-1 {ACME} poss_dup_request - ACME-1 1 2",
+        f"sym-1 {ACME} poss_dup_request - ACME-1 1 3",
+        *(f"sym-1 tape {answer}" for answer in responses),
+        *(f"user-1 sym-1/ACME {answer}" for answer in responses),
     ]
     out = StringIO()
     print_trace(traced[:1], units, Console(file=out))
     shown = out.getvalue().splitlines()[1]
-    terms = "side=SELL symbol=ALFA order_type=LIMIT time_in_force=DAY quantity=100 price=10.50"
-    assert shown.endswith(f"kind=new_order cl_ord_id=A1 {terms}")
+    attributes = "side=SELL symbol=ALFA order_type=LIMIT time_in_force=DAY quantity=100 price=10.50"
+    assert shown.endswith(f"kind=new_order cl_ord_id=A1 {attributes}")
     with pytest.raises(CheckFailedError) as caught:
-        trace(tmp_path, "sym-1-8")  # was answered with the state of the first
+        trace(tmp_path, "sym-1-8")  # answered with the first order's status
     assert caught.value.lines == ("sym-1-8: no order has this OrderID",)
 
 
-async def test_an_order_at_the_same_position_of_another_partition_is_another_one(tmp_path: Path) -> None:
+async def test_same_position_in_another_partition_is_a_different_order(tmp_path: Path) -> None:
     gama = [encode(instrument_added("GAMA", (1, 2, 1, 0), 1_000)), encode(participant_added("BOLT", "user-2"))]
-    orders = [order(number, f"B{number}", SELL, 10, "GAMA") for number in range(1, 5)]  # 4 to 7
+    orders = [order(seq_num, f"B{seq_num}", SELL, 10, "GAMA") for seq_num in range(1, 5)]  # 4 to 7
     await write_derived_log(tmp_path, [*ORDERS[:1], ("sym-2", "refdata", None, gama), ("sym-2", BOLT, None, orders)])
     assert outline(trace(tmp_path, "sym-1-6")) == [
         f"sym-1 {ACME} new_order - ACME-1 1 1",
@@ -160,14 +162,14 @@ async def test_an_order_at_the_same_position_of_another_partition_is_another_one
     ]
 
 
-async def test_an_id_that_was_forgotten_and_used_again_is_another_order_s(tmp_path: Path) -> None:
+async def test_reused_cl_ord_id_belongs_to_the_new_order(tmp_path: Path) -> None:
     forget = encode(limit_set("remembered_orders", 1))
     ended = [
         encode(new_order(1, n, f"A{n}", None, "ALFA", BUY, OrderType.MARKET, TimeInForce.DAY, 5, None))
         for n in range(1, 5)
     ]
-    again = [order(5, "A1", SELL, 9), encode(cancel_order(1, 6, "A6", "A1", None, "ALFA", SELL))]
-    await write_derived_log(tmp_path, [("sym-1", "refdata", None, [forget]), ("sym-1", ACME, None, [*ended, *again])])
+    reused = [order(5, "A1", SELL, 9), encode(cancel_order(1, 6, "A6", "A1", None, "ALFA", SELL))]
+    await write_derived_log(tmp_path, [("sym-1", "refdata", None, [forget]), ("sym-1", ACME, None, [*ended, *reused])])
     assert outline(trace(tmp_path, "sym-1-7")) == [
         f"sym-1 {ACME} new_order - ACME-1 1 1",
         "sym-1 tape order_accepted sym-1-7-0 ACME-1 1 1",
@@ -178,14 +180,14 @@ async def test_an_id_that_was_forgotten_and_used_again_is_another_order_s(tmp_pa
     assert outline(trace(tmp_path, "sym-1-11"))[1] == f"sym-1 {ACME} cancel_order - ACME-1 1 6"
 
 
-async def test_people_see_prices_and_tools_the_whole_record(tmp_path: Path) -> None:
+async def test_table_shows_decimal_prices_and_json_the_raw_record(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS[:1])
     traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-7", lambda name, done, total: None)
     out = StringIO()
     print_trace(traced, units, Console(file=out, width=80))
     lines = [line.split() for line in out.getvalue().splitlines()]
     assert [line[:3] + line[4:] for line in lines] == [
-        ["partition", "position", "stream", "kind", "ExecID", "session", "epoch", "MsgSeqNum", "says"],
+        ["partition", "position", "stream", "kind", "ExecID", "session", "seq_index", "MsgSeqNum", "details"],
         [
             "sym-1", "7", f"{ACME}[1]", "new_order", "-", "ACME-1", "1", "2", "cl_ord_id=A2", "side=SELL",
             "symbol=ALFA", "order_type=LIMIT", "time_in_force=DAY", "quantity=100", "price=10.50",
@@ -196,12 +198,12 @@ async def test_people_see_prices_and_tools_the_whole_record(tmp_path: Path) -> N
     first = traced[0].to_json()
     assert {key: first[key] for key in ("partition", "position", "exec_id", "request")} == {
         "partition": "sym-1", "position": 7, "exec_id": None,
-        "request": {"session": "ACME-1", "session_epoch": 1, "msg_seq_num": 2},
+        "request": {"session": "ACME-1", "sequence_index": 1, "msg_seq_num": 2},
     }  # fmt: skip
     assert first["payload"]["price"] == 1050
 
 
-async def test_a_terminal_has_the_columns_that_fit(tmp_path: Path) -> None:
+async def test_narrow_terminal_drops_columns(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS[:1])
     traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-7", lambda name, done, total: None)
 
@@ -211,24 +213,24 @@ async def test_a_terminal_has_the_columns_that_fit(tmp_path: Path) -> None:
         return [line.rstrip() for line in out.getvalue().splitlines()]
 
     assert shown(80) == [
-        "partition  position  kind            says",
+        "partition  position  kind            details",
         "sym-1      7         new_order       cl_ord_id=A2 side=SELL symbol=ALFA",
         "                                     order_type=LIMIT time_in_force=DAY",
         "                                     quantity=100 price=10.50",
         "sym-1      10        order_accepted",
         "user-1     2         order_accepted",
     ]
-    assert shown(130)[0].split() == ["partition", "position", "time", "kind", "ExecID", "session", "says"]
+    assert shown(130)[0].split() == ["partition", "position", "time", "kind", "ExecID", "session", "details"]
     assert len(shown(300)) == 4
 
 
-async def test_what_is_not_settled_is_not_told(tmp_path: Path) -> None:
+async def test_unsettled_records_are_omitted(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS)
     settled = {"sym-1": End(10), "user-1": End(0)}
     assert outline(trace(tmp_path, "sym-1-6", settled)) == [f"sym-1 {ACME} new_order - ACME-1 1 1"]
 
 
-async def test_an_id_that_is_none_is_told_from_one_that_no_order_has(tmp_path: Path) -> None:
+async def test_malformed_and_unknown_order_ids_raise_different_errors(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS)
     for malformed in ("x", "sym-1", "sym-9-1", "user-1-1", "sym-1-01", "sym-1--1"):
         with pytest.raises(UsageError):

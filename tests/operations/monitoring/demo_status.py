@@ -1,4 +1,4 @@
-"""What the demo venue's processes say of themselves when all is well, for tests to spoil."""
+"""Status documents of a healthy demo venue, for tests to modify."""
 
 from pathlib import Path
 from typing import Any
@@ -6,24 +6,24 @@ from typing import Any
 from exchange.hosting.process_config import ProcessConfig, Role
 from operations.config.process_plan import plan_processes
 from operations.monitoring.health import NODE
-from operations.monitoring.status_poller import NEVER, Polled
+from operations.monitoring.status_poller import NOT_POLLED, PollResult
 from tests.operations.venues import demo_venue
 
 
 def monitor_config() -> ProcessConfig:
-    """What the demo's monitor is told."""
+    """Return the demo monitor's config."""
     return plan_processes(demo_venue(), Path("/nowhere"))["monitor"]
 
 
-def round_at(second: float) -> dict[str, Polled]:
-    """A round of answers `second` seconds into a quiet life: 10 ticks a second and nothing else."""
+def round_at(second: float) -> dict[str, PollResult]:
+    """Return the poll results of an idle venue after `second` seconds at 10 clock ticks per second."""
     end = int(10 * second)
-    answers = {name: Polled(status(name, end), "", second) for name in demo_venue().processes}
-    return answers | {NODE: NEVER}
+    results = {name: PollResult(process_status(name, end), "", second) for name in demo_venue().processes}
+    return results | {NODE: NOT_POLLED}
 
 
-def status(process: str, end: int) -> dict[str, Any]:
-    """What one process says when everything stands at `end`."""
+def process_status(process: str, end: int) -> dict[str, Any]:
+    """Return one process's status with all positions at `end`."""
     common = {"name": process, "pid": 7, "started": 0, "now": 0, "rss_bytes": 1, "cpu_us": 1, "ready": True}
     links = {"sequencers": {"sequencer": {"connected": True, "reason": ""}}}
     venue = demo_venue()
@@ -39,14 +39,14 @@ def status(process: str, end: int) -> dict[str, Any]:
 
 
 def sequencer_status(end: int) -> dict[str, Any]:
-    """What the sequencer says."""
+    """Return the sequencer's status."""
     levels = {"sequenced": end, "committed:1": end}
     return {
         "partitions": [
             {"name": name, "epoch": 1, "levels": levels, "streams": 3, "last_append": 0}
             for name in demo_venue().partitions
         ],
-        "fills": {"sym-1": {"tape": {"a": 5, "b": 3}, "orders/ACME/ACME-1": {"null": 9}}},
+        "appended": {"sym-1": {"tape": {"a": 5, "b": 3}, "orders/ACME/ACME-1": {"null": 9}}},
         "absorbed": {"sym-1": {"tape": {"a": 3, "b": 5}}},
         "log": {
             "segments": 1,
@@ -65,7 +65,7 @@ def sequencer_status(end: int) -> dict[str, Any]:
 
 
 def decoder_status(role: Role, end: int) -> dict[str, Any]:
-    """What a process says of one of its decoders or clocks."""
+    """Return the status entry of one decoder or clock."""
     return {
         "name": role.kind,
         "kind": role.kind,

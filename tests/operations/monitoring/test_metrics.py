@@ -5,14 +5,14 @@ from prometheus_client import CollectorRegistry, generate_latest
 from gateway.messages.order_rejects import CODES
 from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
-from operations.monitoring.status_poller import Polled
+from operations.monitoring.status_poller import PollResult
 from tests.operations.monitoring.demo_status import monitor_config, round_at
 
 
-def scraped(answers: dict[str, Polled]) -> dict[str, float]:
-    """Sample to value after one round."""
+def scrape(results: dict[str, PollResult]) -> dict[str, float]:
+    """Return the value of each sample after one round."""
     collector = VenueCollector()
-    collector.observe(answers, HealthEvaluator(monitor_config()).judge(answers, 1.0))
+    collector.observe(results, HealthEvaluator(monitor_config()).evaluate(results, 1.0))
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
     lines = generate_latest(registry).decode().splitlines()
@@ -20,15 +20,15 @@ def scraped(answers: dict[str, Polled]) -> dict[str, float]:
 
 
 def test_positions_are_ends_by_partition_and_level_and_by_decoder() -> None:
-    samples = scraped(round_at(100.0))
+    samples = scrape(round_at(100.0))
     assert samples['ordinal_position{level="sequenced",partition="sym-1"}'] == 1000.0
     assert samples['ordinal_position{level="committed:1",partition="user-2"}'] == 1000.0
     assert samples['ordinal_decoder_position{decoder="matcher",partition="sym-1",tag="a"}'] == 1000.0
     assert samples['ordinal_decoder_position{decoder="partitioner",partition="sym-2",tag="b"}'] == 1000.0
 
 
-def test_streams_are_counted_by_who_writes_them() -> None:
-    samples = scraped(round_at(1.0))
+def test_records_are_counted_by_writer_kind() -> None:
+    samples = scrape(round_at(1.0))
     assert {
         name: value
         for name, value in samples.items()
@@ -46,19 +46,19 @@ def test_traffic_adds_no_series() -> None:
     quiet, busy = round_at(1.0), round_at(1.0)
     status = busy["sequencer"].status
     assert status is not None
-    status["fills"]["sym-1"] |= {f"orders/M{n}/M{n}-1": {"null": n} for n in range(500)}
+    status["appended"]["sym-1"] |= {f"orders/M{n}/M{n}-1": {"null": n} for n in range(500)}
     gateway = busy["gateway-1"].status
     assert gateway is not None
     gateway["rejected_logons"] = [{"time": n, "session": f"X{n}", "reason": "unknown session"} for n in range(100)]
-    assert scraped(busy).keys() == scraped(quiet).keys()
+    assert scrape(busy).keys() == scrape(quiet).keys()
 
 
-def test_rejections_are_counted_by_the_codes_of_the_table_and_no_others() -> None:
-    answers = round_at(1.0)
-    gateway = answers["gateway-1"].status
+def test_rejects_are_counted_only_for_known_codes() -> None:
+    results = round_at(1.0)
+    gateway = results["gateway-1"].status
     assert gateway is not None
     gateway["rejections"] = {"PRICE_OFF_TICK": 3, "SESSION_RESET": 1} | {f"X{n}": n for n in range(100)}
-    samples = {name: value for name, value in scraped(answers).items() if name.startswith("ordinal_rejects")}
+    samples = {name: value for name, value in scrape(results).items() if name.startswith("ordinal_rejects")}
     assert {name: value for name, value in samples.items() if value} == {
         'ordinal_rejects_total{code="PRICE_OFF_TICK",gateway="gateway-1"}': 3.0,
         'ordinal_rejects_total{code="SESSION_RESET",gateway="gateway-1"}': 1.0,
@@ -67,23 +67,23 @@ def test_rejections_are_counted_by_the_codes_of_the_table_and_no_others() -> Non
 
 
 def test_metrics_and_health_agree() -> None:
-    answers = round_at(1.0)
-    answers["clock-b"] = Polled(None, "does not run", None)
-    samples = scraped(answers)
+    results = round_at(1.0)
+    results["clock-b"] = PollResult(None, "is not running", None)
+    samples = scrape(results)
     assert samples['ordinal_health{status="degraded"}'] == 1.0
     assert samples['ordinal_health{status="ok"}'] == 0.0
-    assert samples['ordinal_check{check="clock:sym-1:b",fact="connected"}'] == 0.0
+    assert samples['ordinal_check{check="clock:sym-1:b",condition="connected"}'] == 0.0
     assert samples['ordinal_process_up{process="clock-b"}'] == 0.0
 
 
 def test_states_that_differ_are_shown_by_decoder_and_partition() -> None:
-    answers = round_at(1.0)
+    results = round_at(1.0)
     for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
-        status = answers[process].status
+        status = results[process].status
         assert status is not None
         for decoder in status["decoders"]:
             decoder["digests"] = [[10, digest if decoder["partition"] == "sym-2" else "00"]]
-    assert {name: value for name, value in scraped(answers).items() if "replica_states" in name} == {
+    assert {name: value for name, value in scrape(results).items() if "replica_states" in name} == {
         'ordinal_replica_states_differ{decoder="matcher",partition="sym-1"}': 0.0,
         'ordinal_replica_states_differ{decoder="matcher",partition="sym-2"}': 1.0,
     }

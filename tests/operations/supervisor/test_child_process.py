@@ -1,4 +1,4 @@
-"""A child is awaited without polling, and dies with its parent however that dies."""
+"""A child is awaited without polling, and is killed when its parent exits for any reason."""
 
 import os
 import select
@@ -18,19 +18,19 @@ async def test_the_exit_of_a_child_is_awaited() -> None:
     assert await child.exited() == 7
 
 
-async def test_a_python_that_was_built_for_older_systems_will_do(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_child_is_awaited_without_os_pidfd_open(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(os, "pidfd_open", raising=False)
     child = ChildProcess([sys.executable, "-c", "raise SystemExit(7)"])
-    assert [await child.exited(), await child.exited()] == [7, 7], "also of one that is gone"
+    assert [await child.exited(), await child.exited()] == [7, 7], "also after it was reaped"
 
 
-async def test_a_killed_child_tells_its_signal() -> None:
+async def test_killed_child_reports_its_signal() -> None:
     child = ChildProcess([sys.executable, "-c", "import time; time.sleep(60)"])
     child.kill()
     assert describe_exit(await child.exited()) == "signal SIGKILL"
 
 
-def test_exits_in_words() -> None:
+def test_exit_status_is_formatted() -> None:
     assert [describe_exit(code) for code in (0, 1, -signal.SIGTERM, -99)] == [
         "exit code 0", "exit code 1", "signal SIGTERM", "signal 99",
     ]  # fmt: skip
@@ -66,6 +66,6 @@ def test_a_child_dies_with_a_parent_that_is_killed() -> None:
     parent.wait()
     parent.stdout.close()
     os.set_blocking(child, False)
-    # A pidfd becomes readable when its process has ended; it is no child of ours, so it cannot be waited for.
+    # A grandchild cannot be waited for, but its pidfd becomes readable when it exits.
     assert select.select([child], [], [], 30)[0] == [child]
     os.close(child)

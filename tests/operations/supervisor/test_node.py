@@ -1,4 +1,4 @@
-"""`ordinal run`: starts in order, restarts what dies, stops in order, and never leaves a process behind."""
+"""`ordinal run` starts and stops processes in order, restarts them after a crash and leaves no orphans."""
 
 import json
 import os
@@ -73,12 +73,12 @@ def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path
     rejected = ordinal("run", str(changed), "--data", str(tmp_path / "data"), "--port-base", base)
     assert (rejected.returncode, rejected.stdout) == (2, "")
     assert rejected.stderr.splitlines()[-1] == (
-        f'{changed}: instrument[ALFA].tick: changed to "0.05"; allowed: as published, "0.01"'
+        f'{changed}: instrument[ALFA].tick: changed to "0.05"; must keep the published value "0.01"'
     )
     assert "gateway-1" not in rejected.stderr
 
 
-def test_a_process_that_is_killed_is_started_again(tmp_path: Path) -> None:
+def test_killed_process_is_restarted(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
         before = venue.pids()
         for name in ("matcher-a", "sequencer", "gateway-1"):
@@ -128,12 +128,12 @@ def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> 
         for process in watched:
             assert select.select([process], [], [], DEADLINE_S)[0] == [process]
             os.close(process)
-    # The directory is free at once, lock and log and sockets.
+    # The lock, log and sockets can be reused immediately.
     with running_demo(tmp_path / "data") as venue:
         assert venue.stop() == 0
 
 
-def test_a_process_that_cannot_start_ends_the_run_with_its_name(tmp_path: Path) -> None:
+def test_startup_failure_names_the_process(tmp_path: Path) -> None:
     segment = tmp_path / "data" / "log" / "segment-00000000.log"
     segment.parent.mkdir(parents=True)
     segment.write_bytes(b"no log of ours, and longer than a header")
@@ -143,7 +143,7 @@ def test_a_process_that_cannot_start_ends_the_run_with_its_name(tmp_path: Path) 
     assert (failed.returncode, failed.stdout) == (1, "")
     *logged, last = failed.stderr.splitlines()
     assert last == f"sequencer: failed before the venue was open: log cannot be used: {segment}: not a segment"
-    # What cannot change is not tried again.
+    # A permanent error is not retried.
     assert [json.loads(line)["event"] for line in logged] == [
         "process started", "log cannot be used", "process failed", "venue stopping", "venue stopped",
     ]  # fmt: skip
@@ -151,30 +151,30 @@ def test_a_process_that_cannot_start_ends_the_run_with_its_name(tmp_path: Path) 
 
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    """An open venue for the tests that only look at it."""
+    """Run one venue for the tests that do not modify it."""
     with running_demo(tmp_path_factory.mktemp("shared") / "data") as venue:
         yield venue
 
 
-def test_a_data_directory_holds_one_venue(venue: RunningVenue) -> None:
+def test_data_directory_in_use_is_rejected(venue: RunningVenue) -> None:
     second = ordinal("run", str(DEMO), "--data", str(venue.data))
     assert (second.returncode, second.stderr) == (
-        2, f"--data {venue.data}: a venue runs in it; allowed: a directory of its own\n",
+        2, f"--data {venue.data}: in use by a running venue; stop it, or choose another directory\n",
     )  # fmt: skip
 
 
-def test_a_process_runs_once(venue: RunningVenue) -> None:
+def test_running_process_cannot_be_started_twice(venue: RunningVenue) -> None:
     second = ordinal("process", str(DEMO), "matcher-a", "--data", str(venue.data))
     pid = venue.pids()["matcher-a"]
     assert (second.returncode, second.stderr) == (
-        2, f"{DEMO}: matcher-a runs already, with pid {pid}; allowed: one of each process\n",
+        2, f"{DEMO}: matcher-a is already running with pid {pid}; stop it first\n",
     )  # fmt: skip
 
 
 def test_two_venues_never_share_a_port(venue: RunningVenue, tmp_path: Path) -> None:
     base = venue.port_base
     second = ordinal("run", str(DEMO), "--data", str(tmp_path / "data"), "--port-base", str(base))
-    in_use = "address already in use; allowed: a free port (--port-base moves all)"
+    in_use = "address already in use; choose a free port, or shift all with --port-base"
     assert (second.returncode, second.stderr.splitlines()) == (
         2,
         [
@@ -185,7 +185,7 @@ def test_two_venues_never_share_a_port(venue: RunningVenue, tmp_path: Path) -> N
     )
 
 
-def test_sockets_and_configs_are_their_owner_s_alone(venue: RunningVenue) -> None:
+def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
     run = venue.data / "run"
     assert stat.S_IMODE(run.stat().st_mode) == 0o700
     assert [path.name for path in run.iterdir() if stat.S_IMODE(path.stat().st_mode) != 0o600] == []

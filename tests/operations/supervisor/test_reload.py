@@ -1,4 +1,4 @@
-"""`ordinal admin reload`: a running venue grows, and whoever trades on it notices nothing."""
+"""`ordinal admin reload` extends a running venue without disturbing trading."""
 
 import asyncio
 import json
@@ -14,7 +14,7 @@ from operations.errors import UnreachableError
 from operations.supervisor.node import write_process_config
 from operations.supervisor.reload import reload
 from tests.gateway.fix_client import FixClient, values
-from tests.operations.admin.test_admin import admin, told
+from tests.operations.admin.test_admin import admin, summarize_reports
 from tests.operations.members import logged_on
 from tests.operations.running_demo import RunningVenue, http, ordinal, running_demo, wait_until_healthy
 from tests.operations.venues import DEMO, write_demo
@@ -68,8 +68,8 @@ home_partition = "sym-3"
 """
 
 
-def grow(config: Path) -> None:
-    """A partition with new matchers, partitioners in processes that run, a user partition, a member, a gateway."""
+def extend_config(config: Path) -> None:
+    """Add a symbol partition (new matcher processes, existing partitioners), a user partition, a member, a gateway."""
     text = config.read_text()
     for tag in "ab":
         text = text.replace(f'"partitioner:sym-2:{tag}"', f'"partitioner:sym-2:{tag}", "partitioner:sym-3:{tag}"')
@@ -79,31 +79,31 @@ def grow(config: Path) -> None:
 
 
 async def trade(seller: FixClient, buyer: FixClient, number: int, symbol: str) -> None:
-    """One trade: both are told all of it, in order."""
+    """Execute one trade, and check that both sides get all their reports in order."""
     await seller.order(f"S{number}", f"sell 1 {symbol} 9.90")
-    assert told(await seller.frames(1)) == [("0", "")]
+    assert summarize_reports(await seller.frames(1)) == [("0", "")]
     await buyer.order(f"B{number}", f"buy 1 {symbol} 9.90")
-    assert told(await buyer.frames(2)) == [("0", ""), ("F", "")]
-    assert told(await seller.frames(1)) == [("F", "")]
+    assert summarize_reports(await buyer.frames(2)) == [("0", ""), ("F", "")]
+    assert summarize_reports(await seller.frames(1)) == [("F", "")]
 
 
-def test_the_example_of_growth_fits_the_demo_venue(tmp_path: Path) -> None:
+def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "operators" / "operations.md").read_text()
-    example = page.partition("## Growing a running venue")[2].partition("```toml")[2].partition("```")[0]
+    example = page.partition("## Extending a running venue")[2].partition("```toml")[2].partition("```")[0]
     config = write_demo(tmp_path, append=example)
     with (tmp_path / "demo.credentials.toml").open("a") as credentials:
         credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
-    gained = load_venue(config).processes.keys() - load_venue(DEMO).processes.keys()
-    assert gained == {"market-3a", "market-3b", "gateway-2"}
+    added_processes = load_venue(config).processes.keys() - load_venue(DEMO).processes.keys()
+    assert added_processes == {"market-3a", "market-3b", "gateway-2"}
 
 
-async def test_a_venue_grows_by_partitions_a_member_and_a_gateway_while_others_trade_on(tmp_path: Path) -> None:
+async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_path: Path) -> None:
     config = write_demo(tmp_path, append=AUDITOR)
     with running_demo(tmp_path / "data", config) as venue:
         before = {name: pid for name, pid in venue.pids().items() if name != "auditor"}
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
         await trade(acme, bolt, 0, "ALFA")
-        grow(config)
+        extend_config(config)
         reloading = asyncio.create_task(asyncio.to_thread(admin, venue, "reload", "--why", "new market"))
         trades = 0
         while not reloading.done():
@@ -130,7 +130,7 @@ async def test_a_venue_grows_by_partitions_a_member_and_a_gateway_while_others_t
         await crux.log_on("98=0|108=30|141=Y|554=demo|")
         assert "35=A|" in (await crux.frames(1))[0]
         await trade(crux, dune, 1004, "HOTL")
-        assert admin(venue, "reload") == (0, "nothing to add: the venue has all that the config has\n")
+        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
         wait_until_healthy(venue.port_base + 80)
         names = {check["name"] for check in json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]}
         assert names >= {"sym-3", "user-3", "matcher:sym-3:a", "partitioner:sym-3:b", "clock:sym-3:a", "gateway-2"}
@@ -146,15 +146,15 @@ async def test_a_venue_grows_by_partitions_a_member_and_a_gateway_while_others_t
     audit = ordinal("audit", str(config), "--data", str(venue.data))
     assert audit.returncode == 0, audit.stdout + audit.stderr
     assert "user-3 sym-3/DUNE: " in audit.stdout
-    assert "sym-3 projection/sym-3/hotl: 3 records equal what sym-3 derives\n" in audit.stdout
+    assert "sym-3 projection/sym-3/hotl: 3 records match the replay of sym-3\n" in audit.stdout
 
 
-async def test_a_reload_that_was_cut_short_is_repeated(tmp_path: Path) -> None:
+async def test_interrupted_reload_can_be_repeated(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
     with running_demo(tmp_path / "data", config) as venue:
-        grow(config)
+        extend_config(config)
         plan = plan_processes(load_venue(config, venue.port_base), venue.data)
-        write_process_config(plan["sequencer"])  # and nobody else has heard of the new partitions
+        write_process_config(plan["sequencer"])  # only the sequencer knows the new partitions
         code, output = admin(venue, "reload")
         assert (code, "participant[DUNE]" in output) == (0, True)
         dune = await logged_on(venue, "DUNE-1", "secret")
@@ -164,7 +164,7 @@ async def test_a_reload_that_was_cut_short_is_repeated(tmp_path: Path) -> None:
             await member.log_off()
 
 
-async def test_a_venue_of_which_no_gateway_runs_is_not_reloaded(tmp_path: Path) -> None:
+async def test_reload_requires_a_running_gateway(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
     monitor = plan_processes(load_venue(config), tmp_path)["monitor"]
     write_process_config(monitor)
@@ -172,7 +172,7 @@ async def test_a_venue_of_which_no_gateway_runs_is_not_reloaded(tmp_path: Path) 
     with pytest.raises(UnreachableError) as rejected:
         await reload(config, tmp_path, "jane", "")
     server.close()
-    assert str(rejected.value) == f"{tmp_path}: no gateway runs; nothing was published"
+    assert str(rejected.value) == f"{tmp_path}: no gateway is running; nothing was published"
 
 
 @pytest.fixture(scope="module")
@@ -182,35 +182,35 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> RunningVenue:  # type: 
         yield venue
 
 
-def test_a_running_venue_takes_another_schedule_of_resets_or_none(running: RunningVenue) -> None:
+def test_reload_sets_and_clears_the_reset_schedule(running: RunningVenue) -> None:
     for schedule in ("sunday 17:00 America/New_York", ""):
         write_demo(running.config.parent, ("[venue]", f'[venue]\nsession_reset = "{schedule}"'))
-        told = f'venue.session_reset = "{schedule}" added: sym-1 position N, sym-2 position N\n'
-        assert admin(running, "reload") == (0, told)
-    assert admin(running, "reload") == (0, "nothing to add: the venue has all that the config has\n")
+        expected = f'venue.session_reset = "{schedule}" added: sym-1 position N, sym-2 position N\n'
+        assert admin(running, "reload") == (0, expected)
+    assert admin(running, "reload") == (0, "nothing to add: the venue already matches the config\n")
 
 
 @pytest.mark.parametrize(
     ("replacements", "append", "line"),
     [
         ([("order_entry_port = 9001", "order_entry_port = 9005")], "",
-         "process.gateway-1.order_entry_port: changed to {9005}; allowed until the venue is stopped: {9001}"),
+         "process.gateway-1.order_entry_port: changed to {9005}; while the venue is running it must stay {9001}"),
         ([], "[limits]\nin_flight_orders = 5\n",
-         "limits.in_flight_orders: changed to 5; allowed until the venue is stopped: 10000"),
+         "limits.in_flight_orders: changed to 5; while the venue is running it must stay 10000"),
         ([], '[process.committer-2]\nruns = ["committer"]\ndirectory = "elsewhere"\n',
-         "process.committer-2: new; allowed: once the venue is stopped, for it joins at a start"),
+         "process.committer-2: cannot be added by a reload; restart the venue to add it"),
         ([('"clock:sym-1:a", ', "")], "",
-         'process.clock-a.runs: changed to ["clock:sym-2:a"]; allowed until the venue is stopped: '
+         'process.clock-a.runs: changed to ["clock:sym-2:a"]; while the venue is running it must stay '
          '["clock:sym-1:a", "clock:sym-2:a"]'),
         ([('runs = ["monitor"]\nhttp_port = 9080', 'runs = ["gateway"]\norder_entry_port = 9001')], "",
-         'process.monitor.runs: changed to ["gateway"]; allowed until the venue is stopped: ["monitor"]'),
+         'process.monitor.runs: changed to ["gateway"]; while the venue is running it must stay ["monitor"]'),
         ([('comp_id = "ACME-2"', 'comp_id = "ACME-2"\ncancel_on_disconnect = true')], "",
-         "session[ACME-2].cancel_on_disconnect: changed to true; allowed until the venue is stopped: false"),
+         "session[ACME-2].cancel_on_disconnect: changed to true; while the venue is running it must stay false"),
         ([('name = "BOLT"\nuser_partition = "user-2"', 'name = "BOLT"\nuser_partition = "user-1"')], "",
-         'participant[BOLT].user_partition: changed to "user-1"; allowed: as published, "user-2"'),
+         'participant[BOLT].user_partition: changed to "user-1"; must keep the published value "user-2"'),
     ],
 )  # fmt: skip
-def test_what_a_running_venue_cannot_change_is_rejected_before_anything_has_happened(
+def test_unsupported_change_is_rejected_before_anything_is_applied(
     running: RunningVenue, replacements: list[tuple[str, str]], append: str, line: str
 ) -> None:
     config = running.config

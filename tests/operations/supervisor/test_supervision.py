@@ -1,4 +1,4 @@
-"""One supervised process: ready when it says so, started again when it dies, given up when it dies too often."""
+"""Supervision of one process: readiness, restarts, the crash limit and hang detection."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.supervision import State, SupervisedProcess
 from tests.gateway.in_process_venue import until
 
-ANSWERS = """
+STATUS_SERVER = """
     import asyncio, signal, sys
     from pathlib import Path
     from exchange.telemetry.status import serve_status
@@ -27,7 +27,7 @@ ANSWERS = """
 
     asyncio.run(main())
 """
-IGNORES_SIGTERM = ANSWERS.replace("stop.set", "lambda: None")
+IGNORES_SIGTERM = STATUS_SERVER.replace("stop.set", "lambda: None")
 
 
 def supervised(socket: Path, program: str, deaths_per_minute: int = 5, hang_s: float = 60) -> SupervisedProcess:
@@ -36,18 +36,18 @@ def supervised(socket: Path, program: str, deaths_per_minute: int = 5, hang_s: f
     return SupervisedProcess("child", command, socket, socket.with_suffix(".reason"), policy, hang_s)
 
 
-async def test_a_process_is_running_when_it_says_that_it_is_ready_and_stops_when_told(tmp_path: Path) -> None:
-    process = supervised(tmp_path / "s.sock", ANSWERS)
+async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", STATUS_SERVER)
     assert process.state is State.WAITING
-    life = asyncio.ensure_future(process.keep_running())
+    task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
     assert process.state is State.RUNNING
     await process.stop(30, asyncio.Event())
-    await life
+    await task
     assert process.status == {"name": "child", "pid": None, "state": "stopped", "deaths": 0, "last_death": None}
 
 
-async def test_a_process_that_dies_too_often_is_failed(tmp_path: Path) -> None:
+async def test_process_fails_at_the_crash_limit(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", deaths_per_minute=3)
     await process.keep_running()
     assert process.gave_up.is_set()
@@ -56,7 +56,7 @@ async def test_a_process_that_dies_too_often_is_failed(tmp_path: Path) -> None:
     }  # fmt: skip
 
 
-async def test_a_process_that_would_end_the_same_way_again_is_failed_at_once_with_its_reason(tmp_path: Path) -> None:
+async def test_permanent_error_fails_the_process_at_once_with_its_reason(tmp_path: Path) -> None:
     program = """
         import sys
         from pathlib import Path
@@ -72,26 +72,26 @@ async def test_a_process_that_would_end_the_same_way_again_is_failed_at_once_wit
     }  # fmt: skip
 
 
-async def test_a_process_that_does_not_stop_is_killed_when_its_grace_is_over(tmp_path: Path) -> None:
+async def test_forced_stop_kills_a_process_that_ignores_sigterm(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", IGNORES_SIGTERM)
-    life = asyncio.ensure_future(process.keep_running())
+    task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    hurry = asyncio.Event()
-    stopping = asyncio.ensure_future(process.stop(3600, hurry))
-    hurry.set()
+    force = asyncio.Event()
+    stopping = asyncio.ensure_future(process.stop(3600, force))
+    force.set()
     await stopping
-    await life
+    await task
     assert process.state is State.STOPPED
 
 
 async def test_a_process_waiting_for_its_restart_stops_at_once(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", "raise SystemExit(3)")
-    life = asyncio.ensure_future(process.keep_running())
+    task = asyncio.ensure_future(process.keep_running())
     async with asyncio.timeout(60):
-        while process.state is not State.RESTARTING:  # noqa: ASYNC110 - a state, which nobody announces
+        while process.state is not State.RESTARTING:  # noqa: ASYNC110 - no event signals this state
             await asyncio.sleep(0)
     await process.stop(30, asyncio.Event())
-    await life
+    await task
     assert process.state is State.STOPPED
 
 
@@ -99,7 +99,7 @@ BEFORE_LISTENING, BEFORE_READY = "server = await", "stop = asyncio.Event()"
 
 
 def program_with(statement: str, before: str) -> str:
-    return "    import os, time" + ANSWERS.replace(before, f"{statement}\n        {before}")
+    return "    import os, time" + STATUS_SERVER.replace(before, f"{statement}\n        {before}")
 
 
 @pytest.mark.parametrize(
@@ -115,13 +115,13 @@ async def test_a_process_that_hangs_during_its_start_is_killed(tmp_path: Path, s
 async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None:
     program = program_with("signal.signal(signal.SIGUSR1, lambda *_: any(iter(int, 1)))", BEFORE_LISTENING)
     process = supervised(tmp_path / "s.sock", program, hang_s=1)
-    life = asyncio.ensure_future(process.keep_running())
+    task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
     os.kill(process.status["pid"], signal.SIGUSR1)
     await until(lambda: process.deaths and process.state is State.RUNNING)
     assert process.last_death == "signal SIGKILL"
     await process.stop(30, asyncio.Event())
-    await life
+    await task
 
 
 @pytest.mark.parametrize(
@@ -133,16 +133,16 @@ async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None
 )
 async def test_a_long_start_is_not_a_hang(tmp_path: Path, statement: str, before: str) -> None:
     process = supervised(tmp_path / "s.sock", program_with(statement, before), hang_s=1)
-    life = asyncio.ensure_future(process.keep_running())
+    task = asyncio.ensure_future(process.keep_running())
     await until(lambda: process.deaths or process.state is State.RUNNING)
     await process.stop(30, asyncio.Event())
-    await life
+    await task
     assert process.deaths == 0
 
 
 async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Path) -> None:
-    process = supervised(tmp_path / "s.sock", ANSWERS, hang_s=1)
-    life = asyncio.ensure_future(process.keep_running())
+    process = supervised(tmp_path / "s.sock", STATUS_SERVER, hang_s=1)
+    task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
     pid = process.status["pid"]
     os.kill(pid, signal.SIGSTOP)
@@ -151,5 +151,5 @@ async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Pa
     os.kill(pid, signal.SIGCONT)
     await asyncio.sleep(0.25)
     await process.stop(30, asyncio.Event())
-    await life
+    await task
     assert process.deaths == 0

@@ -1,10 +1,9 @@
-"""The tape, and the book in the end, are what the rules say, by a matcher that shares no code with the product's.
+"""Checks the trade tape and the final books against an independent reference matcher.
 
-The slow matcher of tests/symbol_partition takes the inputs in the log's order. Its tape must be the one that was
-written, and the orders that rest in it those of every matcher that lives.
+`SlowMatcher` processes the inputs in log order. Its tape must equal the written tape, and its resting orders must equal
+those of every running matcher.
 
-Does not check inputs that are malformed: the load has none, and the slow matcher knows none. Nor does that know of the
-ways back, which the members look for in their reports.
+Malformed input is not covered: the load has none. Reply routing fields are left to the reports checker.
 """
 
 from typing import Any
@@ -55,7 +54,7 @@ _CLASSES: dict[int, Any] = {
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError at the first difference."""
+    """Raise AssertionError at the first difference."""
     for partition in evidence.symbol_partitions():
         slow = SlowMatcher()
         expected: list[bytes] = []
@@ -70,12 +69,12 @@ def check(evidence: Evidence) -> None:
             else:
                 continue
             times = record.event_time, record.sequencing_time
-            caused = slow.take(record.position, *times, record.stream, request)
+            caused = slow.apply(record.position, *times, record.stream, request)
             expected += map(encode, caused)
         written = [encode(_without_routes(fields)) for _, fields in evidence.tape(partition)]
         for position, (one, other) in enumerate(zip(expected, written, strict=False)):
-            assert one == other, f"{partition} tape {position}: written {other!r}, by the rules {one!r}"
-        assert len(expected) == len(written), f"{partition}: tape of {len(written)}, by the rules {len(expected)}"
+            assert one == other, f"{partition} tape {position}: written {other!r}, expected {one!r}"
+        assert len(expected) == len(written), f"{partition}: tape of {len(written)}, expected {len(expected)}"
         _compare_books(evidence, partition, slow)
 
 
@@ -91,6 +90,6 @@ def _compare_books(evidence: Evidence, partition: str, slow: SlowMatcher) -> Non
         if name == partition and isinstance(decoder, Matcher):
             for symbol, instrument in decoder.instruments.items():
                 for side, resting in ((1, instrument.book.bids), (2, instrument.book.asks)):
-                    found = [(order.terms[2], order.leaves) for order in resting.orders()]
+                    found = [(order.attributes[2], order.leaves) for order in resting.orders()]
                     queue = [(order.position, order.leaves) for order in slow.queue(symbol, side)]
-                    assert found == queue, f"{symbol} side {side}: {found}, by the rules {queue}"
+                    assert found == queue, f"{symbol} side {side}: {found}, expected {queue}"

@@ -1,9 +1,9 @@
-"""A checkpoint names only what was settled when it was named.
+"""Checks that a checkpoint refers only to positions that were settled when it was published.
 
-The log has one order for all partitions, and a block says how much of the log was on disk when it was sealed: what a
-checkpoint names must lie below what was on disk then.
+All partitions share one log, and each block header records how much of the log was synced when the block was sealed.
+Every position in a checkpoint must lie below that offset.
 
-Does not check that the state in a checkpoint is right: whoever starts from it goes on from there, and is derived again.
+The derivation checker covers the checkpointed state, through the output of decoders restored from it.
 """
 
 from exchange.records.codec import decode
@@ -13,16 +13,16 @@ from tests.simulation.checkers.evidence import Evidence
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError for the first checkpoint that names what could still be lost."""
+    """Raise AssertionError for the first checkpoint that refers to an unsettled position."""
     state = {(record.stream, record.stream_position): record.position for record in evidence.records[STATE]}
     for record in evidence.records[COMMAND]:
         if not record.stream.startswith(STREAMS):
             continue
-        named = Checkpoint(*decode(record.payload))
+        checkpoint = Checkpoint(*decode(record.payload))
         _, synced = evidence.extents[COMMAND][record.position]
-        contents = state[f"{named.decoder}/{named.partition}/{named.tag}", named.contents_at]
-        for partition, end in [*((place[0], place[3]) for place in named.cut), (STATE, contents + 1)]:
-            reach, _ = evidence.extents[partition][end - 1] if end else (0, 0)
-            assert reach <= synced, (
-                f"{record.stream} {record.stream_position} names {partition} {end}, not settled then"
+        contents = state[f"{checkpoint.decoder}/{checkpoint.partition}/{checkpoint.tag}", checkpoint.contents_at]
+        for partition, end in [*((entry[0], entry[3]) for entry in checkpoint.cut), (STATE, contents + 1)]:
+            block_end, _ = evidence.extents[partition][end - 1] if end else (0, 0)
+            assert block_end <= synced, (
+                f"{record.stream} {record.stream_position} refers to unsettled {partition} {end}"
             )

@@ -1,9 +1,9 @@
-"""The tape and every user stream are what their input says they must be: all of it, and nothing else.
+"""Checks that the trade tape and every user stream equal a replay of their input.
 
-A fresh decoder reads the input from its beginning, and what it emits is compared byte for byte. This sees a decoder
-that adds anything of its own, and output that is missing, doubled or out of order.
+A fresh decoder reads the input from position 0 and its output is compared byte for byte. This detects non-determinism
+and missing, duplicated or reordered output.
 
-Does not see a rule that the decoder itself has wrong: it is the product's own. The book's checker sees that.
+The replay uses the product's decoders, so it cannot detect a wrong matching rule. The books checker does.
 """
 
 from collections.abc import Iterator
@@ -19,11 +19,13 @@ from tests.simulation.checkers.evidence import Evidence
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError at the first record that is not what was derived."""
+    """Raise AssertionError at the first record that differs from the replay."""
     derived: dict[tuple[str, str], list[bytes]] = {}
     for partition in evidence.symbol_partitions():
         for make in (Matcher, UserPartitioner):
-            for output in rederive(lambda make=make, name=partition: _made(make, name), evidence.records[partition]):
+            for output in rederive(
+                lambda make=make, name=partition: _make_decoder(make, name), evidence.records[partition]
+            ):
                 derived.setdefault((output.partition, output.stream), []).append(output.payload)
     written: dict[tuple[str, str], list[bytes]] = {}
     for partition, stream, payload in _outputs(evidence):
@@ -35,7 +37,7 @@ def check(evidence: Evidence) -> None:
         assert len(expected) == len(found), f"{key}: {len(found)} records written, {len(expected)} derived"
 
 
-def _made(make: type[Matcher | UserPartitioner], partition: str) -> Decoder:
+def _make_decoder(make: type[Matcher | UserPartitioner], partition: str) -> Decoder:
     return make(partition)
 
 

@@ -1,10 +1,10 @@
-"""Every drop copy has what its scope had of the user streams, each event once, and as order entry was told it.
+"""Checks that each drop-copy session receives every in-scope event once, with the same content as order entry.
 
-What is in scope is found out anew, from the scopes in the log and the reports of order entry: every report on an order,
-no answer to a question. A copy is in its client's record as a report is in a member's; new ones come in the order of
-their streams, and the sums of every beacon are those of the record.
+The expected events are recomputed from the scopes and reports in the log: all order reports, but no status responses.
+Each must be in the client's store, new events must arrive in stream order, and the totals in every feed heartbeat must
+match the store.
 
-Does not check the order between two streams: there is none.
+No order is defined between different streams.
 """
 
 from collections.abc import Iterator
@@ -14,36 +14,40 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import DropCopyScopeSet
 from exchange.records.trading.routes import split_route
-from exchange.records.trading.trade_tape import MassAnswer
+from exchange.records.trading.trade_tape import MassResponse
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.reports.recipients import CONTROL_KINDS, recipients
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.drop_copy_clients import is_of_mass_cancel
-from tests.simulation.fix_client import Told, body_of
+from tests.simulation.drop_copy_clients import is_mass_cancel_report
+from tests.simulation.fix_client import ReportBody, body_of
 
 _TIME, _SESSION = 3, 5
 _STATUS = b"150=I\x01"
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError for the first copy that is missing, came too often, or is not what it must be."""
-    for client in evidence.copies:
+    """Raise AssertionError for the first missing, duplicated or incorrect drop copy."""
+    for client in evidence.drop_copies:
         since, scope = _scope(evidence, client.name)
-        record = client.record
-        owed = set(_owed(evidence, since, scope))
-        for copy in client.told:
-            assert copy in owed or is_of_mass_cancel(copy), f"{client.name} was sent what is not in its scope: {copy}"
-        for copy in owed:
-            assert copy in record, f"{client.name}, store {client.store}, lacks {copy}"
-        mass_cancels, expected = set(filter(is_of_mass_cancel, record)), set(_mass_cancels(evidence, since, scope))
+        stored = client.stored_reports
+        in_scope = set(_expected_drop_copies(evidence, since, scope))
+        for copy in client.received_reports:
+            assert copy in in_scope or is_mass_cancel_report(copy), (
+                f"{client.name} received an out-of-scope report: {copy}"
+            )
+        for copy in in_scope:
+            assert copy in stored, f"{client.name}, store {client.store}, lacks {copy}"
+        mass_cancels, expected = set(filter(is_mass_cancel_report, stored)), set(_mass_cancels(evidence, since, scope))
         assert mass_cancels == expected, f"{client.name}, store {client.store}: {mass_cancels}, not {expected}"
-        assert not client.doubled, f"{client.name} was sent twice: {client.doubled[0]}"
-        assert not client.disordered, f"{client.name} was sent behind later ones: {client.disordered[0]}"
-        assert not client.wrong_beacons, f"{client.name} was sent a wrong beacon: {client.wrong_beacons[0]}"
+        assert not client.duplicates, f"{client.name} received a duplicate: {client.duplicates[0]}"
+        assert not client.out_of_order, f"{client.name} received out of order: {client.out_of_order[0]}"
+        assert not client.wrong_feed_heartbeats, (
+            f"{client.name} received a wrong feed heartbeat: {client.wrong_feed_heartbeats[0]}"
+        )
 
 
 def _scope(evidence: Evidence, session: str) -> tuple[int, DropCopyScopeSet]:
-    """What a drop copy is sent, and since when."""
+    """Return the time at which a drop-copy session's scope was set, and the scope."""
     for partition in evidence.symbol_partitions():
         for record in evidence.records[partition]:
             fields = decode_fields(record.payload) if record.stream == REFERENCE_DATA else (0,)
@@ -52,45 +56,45 @@ def _scope(evidence: Evidence, session: str) -> tuple[int, DropCopyScopeSet]:
     raise AssertionError(f"{session} has no scope")
 
 
-def _owed(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[Told]:
-    """The copy of each event: the report of the session that entered the order, or else of the one that asked."""
+def _expected_drop_copies(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[ReportBody]:
+    """Yield the drop copy of each event: the report to the order's session, or else to the requesting session."""
     for partition in evidence.user_partitions():
         for record in evidence.records[partition]:
             source, slash, participant = record.stream.partition("/")
             fields, _ = split_route(decode_fields(record.payload)) if slash else ((0,), b"")
-            sessions = [name for name, _ in recipients(fields)] if slash and fields[0] not in TAKEN_IN else []
+            sessions = [name for name, _ in recipients(fields)] if slash and fields[0] not in CONTROL_KINDS else []
             if not sessions or fields[_TIME] < since:
                 continue
             for session in sorted(sessions, key=fields[_SESSION].__ne__):
                 msg_type, body = render(fields, source.encode(), session)
                 if msg_type == b"j" or _STATUS in body:
                     break
-                told = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
-                is_owner_s = session == fields[_SESSION]
+                tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
+                is_owner = session == fields[_SESSION]
                 if (
                     (session, participant) in scope.sessions
-                    or (is_owner_s and participant in scope.participants)
-                    or (is_owner_s and (told.get(b"1", b"").decode(), participant) in scope.accounts)
+                    or (is_owner and participant in scope.participants)
+                    or (is_owner and (tags.get(b"1", b"").decode(), participant) in scope.accounts)
                 ):
-                    place = {b"628": record.stream.encode(), b"630": b"%d" % (record.stream_position + 1)}
-                    mark = {b"797": b"Y"} if msg_type == b"8" else {}
-                    yield body_of(told | {b"115": session.encode(), b"627": b"1"} | place | mark)
+                    position = {b"628": record.stream.encode(), b"630": b"%d" % (record.stream_position + 1)}
+                    indicator = {b"797": b"Y"} if msg_type == b"8" else {}
+                    yield body_of(tags | {b"115": session.encode(), b"627": b"1"} | position | indicator)
                     break
 
 
-def _mass_cancels(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[Told]:
-    """What members were told of their mass cancels in the end."""
+def _mass_cancels(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[ReportBody]:
+    """Yield the drop copies of the final mass cancel reports that members received."""
     answers: dict[tuple[str, bytes], int] = {}
-    for _, participant, fields in evidence.told:
+    for _, participant, fields in evidence.user_records:
         if fields[0] == Kind.MASS_CANCELED:
-            answer = MassAnswer(*fields)
+            answer = MassResponse(*fields)
             if participant in scope.participants or (answer.session, participant) in scope.sessions:
                 key = answer.session, answer.request_id.encode()
                 answers[key] = min(answer.transact_time, answers.get(key, answer.transact_time))
     for member in evidence.members:
-        for report in filter(is_of_mass_cancel, member.told):
-            told = dict(report)
-            told.pop(b"57", None)  # the way back is the member's own
-            is_whole = not told.get(b"58", b"").startswith(b"PARTIAL")
-            if is_whole and answers.get((member.name, told[b"11"]), 0) >= since:
-                yield body_of(told | {b"115": member.name.encode(), b"627": b"1"})
+        for report in filter(is_mass_cancel_report, member.received_reports):
+            tags = dict(report)
+            tags.pop(b"57", None)  # drop copies omit reply routing fields
+            is_complete = not tags.get(b"58", b"").startswith(b"PARTIAL")
+            if is_complete and answers.get((member.name, tags[b"11"]), 0) >= since:
+                yield body_of(tags | {b"115": member.name.encode(), b"627": b"1"})

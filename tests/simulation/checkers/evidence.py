@@ -1,4 +1,4 @@
-"""What a finished run has left behind: the log as the product's own reader reads it, and what observers noted."""
+"""The checkers' input: the final log, read with the product's log reader, and the observations made during the run."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -13,46 +13,45 @@ from exchange.records.trading.trade_tape import STREAM as TAPE
 from exchange.streams.local.storage.log_reader import LogReader
 from exchange.streams.local.storage.segment import read_blocks
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import TAKEN_IN, recipients
+from gateway.reports.recipients import CONTROL_KINDS, recipients
 from tests.simulation.drop_copy_clients import DropCopyClient
-from tests.simulation.fix_client import Told, body_of
+from tests.simulation.fix_client import ReportBody, body_of
 from tests.simulation.members import Member
 
-Noted = tuple[str, int, int, bytes]
+ObservedRecord = tuple[str, int, int, bytes]
 """Stream, stream position, sequencing time and payload of a record."""
 
 
 @dataclass(frozen=True)
 class Evidence:
-    """Everything that checkers look at.
+    """The data of a finished run.
 
-    `extents` says of each position up to where its block reaches in the log, and how much of the log was on disk when
-    that block was sealed.
-    `records` has every partition whole; `settled` what readers of settled records were given, by partition and
-    position; `decoders` are the copies that live at the end, as (partition, position, decoder).
+    `records` holds every partition in full. `extents` gives, for each position, the log offset at which its block ends
+    and the synced offset when that block was sealed. `settled` holds the records that the observer received, by
+    partition and position. `decoders` lists the replicas running at the end as (partition, position, decoder).
     """
 
     records: Mapping[str, Sequence[Record]]
     extents: Mapping[str, Sequence[tuple[int, int]]]
-    settled: Mapping[str, Mapping[int, Noted]]
+    settled: Mapping[str, Mapping[int, ObservedRecord]]
     decoders: Sequence[tuple[str, int, Decoder]]
     members: Sequence[Member]
-    copies: Sequence[DropCopyClient]
+    drop_copies: Sequence[DropCopyClient]
 
     def symbol_partitions(self) -> list[str]:
-        """The partitions with order books."""
+        """Return the names of the symbol partitions."""
         return [name for name in self.records if name.startswith("sym-")]
 
     def user_partitions(self) -> list[str]:
-        """The partitions that members are told from."""
+        """Return the names of the user partitions."""
         return [name for name in self.records if name.startswith("user-")]
 
     def tape(self, partition: str) -> list[tuple[Record, tuple[Any, ...]]]:
-        """The tape's records with their fields."""
+        """Return the trade tape's records with their decoded fields."""
         return [(record, decode_fields(record.payload)) for record in self.records[partition] if record.stream == TAPE]
 
     @cached_property
-    def told(self) -> list[tuple[str, str, tuple[Any, ...]]]:
+    def user_records(self) -> list[tuple[str, str, tuple[Any, ...]]]:
         """Every record of the user partitions as (symbol partition, participant, fields), without its route."""
         return [(source, participant, split_route(fields)[0]) for source, participant, fields in self._routed]
 
@@ -67,22 +66,22 @@ class Evidence:
         return found
 
     @cached_property
-    def reports(self) -> dict[str, set[Told]]:
+    def reports(self) -> dict[str, set[ReportBody]]:
         """Every report that the log has for each session, as a member reads it."""
-        reports: dict[str, set[Told]] = {}
+        reports: dict[str, set[ReportBody]] = {}
         for source, _, fields in self._routed:
-            for session, _ in () if fields[0] in TAKEN_IN else recipients(fields):
+            for session, _ in () if fields[0] in CONTROL_KINDS else recipients(fields):
                 _, body = render(fields, source.encode(), session)
-                told = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
-                reports.setdefault(session, set()).add(body_of(told))
+                tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
+                reports.setdefault(session, set()).add(body_of(tags))
         return reports
 
 
-def read_evidence(log: LogReader, **noted: Any) -> Evidence:
-    """The log's own part of the evidence, with what was noted."""
+def read_evidence(log: LogReader, **observed: Any) -> Evidence:
+    """Read the log and combine it with the run's observations."""
     extents: dict[str, list[tuple[int, int]]] = {name: [] for name in log.partitions}
     for segment in log.segments:
         for offset, header, _ in read_blocks(log.disk, segment, segment.base):
-            reach = offset + header.size, header.synced
-            extents[log.table.partitions[header.partition].name] += [reach] * header.record_count
-    return Evidence({name: list(log.records(name)) for name in log.partitions}, extents, **noted)
+            extent = offset + header.size, header.synced
+            extents[log.table.partitions[header.partition].name] += [extent] * header.record_count
+    return Evidence({name: list(log.records(name)) for name in log.partitions}, extents, **observed)

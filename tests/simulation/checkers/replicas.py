@@ -1,12 +1,11 @@
-"""Copies of one decoder that stand at one position are in one state, byte for byte.
+"""Checks that replicas of a decoder have byte-identical state at the same position.
 
-Looks at the copies that live at the end, and at every checkpoint that any copy ever named: those of one decoder with
-one cut have one digest.
+Compares the snapshots of the replicas running at the end, and the digests of all checkpoints with the same cut.
 
-Does not prove that the state is right: copies that are wrong alike pass. Derivation and the book's checker see those.
+Replicas with the same error pass. The derivation and books checkers detect those.
 """
 
-from exchange.decoding.snapshot import whole
+from exchange.decoding.snapshot import encode_snapshot
 from exchange.records.codec import decode
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.checkpoints import STREAMS, Checkpoint
@@ -14,15 +13,15 @@ from tests.simulation.checkers.evidence import Evidence
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError for the first copy whose state differs from another's."""
+    """Raise AssertionError for the first replica whose state differs from another's."""
     snapshots: dict[tuple[str, str, int], bytes] = {}
     for partition, position, decoder in evidence.decoders:
         key = (decoder.kind, partition, position)
-        snapshot = whole(decoder.snapshot())
-        assert snapshots.setdefault(key, snapshot) == snapshot, f"copies of {key} differ"
+        snapshot = encode_snapshot(decoder.snapshot())
+        assert snapshots.setdefault(key, snapshot) == snapshot, f"replicas of {key} differ"
     digests: dict[tuple[str, str, int], bytes] = {}
     for record in evidence.records[COMMAND]:
         if record.stream.startswith(STREAMS):
-            named = Checkpoint(*decode(record.payload))
-            key = (named.decoder, named.partition, named.cut[0][2])
-            assert digests.setdefault(key, named.digest) == named.digest, f"checkpoints of {key} differ"
+            checkpoint = Checkpoint(*decode(record.payload))
+            key = (checkpoint.decoder, checkpoint.partition, checkpoint.cut[0][2])
+            assert digests.setdefault(key, checkpoint.digest) == checkpoint.digest, f"checkpoints of {key} differ"

@@ -1,31 +1,33 @@
-"""Every member has what it is owed, once: every report that the log has for it, whoever died and whatever it lost.
+"""Checks that every member ends up with every report that the log holds for it.
 
-A member's record is what it has confirmed to have, and what it was told since it last lost its store. What is not there
-was never sent, or not sent again after a reset. A report that came under two numbers said so with PossResend, and no
-fill came before its order was accepted. No number is ever in dispute. Whoever names its desk in all that it sends finds
-it in all that it is told of that.
+A member's store holds the reports that it acknowledged and those received since it last lost its store, so a missing
+report was either never sent or not resent after a reset. A report repeated under a new MsgSeqNum must carry PossResend,
+no fill may precede its order's acknowledgement, and no session may end with a sequence number error. A member's
+SenderSubID must be returned as TargetSubID.
 
-Does not check that a member was told at once, nor that PossResend is there only where it must be.
+Latency and unnecessary PossResend flags are not checked.
 """
 
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.members import is_made
+from tests.simulation.members import is_mass_summary
 
-_DISPUTES = ("MSG_SEQ_NUM_TOO_LOW", "VALUE_INCORRECT")
+_SEQ_NUM_ERRORS = ("MSG_SEQ_NUM_TOO_LOW", "VALUE_INCORRECT")
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError for the first report that is missing, came too often or too early."""
+    """Raise AssertionError for the first missing, duplicated or premature report."""
     for member in evidence.members:
-        owed = evidence.reports.get(member.name, set())
-        for told in member.told:
-            assert told in owed or is_made(told), f"{member.name} was told what never happened: {told}"
-        record = member.record
-        for report in owed:
-            assert report in record, f"{member.name}, store {member.store}, lacks {report}"
-        assert not member.doubled, f"{member.name} was told twice: {member.doubled[0]}"
-        assert not member.early, f"{member.name} was told of a fill before its order was accepted: {member.early[0]}"
-        for report in filter(member.asked_for, record if member.desk else ()):
-            assert (b"57", member.desk) in report, f"{member.name} was told without {member.desk!r}: {report}"
-        for ending in member.endings:
-            assert not ending.startswith(_DISPUTES), f"{member.name}, store {member.store}, ended: {ending}"
+        expected = evidence.reports.get(member.name, set())
+        for received in member.received_reports:
+            assert received in expected or is_mass_summary(received), (
+                f"{member.name} received a report not in the log: {received}"
+            )
+        stored = member.stored_reports
+        for report in expected:
+            assert report in stored, f"{member.name}, store {member.store}, lacks {report}"
+        assert not member.duplicates, f"{member.name} received a duplicate: {member.duplicates[0]}"
+        assert not member.early_fills, f"{member.name} received a fill before the order's ack: {member.early_fills[0]}"
+        for report in filter(member.is_solicited, stored if member.desk else ()):
+            assert (b"57", member.desk) in report, f"{member.name} received a report without {member.desk!r}: {report}"
+        for reason in member.close_reasons:
+            assert not reason.startswith(_SEQ_NUM_ERRORS), f"{member.name}, store {member.store}, ended: {reason}"

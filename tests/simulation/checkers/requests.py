@@ -1,8 +1,7 @@
-"""What a member has asked for stands in the log once, however often it was sent, and whoever died meanwhile.
+"""Checks that each request is sequenced exactly once, despite resends and failures.
 
-A mass request stands in each of its targets once. What the member's store knows must be there: it was sent again on
-request. What it asked for before it lost its store may have been on its way, and so may what the venue has answered
-with a Reject: those stand there once or never.
+A mass request appears once in each target partition. Every request in the member's store must appear, because the
+member resends it on demand. Requests sent before the store was lost, or answered with a Reject, appear at most once.
 """
 
 from exchange.records.codec import decode_fields
@@ -15,13 +14,13 @@ _REQUEST_ID = 3
 
 
 def check(evidence: Evidence) -> None:
-    """AssertionError for the first request that is missing, or came twice."""
+    """Raise AssertionError for the first missing or duplicated request."""
     found: dict[str, dict[bytes, list[str]]] = {member.name: {} for member in evidence.members}
     expected: dict[tuple[str, bytes], list[str]] = {}
     for partition in evidence.symbol_partitions():
         for record in evidence.records[partition]:
-            is_asked = record.stream.startswith("orders/")
-            fields, _ = split_route(decode_fields(record.payload)) if is_asked else ((0,), b"")
+            is_order_stream = record.stream.startswith("orders/")
+            fields, _ = split_route(decode_fields(record.payload)) if is_order_stream else ((0,), b"")
             if is_request(fields):
                 session, request = record.stream.split("/")[2], fields[_REQUEST_ID].encode()
                 found[session].setdefault(request, []).append(partition)
@@ -33,6 +32,6 @@ def check(evidence: Evidence) -> None:
             assert partitions == expected[member.name, request], (
                 f"{member.name}: {request!r} was sequenced in {partitions}"
             )
-            assert request in member.asked | member.forgotten, f"{member.name} never asked for {request!r}"
-        missing = member.asked - requests.keys() - member.rejected
+            assert request in member.requested | member.forgotten, f"{member.name} never sent {request!r}"
+        missing = member.requested - requests.keys() - member.rejected
         assert not missing, f"{member.name}, store {member.store}: {min(missing)!r} was never sequenced"

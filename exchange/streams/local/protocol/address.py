@@ -1,4 +1,4 @@
-"""Where the peers of a sequencer find it."""
+"""The network address of a sequencer."""
 
 from dataclasses import dataclass
 
@@ -7,10 +7,7 @@ from exchange.streams.tls import TlsEntry
 
 @dataclass(frozen=True, slots=True)
 class SequencerAddress:
-    """Where a sequencer process listens: a Unix socket, or host and port with a shared secret.
-
-    `tls` None: its port speaks plain TCP.
-    """
+    """A Unix socket, or a TCP host and port with a shared secret. TLS is disabled if `tls` is None."""
 
     unix_path: str | None = None
     tcp_host: str | None = None

@@ -1,8 +1,8 @@
-"""Blocks and runs: the unit that travels and is written (architecture, streams).
+"""Blocks and runs: the units of transfer and storage (architecture, streams).
 
-A block is a header and runs; a run is a header, a table of payload lengths, and the payloads of consecutive records of
-one stream. The bytes of a block are the same in the log and on every reader's socket, and the bytes of a run are the
-same from its publisher on, but for the two fields that the appender fills in. All numbers are little-endian.
+A block is a header followed by runs. A run is a header, a table of payload lengths and the payloads of consecutive
+records of one stream. A block has the same bytes in the log and on every reader's socket. A run keeps its publisher's
+bytes, except for two fields that the appender sets. All numbers are little-endian.
 """
 
 import struct
@@ -27,14 +27,14 @@ _CRC_OFFSET = HEADER_SIZE - 4
 _CRC = struct.Struct("<I")
 _RUN = struct.Struct("<IIQqII")
 RUN_HEADER_SIZE = _RUN.size
-_PLACE = struct.Struct("<II")
+_RUN_PREFIX = struct.Struct("<II")
 
 
 class BlockHeader(NamedTuple):
-    """`record_count` records of `partition` from `first` on, sequenced at one time. No records: the start of an epoch.
+    """Describes `record_count` records of `partition`, starting at `first`, that share one sequencing time.
 
-    `synced` is the log offset known to be on disk when the block was sealed: damage below it is damage, damage at or
-    above it may be a torn tail.
+    A block with no records marks the start of an epoch. `synced` is the log offset known to be on disk when the block
+    was sealed: invalid bytes below it are damage, while those at or above it may be a torn tail.
     """
 
     partition: int
@@ -52,14 +52,14 @@ class BlockHeader(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Bytes of the whole block."""
+        """The size of the block in bytes, including its header."""
         return HEADER_SIZE + self.body_size
 
 
 class Run(NamedTuple):
-    """Consecutive records of one stream, `offset` being the first one's place in its block.
+    """Consecutive records of one stream. `offset` is the index of the first one within its block.
 
-    `data` is the whole run's bytes, header and all.
+    `data` is the encoded run, including its header.
     """
 
     stream: int
@@ -75,7 +75,7 @@ class Run(NamedTuple):
         return StreamEnd(self.first + self.record_count)
 
     def payloads(self) -> list[bytes]:
-        """The payloads, cut by the length table."""
+        """Split the run into payloads using its length table."""
         data = self.data
         start = RUN_HEADER_SIZE + 4 * self.record_count
         payloads = []
@@ -86,15 +86,15 @@ class Run(NamedTuple):
 
 
 class DamagedBlockError(ValueError):
-    """Bytes that are not a block of this version, or whose checksum does not hold."""
+    """The bytes are not a block of this format version, or their checksum is wrong."""
 
 
 class MalformedRunError(ValueError):
-    """Bytes in a publish that are not runs."""
+    """Published bytes cannot be parsed as runs."""
 
 
 def make_run(stream: int, first: StreamPosition, event_time: Nanoseconds, payloads: Sequence[bytes]) -> Run:
-    """A run of `payloads`, its place in a block still open."""
+    """Build a run from `payloads`. Its offset within a block is assigned later."""
     count = len(payloads)
     lengths = struct.pack(f"<{count}I", *map(len, payloads))
     body = b"".join(payloads)
@@ -103,13 +103,13 @@ def make_run(stream: int, first: StreamPosition, event_time: Nanoseconds, payloa
 
 
 def place_run(run: Run, stream: int, offset: int) -> Run:
-    """The same run with its stream number and its place in a block filled in."""
-    data = _PLACE.pack(stream, offset) + run.data[_PLACE.size :]
+    """Return the run with its stream number and its offset within the block set."""
+    data = _RUN_PREFIX.pack(stream, offset) + run.data[_RUN_PREFIX.size :]
     return Run(stream, offset, run.first, run.event_time, run.record_count, data)
 
 
 def tail_of_run(run: Run, skip: int) -> Run:
-    """The run without its first `skip` records, cut by lengths; no payload is looked at."""
+    """Return the run without its first `skip` records. Payloads are not decoded."""
     table = RUN_HEADER_SIZE + 4 * run.record_count
     skipped = sum(memoryview(run.data)[RUN_HEADER_SIZE : RUN_HEADER_SIZE + 4 * skip].cast("I"))
     lengths = run.data[RUN_HEADER_SIZE + 4 * skip : table]
@@ -121,11 +121,11 @@ def tail_of_run(run: Run, skip: int) -> Run:
 
 
 def parse_runs(data: bytes, start: int = 0) -> Iterator[Run]:
-    """The runs that fill `data` from `start` to its end. Raises MalformedRunError when they do not."""
+    """Yield the runs in `data[start:]`. Raises MalformedRunError unless they cover it exactly."""
     size = len(data)
     while start < size:
         if start + RUN_HEADER_SIZE > size:
-            raise MalformedRunError("a run header is cut off")
+            raise MalformedRunError("a run header is truncated")
         stream, offset, first, event_time, count, body_size = _RUN.unpack_from(data, start)
         body = start + RUN_HEADER_SIZE
         stop = body + body_size
@@ -146,7 +146,7 @@ def seal_block(
     synced: int,
     body: bytes,
 ) -> bytes:
-    """The bytes of a block with its checksum."""
+    """Encode a block, including its checksum."""
     header = _HEADER.pack(MAGIC, FORMAT_VERSION, partition, epoch, first, sequencing_time, count, len(body), synced, 0)[
         :_CRC_OFFSET
     ]
@@ -154,32 +154,32 @@ def seal_block(
 
 
 def parse_header(data: bytes, start: int = 0) -> BlockHeader:
-    """The header at `start`. Raises DamagedBlockError when it is none of this version."""
+    """Parse the header at `start`. Raises DamagedBlockError if it is invalid or has another format version."""
     if len(data) - start < HEADER_SIZE:
-        raise DamagedBlockError("a block header is cut off")
+        raise DamagedBlockError("a block header is truncated")
     magic, version, partition, epoch, first, time, count, body_size, synced, _ = _HEADER.unpack_from(data, start)
     if magic != MAGIC:
-        raise DamagedBlockError("no block begins here")
+        raise DamagedBlockError("invalid block magic number")
     if version != FORMAT_VERSION:
         raise DamagedBlockError(f"block format version {version} is not {FORMAT_VERSION}")
     return BlockHeader(partition, epoch, first, time, count, body_size, synced)
 
 
 def checked_header(data: bytes, start: int = 0) -> BlockHeader:
-    """The header of the whole block at `start`, its checksum verified. Raises DamagedBlockError."""
+    """Verify the length and checksum of the block at `start` and return its header. Raises DamagedBlockError."""
     header = parse_header(data, start)
     body = start + HEADER_SIZE
     if len(data) - start < header.size:
-        raise DamagedBlockError("a block is cut off")
+        raise DamagedBlockError("a block is truncated")
     view = memoryview(data)
     crc = zlib.crc32(view[body : body + header.body_size], zlib.crc32(view[start : start + _CRC_OFFSET]))
     if crc != _CRC.unpack_from(data, start + _CRC_OFFSET)[0]:
-        raise DamagedBlockError("a block's checksum does not hold")
+        raise DamagedBlockError("a block's checksum does not match")
     return header
 
 
 def split_blocks(data: bytes) -> Iterator[tuple[BlockHeader, bytes, list[Run]]]:
-    """The header, bytes and runs of each of the whole blocks that `data` consists of. Raises DamagedBlockError."""
+    """Yield the header, bytes and runs of each block in `data`. Raises DamagedBlockError."""
     start = 0
     while start < len(data):
         header = checked_header(data, start)
@@ -188,8 +188,8 @@ def split_blocks(data: bytes) -> Iterator[tuple[BlockHeader, bytes, list[Run]]]:
         start += header.size
 
 
-def narrow_block(block: bytes, streams: frozenset[int]) -> bytes | None:
-    """The block with the runs of `streams` only, at the same positions; None when it has none of them."""
+def filter_block(block: bytes, streams: frozenset[int]) -> bytes | None:
+    """Filter a block to the runs of `streams`, preserving positions. Return None if no run remains."""
     header = parse_header(block)
     runs = [run for run in parse_runs(block, HEADER_SIZE) if run.stream in streams]
     if not runs:

@@ -1,15 +1,15 @@
-"""The reader's side of one partition: follows positions and stream names through blocks. Pure."""
+"""Parses a partition's blocks for a reader, tracking positions and stream names. Sans-I/O."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from exchange.records.platform.bindings import StreamBound, binding_of
+from exchange.records.platform.bindings import StreamBound, decode_binding
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, parse_header, parse_runs
 
 
 class ReadRun(NamedTuple):
-    """Consecutive records of one stream as a reader gets them."""
+    """Consecutive records of one stream, as delivered to a reader."""
 
     stream: str
     position: Position
@@ -20,15 +20,14 @@ class ReadRun(NamedTuple):
 
 
 class ReadGapError(Exception):
-    """A block or run that is not the next one: the reader stops and says why (architecture, rule 13)."""
+    """A block or run is out of sequence, so the reader must stop (architecture, rule 13)."""
 
 
 class BlockReader:
-    """Takes exactly the next position of the partition, and of each stream that is of interest.
+    """Accepts only the next position of the partition and of each selected stream.
 
-    A sequencer passes over what is of no interest, so positions of the partition alone would not show a gap.
-    `wants` says of a stream name whether its runs are of interest; the payloads of others are not even cut.
-    `first` None means: from the end that the sequencer tells.
+    The sequencer skips ignored streams, so partition positions alone would not reveal a gap. `wants` selects streams by
+    name; other runs are not split into payloads. If `first` is None, reading starts at the sequencer's current end.
     """
 
     def __init__(self, partition: str, first: Position | None, wants: Callable[[str], bool] | None = None) -> None:
@@ -38,42 +37,42 @@ class BlockReader:
         self._wants = wants
         self._names: dict[int, str] = {}
         self._ends: dict[int, int] = {}
-        self.unread: dict[int, None] = {}
-        """The numbers of the streams that are bound in this epoch and not of interest."""
-        self._name(BINDING_NUMBER, BINDING_STREAM)
+        self.ignored: dict[int, None] = {}
+        """The numbers of the ignored streams bound in this epoch."""
+        self._register_stream(BINDING_NUMBER, BINDING_STREAM)
 
-    def subscribed(self, epoch: Epoch, start: Position, streams: Sequence[tuple[int, str, StreamEnd]]) -> None:
-        """The sequencer's answer: from `start` on, in `epoch`, with the streams bound so far.
+    def on_subscribed(self, epoch: Epoch, start: Position, streams: Sequence[tuple[int, str, StreamEnd]]) -> None:
+        """Apply the subscription reply: read from `start` in `epoch`, with the streams bound so far.
 
-        What is read on this connection lies in this epoch or in what survived of those before: whatever block it is
-        read from, the cut that matters later is the one that ends this epoch.
+        Records on this connection belong to this epoch or to the surviving part of earlier ones. Whichever block is
+        read, only the cut that ends this epoch can invalidate it.
         """
         self.epoch = epoch
         self.next = start
-        self.unread = {}
+        self.ignored = {}
         for number, name, _ in streams:
-            self._name(number, name)
+            self._register_stream(number, name)
 
-    def _name(self, number: int, name: str) -> None:
+    def _register_stream(self, number: int, name: str) -> None:
         wanted = self._wants is None or self._wants(name)
         self._names[number] = name if wanted else ""
         if not wanted and number != BINDING_NUMBER:
-            self.unread[number] = None
+            self.ignored[number] = None
 
-    def passed_over(self, since: Position, end: Position) -> None:
-        """From `since` to `end` nothing is of interest. Raises ReadGapError when `since` is not next."""
+    def skip_range(self, since: Position, end: Position) -> None:
+        """Skip from `since` to `end`. Raises ReadGapError if `since` is beyond the next position."""
         assert self.next is not None
         if since > self.next:
-            raise ReadGapError(f"{self.partition}: passed over from {since} follows {self.next}")
+            raise ReadGapError(f"{self.partition}: gap: skipped range starts at {since}, expected {self.next}")
         self.next = max(self.next, end)
 
     def read(self, block: bytes, since: Position) -> Iterator[ReadRun]:
-        """The runs of the next block; nothing from `since` up to it is of interest.
+        """Yield the selected runs of the next block, skipping from `since` to its start.
 
-        Raises ReadGapError when it is not the next, or a run in it is not the next of its stream.
+        Raises ReadGapError if the block or one of its runs is out of sequence.
         """
         header = parse_header(block)
-        self.passed_over(since, header.first)
+        self.skip_range(since, header.first)
         assert self.next is not None
         skip_below = self.next
         for run in parse_runs(block, HEADER_SIZE):
@@ -88,19 +87,21 @@ class BlockReader:
                 self._bind(payloads)
             if payloads and name:
                 if first != self._ends.get(run.stream, first):
-                    raise ReadGapError(f"{self.partition} {name}: {first} follows {self._ends[run.stream]}")
+                    raise ReadGapError(
+                        f"{self.partition} {name}: got position {first}, expected {self._ends[run.stream]}"
+                    )
                 self._ends[run.stream] = first + len(payloads)
                 yield ReadRun(name, position, first, run.event_time, header.sequencing_time, payloads)
         self.next = Position(header.end)
 
     def _bind(self, payloads: list[bytes]) -> None:
         for payload in payloads:
-            named = binding_of(payload)
-            if isinstance(named, StreamBound):
-                self._name(named.number, named.name)
-                self._ends[named.number] = 0
+            binding = decode_binding(payload)
+            if isinstance(binding, StreamBound):
+                self._register_stream(binding.number, binding.name)
+                self._ends[binding.number] = 0
 
     @property
     def end(self) -> End:
-        """How far has been read."""
+        """One more than the last position read or skipped."""
         return End(self.next or 0)

@@ -21,39 +21,40 @@ PUBLISH_BODY = struct.Struct("<HI")
 BLOCK_BODY = struct.Struct("<IQ")
 RECORDS_BODY = struct.Struct("<IB")
 
-LOG_SHARE_BYTES = 512 * 1024
-"""What a frame with blocks of the log carries, but for its last block: a share of a turn of the loop."""
+LOG_BATCH_BYTES = 512 * 1024
+"""Log bytes replicated per frame and event loop iteration. A frame's last block may exceed this."""
 
 
 HISTORY_REMOVED = "history_removed"
-"""The code of a FAILED that answers a READ of what retention has removed."""
+"""FAILED code for a READ of records that retention has removed."""
 HISTORY_LOST = "history_lost"
-"""The code of a FAILED that answers a READ of accepted damage. A fourth field is the position to resume at."""
+"""FAILED code for a READ of records whose loss was accepted. A fourth field is the position to resume at."""
 HISTORY_DAMAGED = "history_damaged"
-"""The code of a FAILED that answers a READ of what the disk has spoiled."""
+"""FAILED code for a READ of records that are damaged on disk."""
 
 
-ISSUE = 0
-"""An incarnation to be issued: the next one."""
+NEXT_TOKEN = 0
+"""Sent instead of a fencing token to have the sequencer issue the next one."""
 
 
 class ClaimRejectReason(StrEnum):
-    """Why a claim fails; the code of the FAILED that answers it."""
+    """FAILED codes for a rejected claim."""
 
     HELD = "held"
-    """Another process has the stream and has not yielded it."""
+    """Another process owns the stream and has not yielded it."""
     RETURNING = "returning"
-    """The sequencer has just started, and another process, which may have the stream, is not back yet: ask again."""
+    """The sequencer has just started and a possible owner has not reconnected yet. Retry later."""
     FENCED = "fenced"
-    """Somebody has come with a higher incarnation since."""
+    """The stream has since been claimed with a higher fencing token."""
     TAGGED = "tagged"
-    """A stream of a pair of decoders has no owner."""
+    """The stream is written by decoder replicas and cannot be owned."""
 
 
 class FrameType(IntEnum):
-    """Requests below 64 go to the sequencer, answers from 64 come back.
+    """Types below 64 are requests; the others are replies and notifications.
 
-    Those from 32 and from 96 on are between a sequencer, who asks, and its extra committers.
+    Types 32 to 63 go from a sequencer to its extra committers, which reply with types from 96. The rest are used
+    between clients and the sequencer.
     """
 
     HELLO = 1
@@ -62,10 +63,10 @@ class FrameType(IntEnum):
     SUBSCRIBE = 4
     READ = 5
     STATE = 6
-    PASS_OVER = 7
+    IGNORE = 7
     OWN = 8
     YIELD = 9
-    RETURNED = 10
+    RECLAIMED = 10
 
     READ_LOG = 32
     FOLLOW = 33
@@ -82,76 +83,76 @@ class FrameType(IntEnum):
     GAP = 72
     FAILED = 73
     REJECTED = 74
-    STATE_IS = 75
+    STATE_REPLY = 75
     OWNED = 76
-    DISPOSSESSED = 77
+    FENCED_OUT = 77
     APPENDED = 78
-    BEGUN = 79
+    PARTITIONS_ADDED = 79
     WANTED = 80
 
-    HOLDS = 96
+    LOG_STATE = 96
     LOG = 97
     SYNCED = 98
 
 
 class ProtocolError(ValueError):
-    """What a peer sent is not this protocol. The peer is rejected with the text; nobody else notices."""
+    """A peer violated the protocol. It is rejected with this message, and other peers are unaffected."""
 
 
 def control_frame(kind: FrameType, *fields: Any) -> bytes:
-    """A frame whose body is one msgpack array."""
+    """Encode a frame whose body is one msgpack array."""
     body: bytes = msgpack.packb(fields)
     return _FRAME.pack(1 + len(body), kind) + body
 
 
 def publish_frame(partition: int, epoch: int, runs: list[bytes]) -> bytes:
-    """A PUBLISH frame: runs for one partition, made under `epoch`."""
+    """Encode a PUBLISH frame with runs for one partition, produced in `epoch`."""
     body = b"".join(runs)
     return _PUBLISH.pack(7 + len(body), FrameType.PUBLISH, partition, epoch) + body
 
 
 def block_frame(subscription: int, since: int, block: bytes) -> bytes:
-    """A BLOCK frame. From position `since` up to the block nothing concerns this reader."""
+    """Encode a BLOCK frame. The positions from `since` to the block were skipped for this reader."""
     return _BLOCK.pack(13 + len(block), FrameType.BLOCK, subscription, since) + block
 
 
 def records_frame(request: int, last: bool, blocks: bytes) -> bytes:
-    """A RECORDS frame: narrowed blocks that answer a READ; `last` when nothing more is there now."""
+    """Encode the reply to a READ: filtered blocks, with `last` set if they reach the stream's current end."""
     return _RECORDS.pack(6 + len(blocks), FrameType.RECORDS, request, last) + blocks
 
 
 def log_frame(kind: FrameType, blocks: bytes) -> bytes:
-    """A LOG or BLOCKS frame: whole blocks as they lie in the log."""
+    """Encode a LOG or BLOCKS frame with unmodified log blocks."""
     return _FRAME.pack(1 + len(blocks), kind) + blocks
 
 
-def control_fields(body: bytes, least: int) -> tuple[Any, ...]:
-    """The fields of a control frame. ProtocolError when it is not an array of at least `least` fields."""
+def control_fields(body: bytes, min_fields: int) -> tuple[Any, ...]:
+    """Decode a control frame. Raises ProtocolError unless it is an array of at least `min_fields` fields."""
     try:
         fields = msgpack.unpackb(body, use_list=False)
-    except Exception as error:  # msgpack raises many kinds, all of which mean the same here
+    except Exception as error:  # msgpack has many exception types for malformed input
         raise ProtocolError(f"a control frame is not msgpack: {type(error).__name__}") from error
-    if type(fields) is not tuple or len(fields) < least:
+    if type(fields) is not tuple or len(fields) < min_fields:
         raise ProtocolError("a control frame has too few fields")
     return fields
 
 
 def typed_fields(body: bytes, *types: type | tuple[type, ...]) -> tuple[Any, ...]:
-    """The first fields of a control frame, one for each of `types`. ProtocolError when one is of another type.
+    """Decode the leading fields of a control frame, one for each of `types`.
 
-    Ints count something here and must not be negative.
+    Raises ProtocolError for a wrong type or a negative integer.
     """
     fields = control_fields(body, len(types))[: len(types)]
-    for place, (value, allowed) in enumerate(zip(fields, types, strict=True)):
+    for index, (value, allowed) in enumerate(zip(fields, types, strict=True)):
         if type(value) not in (allowed if isinstance(allowed, tuple) else (allowed,)):
-            raise ProtocolError(f"field {place} of a control frame is a {type(value).__name__}")
+            raise ProtocolError(f"field {index} of a control frame is a {type(value).__name__}")
         if type(value) is int and value < 0:
-            raise ProtocolError(f"field {place} of a control frame is negative")
+            raise ProtocolError(f"field {index} of a control frame is negative")
     return fields
 
 
 class FrameSplitter:
-    """Cuts a byte stream into frames, whatever pieces it arrives in."""
+    """Splits a byte stream into frames, regardless of fragmentation."""
 
     def __init__(self, frame_bytes: int) -> None:
         self._limit = frame_bytes
@@ -160,7 +161,7 @@ class FrameSplitter:
         self._need = FRAME_HEADER_SIZE
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
-        """The (type, body) of every frame completed by `data`. ProtocolError for a frame over the limit."""
+        """Return (type, body) for each frame completed by `data`. Raises ProtocolError for a frame over the limit."""
         self._parts.append(data)
         self._have += len(data)
         if self._have < self._need:
@@ -185,5 +186,5 @@ class FrameSplitter:
 
 
 def proof_of_secret(secret: str, nonce: bytes, process: str) -> bytes:
-    """What a peer shows on TCP instead of the shared secret itself."""
+    """Return the HMAC with which a TCP peer proves that it knows the shared secret."""
     return hmac.new(secret.encode(), nonce + process.encode(), hashlib.sha256).digest()

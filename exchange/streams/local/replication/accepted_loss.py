@@ -1,6 +1,7 @@
-"""The operator's decision to go on although records that were settled may be lost, until it is a record itself.
+"""The operator's decision to continue although settled records may be lost.
 
-It is taken while no sequencer runs, so it waits as a file in the data directory (architecture, epochs).
+No sequencer is running when the decision is made, so it is stored as a file in the data directory until it can be
+appended as a record (architecture, epochs).
 """
 
 import json
@@ -16,31 +17,31 @@ _NAME = "loss-accepted.json"
 
 @dataclass(frozen=True, slots=True)
 class AcceptedLoss:
-    """When, who and why."""
+    """The time, operator and reason of a decision to accept a loss."""
 
     at: Nanoseconds
     who: str
     why: str
 
     @property
-    def least_epoch(self) -> int:
-        """A number that no epoch of what was lost can have: the sequencer does not start once a second."""
+    def min_epoch(self) -> int:
+        """An epoch number above all lost ones: Unix time, since the sequencer restarts less than once a second."""
         return self.at // 1_000_000_000
 
 
-def leave_decision(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:
-    """Leave the decision for the next start of the sequencer."""
+def save_accepted_loss(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:
+    """Save the decision for the next sequencer start."""
     disk.make_directory(data_dir)
     write_file(disk, data_dir / _NAME, json.dumps(asdict(loss)).encode())
     disk.sync_directory(data_dir)
 
 
-def find_decision(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:
-    """The decision that waits, if there is one."""
+def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:
+    """Return the pending decision, or None."""
     return AcceptedLoss(**json.loads(disk.read(data_dir / _NAME))) if disk.files(data_dir, _NAME) else None
 
 
-def forget_decision(data_dir: Path, disk: Disk = DISK) -> None:
-    """It is a settled record now, and holds for no other loss."""
+def delete_accepted_loss(data_dir: Path, disk: Disk = DISK) -> None:
+    """Delete a decision once its record is settled, so that it cannot apply to a later loss."""
     disk.remove(data_dir / _NAME)
     disk.sync_directory(data_dir)

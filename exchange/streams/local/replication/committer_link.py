@@ -1,4 +1,4 @@
-"""The sequencer's connection to an extra committer: asks what it holds, sends it the log, hears how far it is."""
+"""The sequencer's connection to an extra committer: replicates the log and tracks the committer's progress."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Protocol, cast
 from exchange.records.positions import End
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.wire import (
-    LOG_SHARE_BYTES,
+    LOG_BATCH_BYTES,
     PROTOCOL_VERSION,
     FrameSplitter,
     FrameType,
@@ -20,7 +20,7 @@ from exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from exchange.streams.local.storage.lineage import Held, Start, shared_end
+from exchange.streams.local.storage.lineage import LogState, SequencerStart, shared_end
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of, system_reason_of
@@ -28,8 +28,8 @@ from exchange.telemetry.status import ProcessStatus
 from exchange.unix_sockets import unix_address
 
 _FIRST_RETRY_S = 0.02
-_LAST_RETRY_S = 0.5
-_LAST_WORDS_S = 0.5
+_MAX_RETRY_S = 0.5
+_LINGER_S = 0.5
 log = logger()
 
 
@@ -37,30 +37,32 @@ class LogSource(Protocol):
     """The part of the sequencer that replication uses."""
 
     @property
-    def held(self) -> Held:
+    def log_state(self) -> LogState:
         """The lineage and end offset of the sequencer's log."""
 
     def blocks_from(self, offset: int, size: int) -> list[bytes]:
         """Return about `size` bytes of whole blocks, starting at a log offset."""
 
-    def committer_moved(self, partitions: Iterable[int]) -> None:
+    def on_committer_synced(self, partitions: Iterable[int]) -> None:
         """Advance the commit levels of the partitions with these numbers."""
 
 
 class CommitterLink(asyncio.Protocol):
-    """Connects, and connects again whenever the connection is lost, from `start` to `close`.
+    """A connection to one committer that reconnects automatically between `start` and `close`.
 
-    `held` is what the committer had on disk when it connected, None while it is away. `end` and `ends` (by partition
-    number) are how far it has synced what it follows; they stay when it goes away, as what it holds does.
+    `log_state` describes the committer's log when it connected, and is None while disconnected. `end` (a log offset)
+    and `ends` (positions by partition number) are its synced progress. They survive a disconnect, as its data does.
     """
 
-    def __init__(self, name: str, path: Path, limits: StreamLimits, moved: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self, name: str, path: Path, limits: StreamLimits, on_change: Callable[[], object] = lambda: None
+    ) -> None:
         self.name = name
-        self.held: Held | None = None
+        self.log_state: LogState | None = None
         self.end = 0
         self.ends: dict[int, End] = {}
         self.reason = "not connected yet"
-        self.moved = moved
+        self.on_change = on_change
         self._path = path
         self._limits = limits
         self._loop = asyncio.get_running_loop()
@@ -68,7 +70,7 @@ class CommitterLink(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._lost: asyncio.Future[None] = self._loop.create_future()
         self._splitter = FrameSplitter(limits.frame_bytes)
-        self._answer: asyncio.Future[bytes] = self._loop.create_future()
+        self._reply: asyncio.Future[bytes] = self._loop.create_future()
         self._next: int | None = None
         self._paused = False
         self._followed = False
@@ -79,14 +81,14 @@ class CommitterLink(asyncio.Protocol):
         self._task = self._loop.create_task(self._stay_connected())
 
     async def close(self) -> None:
-        """Stay away. What was written still goes out."""
+        """Send buffered data, then disconnect permanently."""
         if self._task is not None:
             self._task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await self._task
         if self._transport is not None:
             self._transport.close()
-            await asyncio.wait((self._lost,), timeout=_LAST_WORDS_S)
+            await asyncio.wait((self._lost,), timeout=_LINGER_S)
 
     async def _stay_connected(self) -> None:
         retry_s = _FIRST_RETRY_S
@@ -96,15 +98,15 @@ class CommitterLink(asyncio.Protocol):
                 with unix_address(self._path) as address:
                     await self._loop.create_unix_connection(lambda: self, address)
                 await asyncio.shield(self._lost)
-                retry_s = _FIRST_RETRY_S if self._followed else _LAST_RETRY_S
+                retry_s = _FIRST_RETRY_S if self._followed else _MAX_RETRY_S
             except OSError as error:
-                self._away(system_reason_of(error))
+                self._set_disconnected(system_reason_of(error))
             await asyncio.sleep(retry_s)
-            retry_s = min(retry_s * 2, _LAST_RETRY_S)
+            retry_s = min(retry_s * 2, _MAX_RETRY_S)
 
-    def _away(self, reason: str) -> None:
+    def _set_disconnected(self, reason: str) -> None:
         if reason != self.reason:
-            log.warning("committer away", committer=self.name, reason=reason)
+            log.warning("committer disconnected", committer=self.name, reason=reason)
         self.reason = reason
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -115,15 +117,15 @@ class CommitterLink(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
-        self.held = self._next = None
-        if not self._answer.done():
-            self._answer.set_exception(ConnectionError(f"{self.name} is away"))
-            self._answer.exception()  # heard of, whether or not anybody waits
+        self.log_state = self._next = None
+        if not self._reply.done():
+            self._reply.set_exception(ConnectionError(f"{self.name} is disconnected"))
+            self._reply.exception()  # avoids asyncio's "never retrieved" warning
         if not self._lost.done():
             self._lost.set_result(None)
         if not self.reason:
-            self._away("connection lost")
-        self.moved()
+            self._set_disconnected("connection lost")
+        self.on_change()
 
     def pause_writing(self) -> None:
         self._paused = True
@@ -136,84 +138,86 @@ class CommitterLink(asyncio.Protocol):
         try:
             for kind, body in self._splitter.feed(data):
                 if kind == FrameType.SYNCED:
-                    self._synced(body)
-                elif kind == FrameType.HOLDS:
-                    self._holds(body)
+                    self._on_synced(body)
+                elif kind == FrameType.LOG_STATE:
+                    self._on_log_state(body)
                 elif kind == FrameType.LOG:
-                    self._answer.set_result(body)
+                    self._reply.set_result(body)
                 else:
-                    raise ProtocolError(f"frame type {kind} is nothing that a committer says")
+                    raise ProtocolError(f"frame type {kind} is not a valid committer reply")
         except ProtocolError as error:
             self._reject(reason_of(error))
 
     def _reject(self, reason: str) -> None:
-        self._away(reason)
+        self._set_disconnected(reason)
         if self._transport is not None:
             self._transport.abort()
 
-    def _holds(self, body: bytes) -> None:
-        version, starts, end, whole = typed_fields(body, int, tuple, int, bool)
+    def _on_log_state(self, body: bytes) -> None:
+        version, starts, end, complete = typed_fields(body, int, tuple, int, bool)
         if version != PROTOCOL_VERSION:
             raise ProtocolError(f"protocol version {version} is not {PROTOCOL_VERSION}")
-        self.held = Held(tuple(Start(*start) for start in starts), end, whole)
-        self.moved()
+        self.log_state = LogState(tuple(SequencerStart(*start) for start in starts), end, complete)
+        self.on_change()
         if self._sequencer is not None:
-            self._follow(self._sequencer, self.held)
+            self._follow(self._sequencer, self.log_state)
 
     async def read(self, offset: int) -> bytes:
-        """Some blocks of the committer's log, from the one at that log offset on. ConnectionError when it goes away."""
+        """Fetch a batch of the committer's blocks, starting at a log offset. Raises ConnectionError on disconnect."""
         if self._transport is None:
-            raise ConnectionError(f"{self.name} is away")
-        self._answer = self._loop.create_future()
+            raise ConnectionError(f"{self.name} is disconnected")
+        self._reply = self._loop.create_future()
         self._transport.write(control_frame(FrameType.READ_LOG, offset))
-        return await self._answer
+        return await self._reply
 
     def follow(self, sequencer: LogSource) -> None:
-        """From now on, and after every connection, send the committer the log of this sequencer."""
+        """Replicate this sequencer's log to the committer, now and after every reconnect."""
         self._sequencer = sequencer
-        if self.held is not None:
-            self._follow(sequencer, self.held)
+        if self.log_state is not None:
+            self._follow(sequencer, self.log_state)
 
-    def _follow(self, sequencer: LogSource, held: Held) -> None:
-        """A tail that died with its epoch is cut. A start that this log does not know may have been of a newer one."""
-        own = sequencer.held
-        known = not held.starts or held.starts[-1] in own.starts
+    def _follow(self, sequencer: LogSource, log_state: LogState) -> None:
+        """Resume at the last common offset. Reject a committer with an unknown start, because its log may be newer."""
+        own = sequencer.log_state
+        known = not log_state.starts or log_state.starts[-1] in own.starts
         if not known:
-            self._reject("it holds what this log does not know: keep its directory, and give it an empty one")
+            self._reject("its log has an unknown epoch: back up its directory and give it an empty one")
             return
-        self._next = shared_end(own, held)
-        self.ends = {}  # told again, and its disk may be another
+        self._next = shared_end(own, log_state)
+        self.ends = {}  # its disk may have been replaced, so wait for a new report
         self._followed = True
         self.reason = ""
-        log.info("committer follows", committer=self.name, log_offset=self._next, dead_bytes=held.end - self._next)
+        log.info(
+            "replication started", committer=self.name, log_offset=self._next, stale_bytes=log_state.end - self._next
+        )
         assert self._transport is not None
         self._transport.write(control_frame(FrameType.FOLLOW, self._next, own.end))
         self.feed()
 
     def feed(self) -> None:
-        """Send what comes next in the log, as far as the socket takes it, and no more than a turn's share."""
+        """Send the next batch of blocks unless the socket is full. Any further batch follows in the next iteration."""
         if self._next is None or self._paused or self._transport is None:
             return
         assert self._sequencer is not None
         try:
-            blocks = self._sequencer.blocks_from(self._next, LOG_SHARE_BYTES)
+            blocks = self._sequencer.blocks_from(self._next, LOG_BATCH_BYTES)
         except (LogError, OSError) as error:
-            # History that is damaged stops the committer that lacks it, and nobody else.
+            # Damaged history stops only a committer that still needs it.
             self._reject(reason_of(error))
             return
         if blocks:
             data = b"".join(blocks)
             self._next += len(data)
             self._transport.write(log_frame(FrameType.BLOCKS, data))
-            if len(data) >= LOG_SHARE_BYTES:
+            if len(data) >= LOG_BATCH_BYTES:
                 self._loop.call_soon(self.feed)
 
-    def _synced(self, body: bytes) -> None:
+    def _on_synced(self, body: bytes) -> None:
         self.end, rows = typed_fields(body, int, tuple)
         self.ends.update(rows)
         if self._sequencer is not None:
-            self._sequencer.committer_moved(number for number, _ in rows)
+            self._sequencer.on_committer_synced(number for number, _ in rows)
 
     def status(self, log_end: int) -> ProcessStatus:
-        """Whether it follows, and how far it has come in a log of `log_end` bytes."""
+        """Return the connection state and the committer's progress through a log of `log_end` bytes."""
         return {"connected": self._next is not None, "reason": self.reason, "position": self.end, "end": log_end}

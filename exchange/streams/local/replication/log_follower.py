@@ -1,4 +1,4 @@
-"""An extra committer: a copy of the sequencer's log on another disk, written by the same code, synced and told of."""
+"""An extra committer: replicates the sequencer's log to another disk, using the same `Log`, and acknowledges syncs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from exchange.records.positions import End
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import DamagedBlockError, split_blocks
 from exchange.streams.local.protocol.wire import (
-    LOG_SHARE_BYTES,
+    LOG_BATCH_BYTES,
     PROTOCOL_VERSION,
     FrameSplitter,
     FrameType,
@@ -22,7 +22,7 @@ from exchange.streams.local.protocol.wire import (
 )
 from exchange.streams.local.storage.committer import Committed, write_file
 from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.log import FILLING, Log, cut_dead_tail
+from exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
@@ -31,7 +31,7 @@ log = logger()
 
 
 class LogFollower:
-    """Owns the directory; follows whichever sequencer connected last. `failed` ends with what stopped its disk."""
+    """Owns a log directory and follows the sequencer that connected last. `failed` completes on a disk error."""
 
     def __init__(self, data_dir: Path, limits: StreamLimits, disk: Disk = DISK) -> None:
         self.limits = limits
@@ -39,57 +39,58 @@ class LogFollower:
         self._disk = disk
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self._loop.create_future()
-        self._leader: Leader | None = None
+        self._leader: LeaderConnection | None = None
         self._unsynced: deque[tuple[int, int, End]] = deque()
-        self._goal = 0
+        self._target_offset = 0
         self._open()
 
     def _open(self) -> None:
         self.log = Log(self._data_dir, self.limits, self._loop.call_soon_threadsafe, self._on_committed, self._disk)
         if self.log.torn is not None:
-            log.warning("torn tail cut", segment=str(self.log.torn.segment.path), log_offset=self.log.torn.offset)
+            log.warning("torn tail truncated", segment=str(self.log.torn.segment.path), log_offset=self.log.torn.offset)
 
     @property
     def _idle(self) -> bool:
         return self.log.synced == self.log.end
 
-    def led_by(self, leader: Leader | None) -> None:
-        """A sequencer has connected, in place of any before it, or there is none."""
+    def set_leader(self, leader: LeaderConnection | None) -> None:
+        """Replace the sequencer connection. None means disconnected."""
         if self._leader is not None:
             self._leader.close()
         self._leader = leader
         if leader is not None and self.failed.done():
             leader.close()
         elif leader is not None and self._idle:
-            leader.tell_held(self.log)
+            leader.send_log_state(self.log)
 
-    def follow(self, offset: int, goal: int) -> None:
-        """Go on at that log offset, cutting what lies behind it.
+    def follow(self, offset: int, target_offset: int) -> None:
+        """Resume replication at a log offset, truncating anything after it.
 
-        A copy that begins empty may lack what it once held, and is no witness of what was settled, until it has `goal`.
+        An empty log may have lost its data, so it is marked incomplete, and not trusted in repair, until it reaches
+        `target_offset`.
         """
-        assert self._idle, "a sequencer is told of this log, and leads it, only when all of it is synced"
+        assert self._idle, "the log must be fully synced before replication starts"
         if offset < self.log.end:
-            log.warning("dead tail cut", log_offset=offset, dead_bytes=self.log.end - offset)
+            log.warning("stale tail truncated", log_offset=offset, stale_bytes=self.log.end - offset)
             self.log.close()
-            cut_dead_tail(self._disk, self.log.directory, offset)
+            truncate_stale_tail(self._disk, self.log.directory, offset)
             self._open()
-        self._goal = goal
+        self._target_offset = target_offset
         if self.log.end == 0:
-            write_file(self._disk, self.log.directory / FILLING, b"")
+            write_file(self._disk, self.log.directory / RESTORING_MARKER, b"")
             self._disk.sync_directory(self.log.directory)
         ends = [(table.number, table.end) for table in self.log.reader.table.partitions.values()]
-        self._tell(ends)
+        self._acknowledge(ends)
 
     def append(self, blocks: bytes) -> None:
-        """Write what comes next in the log."""
+        """Append and commit the next blocks."""
         for header, block, runs in split_blocks(blocks):
             self.log.append(block, header, runs)
             if runs:
                 self._unsynced.append((self.log.end, header.partition, header.end))
         self.log.commit()
         if self._leader is not None and self.log.unsynced > self.limits.unsettled_tail_bytes:
-            self._leader.hold(True)
+            self._leader.set_reading_paused(True)
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, OSError):
@@ -99,111 +100,115 @@ class LogFollower:
         while self._unsynced and self._unsynced[0][0] <= self.log.synced:
             _, partition, end = self._unsynced.popleft()
             ends[partition] = end
-        self._tell(list(ends.items()))
+        self._acknowledge(list(ends.items()))
         if self._leader is not None:
-            self._leader.hold(False)
-            if not self._leader.told and self._idle:
-                self._leader.tell_held(self.log)
+            self._leader.set_reading_paused(False)
+            if not self._leader.state_sent and self._idle:
+                self._leader.send_log_state(self.log)
 
     def fail(self, error: OSError) -> None:
-        """The disk has failed: nothing more is said of what it holds."""
+        """Report a disk failure and disconnect, so that nothing more is acknowledged."""
         if not self.failed.done():
             self.failed.set_exception(error)
-        self.led_by(None)
+        self.set_leader(None)
 
-    def _tell(self, ends: list[tuple[int, End]]) -> None:
-        if 0 < self._goal <= self.log.synced:
-            self._goal = 0
-            self._disk.remove(self.log.directory / FILLING)
+    def _acknowledge(self, ends: list[tuple[int, End]]) -> None:
+        if 0 < self._target_offset <= self.log.synced:
+            self._target_offset = 0
+            self._disk.remove(self.log.directory / RESTORING_MARKER)
             self._disk.sync_directory(self.log.directory)
-        if self._leader is not None and self._leader.told:
+        if self._leader is not None and self._leader.state_sent:
             self._leader.send(control_frame(FrameType.SYNCED, self.log.synced, ends))
 
     @property
     def free_bytes(self) -> int:
-        """Free disk where the copy lies."""
+        """Free space on the log's file system."""
         return self._disk.free_bytes(self.log.directory)
 
     def close(self) -> None:
-        """Write and sync what has arrived; release the directory."""
+        """Write and sync the received blocks, then unlock the directory."""
         if self._leader is not None:
             self._leader.close()
         if not self.failed.done():
             self.log.close()
 
     def status(self) -> ProcessStatus:
-        """What the facts socket answers."""
+        """Return the document for the status socket."""
         return {
             "ready": True,
             "damage": [str(damage) for damage in self.log.reader.damage.values()],
-            "copy": {
-                "led": self._leader is not None,
+            "follower": {
+                "connected": self._leader is not None,
                 "position": self.log.synced,
                 "free_bytes": self.free_bytes,
             },
         }
 
 
-class Leader(asyncio.Protocol):
-    """A sequencer at the other end of a Unix socket that only this user can open."""
+class LeaderConnection(asyncio.Protocol):
+    """A connection from a sequencer, on a Unix socket that only this user can open."""
 
-    def __init__(self, copy: LogFollower) -> None:
-        self._copy = copy
-        self._splitter = FrameSplitter(copy.limits.frame_bytes)
+    def __init__(self, follower: LogFollower) -> None:
+        self._follower = follower
+        self._splitter = FrameSplitter(follower.limits.frame_bytes)
         self._transport: asyncio.Transport | None = None
-        self.told = False
-        """Whether it has been told what this committer holds; nothing else is said to it before."""
+        self.state_sent = False
+        """Whether the log state has been sent. It must be the first frame."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._copy.led_by(self)
+        self._follower.set_leader(self)
 
     def connection_lost(self, error: Exception | None) -> None:
         if self._transport is not None:
             self._transport = None
-            self._copy.led_by(None)
+            self._follower.set_leader(None)
 
     def data_received(self, data: bytes) -> None:
         if self._transport is None:
             return
         try:
             for kind, body in self._splitter.feed(data):
-                self._obey(kind, body)
+                self._handle_frame(kind, body)
         except (ProtocolError, DamagedBlockError, LogError) as error:
             log.warning("sequencer rejected", reason=str(error))
             self._transport.abort()
         except OSError as error:
-            self._copy.fail(error)
+            self._follower.fail(error)
 
-    def _obey(self, kind: int, body: bytes) -> None:
+    def _handle_frame(self, kind: int, body: bytes) -> None:
         if kind == FrameType.BLOCKS:
-            self._copy.append(body)
+            self._follower.append(body)
         elif kind == FrameType.FOLLOW:
-            self._copy.follow(*typed_fields(body, int, int))
+            self._follower.follow(*typed_fields(body, int, int))
         elif kind == FrameType.READ_LOG:
             (offset,) = typed_fields(body, int)
-            self.send(log_frame(FrameType.LOG, b"".join(self._copy.log.reader.copied(offset, LOG_SHARE_BYTES))))
+            self.send(
+                log_frame(FrameType.LOG, b"".join(self._follower.log.reader.read_raw_blocks(offset, LOG_BATCH_BYTES)))
+            )
         else:
-            raise ProtocolError(f"frame type {kind} is nothing that a committer does")
+            raise ProtocolError(f"frame type {kind} is not a valid committer request")
 
-    def tell_held(self, held_log: Log) -> None:
-        """Say what this committer has on disk."""
-        self.told = True
-        held = held_log.held
-        self.send(control_frame(FrameType.HOLDS, PROTOCOL_VERSION, held.starts, held.end, held.whole))
+    def send_log_state(self, local_log: Log) -> None:
+        """Send the state of this committer's log."""
+        self.state_sent = True
+        log_state = local_log.log_state
+        self.send(
+            control_frame(FrameType.LOG_STATE, PROTOCOL_VERSION, log_state.starts, log_state.end, log_state.complete)
+        )
 
-    def hold(self, held: bool) -> None:
-        """Read no more while the disk is behind, or read again."""
-        if self._transport is not None and held == self._transport.is_reading():
-            (self._transport.pause_reading if held else self._transport.resume_reading)()
+    def set_reading_paused(self, paused: bool) -> None:
+        """Pause reading while the disk lags, or resume it."""
+        if self._transport is not None and paused == self._transport.is_reading():
+            (self._transport.pause_reading if paused else self._transport.resume_reading)()
 
     def send(self, frame: bytes) -> None:
-        """Write a frame, if the sequencer is still there."""
+        """Write a frame if the sequencer is still connected."""
         if self._transport is not None:
             self._transport.write(frame)
 
     def close(self) -> None:
-        """Hear no more of this sequencer."""
+        """Close the connection and ignore further input."""
         if self._transport is not None:
             transport, self._transport = self._transport, None
             transport.close()

@@ -1,7 +1,7 @@
-"""Repair at a start: whether this disk holds all that was settled, and where to copy it from when not.
+"""Start-up repair: checks that the local log has every settled record, and restores it from a committer if not.
 
-The sequencer's own committer is always among those that settle a record, so its log, when it is there, holds all that
-ever was settled. When it is gone, enough of the others do: of n committers any n - k + 1 hold each record that k had.
+The sequencer's own committer takes part in settling every record, so an intact local log is sufficient. If it is lost,
+a quorum of the others is needed: any n - k + 1 of n committers together hold every record that k had synced.
 """
 
 import asyncio
@@ -13,8 +13,8 @@ from exchange.streams.local.protocol.block import split_blocks
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.lineage import Held, latest, of_one_venue, shared_end
-from exchange.streams.local.storage.log import FILLING, Log, cut_dead_tail
+from exchange.streams.local.storage.lineage import LogState, is_same_venue, latest, shared_end
+from exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
 from exchange.streams.local.storage.log_reader import load_log, log_directory
 from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
@@ -23,58 +23,62 @@ from exchange.telemetry.reasons import reason_of
 log = logger()
 
 _HAS_RUN = "has-run"
-"""A file of this name lies beside the log of a venue that has served somebody."""
+"""A marker file beside the log of a venue that has started successfully."""
 
 
 def mark_as_run(data_dir: Path, disk: Disk = DISK) -> None:
-    """From now on a log that is not there is a loss, and no new venue: it may be that its disk is not mounted."""
+    """Write the marker, so that a missing log (such as an unmounted disk) counts as a loss and not as a new venue."""
     if not disk.files(data_dir, _HAS_RUN):
         write_file(disk, data_dir / _HAS_RUN, b"")
         disk.sync_directory(data_dir)
 
 
-def own_copy(data_dir: Path, disk: Disk = DISK) -> Held:
-    """What this disk holds. Raises LogError when it is damaged."""
+def load_log_state(data_dir: Path, disk: Disk = DISK) -> LogState:
+    """Return the state of the local log. Raises LogError if it is damaged."""
     directory = log_directory(data_dir)
     loaded = load_log(directory, disk)
-    return Held(tuple(loaded.table.starts), loaded.end, not disk.files(directory, FILLING))
+    return LogState(tuple(loaded.table.starts), loaded.end, not disk.files(directory, RESTORING_MARKER))
 
 
 class LogLostError(LogError):
-    """The log is gone, and nobody who could be asked holds all that was settled."""
+    """The log is missing, and no reachable committer is guaranteed to hold every settled record."""
 
 
-def choose_copy(own: Held, others: Mapping[str, Held | None], settle_level: int, accepted: bool) -> str | None:
-    """The committer to copy the log from; "": this disk has what there is. None: too few have answered to tell.
+def choose_source(
+    own: LogState, others: Mapping[str, LogState | None], settle_level: int, accepted: bool
+) -> str | None:
+    """Return the committer to restore from, "" to keep the local log, or None if too few have replied to decide.
 
-    `others` has None for who has not answered. Raises LogLostError when all have, and they are not enough.
+    `others` has None for committers that have not replied. Raises LogLostError if all have replied without a quorum.
     """
-    foreign = [name for name, held in others.items() if held is not None and not of_one_venue(own, held)]
+    foreign = [
+        name for name, log_state in others.items() if log_state is not None and not is_same_venue(own, log_state)
+    ]
     if len(others) - len(foreign) < settle_level - 1:
-        return foreign[0]  # nothing can be settled until somebody mends that, and whoever copies it says so
-    answered = {name: held for name, held in others.items() if held is not None and name not in foreign}
-    copies = {name: held for name, held in answered.items() if held.starts and held.whole}
-    if len(answered) < settle_level - 1:
+        return foreign[0]  # nothing can settle without it; the restore attempt reports the error
+    replies = {name: log_state for name, log_state in others.items() if log_state is not None and name not in foreign}
+    replicas = {name: log_state for name, log_state in replies.items() if log_state.starts and log_state.complete}
+    if len(replies) < settle_level - 1:
         return None  # nothing could be settled without them
-    if own.whole and own.starts and all(held.starts[-1] <= own.starts[-1] for held in copies.values()):
+    if own.complete and own.starts and all(log_state.starts[-1] <= own.starts[-1] for log_state in replicas.values()):
         return ""
-    if copies:
-        newest = latest(copies)
-        promised = min(settle_level, copies[newest].starts[-1].settle_level)  # what was settled, was settled by then
-        if len(copies) > len(others) + 1 - promised:
+    if replicas:
+        newest = latest(replicas)
+        promised = min(settle_level, replicas[newest].starts[-1].settle_level)  # the level in force at the time
+        if len(replicas) > len(others) + 1 - promised:
             return newest
-    if len(answered) < len(others):
+    if len(replies) < len(others):
         return None
     if accepted:
-        return _longest_left(answered)
-    if own.whole and own.end == 0 and not any(held.starts for held in answered.values()):
+        return _latest_survivor(replies)
+    if own.complete and own.end == 0 and not any(log_state.starts for log_state in replies.values()):
         return ""  # a venue that has never run
-    raise LogLostError("the log is gone, and no other committer is sure to have all that was settled")
+    raise LogLostError("the log is missing, and no other committer is guaranteed to have all settled records")
 
 
-def _longest_left(answered: Mapping[str, Held]) -> str:
-    left = {name: held for name, held in answered.items() if held.starts}
-    return latest(left) if left else ""
+def _latest_survivor(replies: Mapping[str, LogState]) -> str:
+    survivors = {name: log_state for name, log_state in replies.items() if log_state.starts}
+    return latest(survivors) if survivors else ""
 
 
 async def repair(
@@ -85,91 +89,93 @@ async def repair(
     accepted: bool,
     disk: Disk = DISK,
 ) -> Log:
-    """The log on this disk, open, with all that was settled. Raises LogError, in one line, when that cannot be had."""
+    """Open the local log, restoring settled records if needed. Raises a one-line LogError if that is impossible."""
     found = open_own_log(data_dir, limits, disk)
     try:
-        own = found.held
+        own = found.log_state
         if not own.starts and disk.files(data_dir, _HAS_RUN):
-            own = own._replace(whole=False)
-        if settle_level == 1 and own.whole and own.starts:
+            own = own._replace(complete=False)
+        if settle_level == 1 and own.complete and own.starts:
             return found
-        source = await _chosen(own, committers, settle_level, accepted, limits.committer_wait_s)
+        source = await _wait_for_source(own, committers, settle_level, accepted, limits.committer_wait_s)
     except BaseException:
         found.close()
         raise
     if source is None:
-        _filled(found, disk)  # if it was never finished there is no more of it, and that was accepted
+        _mark_complete(found, disk)  # if a restore was left unfinished, that loss has been accepted
         return found
     found.close()
-    return await _copied(data_dir, limits, own, source, disk)
+    return await _restore(data_dir, limits, own, source, disk)
 
 
 def open_own_log(data_dir: Path, limits: StreamLimits, disk: Disk = DISK) -> Log:
-    """The log on this disk as it is: all there is to repair when it was the only one. Raises LogError."""
+    """Open the local log without consulting other committers. Raises LogError."""
     return Log(data_dir, limits, asyncio.get_running_loop().call_soon_threadsafe, lambda _: None, disk)
 
 
-async def _chosen(
-    own: Held, committers: Sequence[CommitterLink], settle_level: int, accepted: bool, wait_s: int
+async def _wait_for_source(
+    own: LogState, committers: Sequence[CommitterLink], settle_level: int, accepted: bool, wait_s: int
 ) -> CommitterLink | None:
     by_name = {committer.name: committer for committer in committers}
-    moved = asyncio.Event()
+    changed = asyncio.Event()
     for committer in committers:
-        committer.moved = moved.set
-    told: list[str] = []
+        committer.on_change = changed.set
+    logged: list[str] = []
     try:
         async with asyncio.timeout(wait_s):
             while True:
-                moved.clear()
-                name = choose_copy(own, {name: link.held for name, link in by_name.items()}, settle_level, accepted)
+                changed.clear()
+                name = choose_source(
+                    own, {name: link.log_state for name, link in by_name.items()}, settle_level, accepted
+                )
                 if name is not None:
                     return by_name.get(name)
-                missing = [committer.name for committer in committers if committer.held is None]
-                if missing != told:
+                missing = [committer.name for committer in committers if committer.log_state is None]
+                if missing != logged:
                     log.info("waiting for committers", missing=missing, limit="committer_wait_s")
-                    told = missing
-                await moved.wait()
+                    logged = missing
+                await changed.wait()
     except TimeoutError:
-        return _after_waiting(own, by_name, settle_level, accepted)
+        return _choose_after_timeout(own, by_name, settle_level, accepted)
 
 
-def _after_waiting(
-    own: Held, by_name: dict[str, CommitterLink], settle_level: int, accepted: bool
+def _choose_after_timeout(
+    own: LogState, by_name: dict[str, CommitterLink], settle_level: int, accepted: bool
 ) -> CommitterLink | None:
-    """An accepted loss makes do with who is there; otherwise nobody may guess what the others hold."""
-    held = {name: committer.held for name, committer in by_name.items() if committer.held is not None}
-    if not accepted or len(held) < settle_level - 1:
-        missing = ", ".join(name for name in by_name if name not in held)
-        kind = LogError if own.whole and own.starts else LogLostError
-        raise kind(f"no answer from {missing} within committer_wait_s", may_pass=True)
-    return by_name.get(_longest_left(held))
+    """Choose among the reachable committers if the loss was accepted and enough replied. Otherwise raise LogError."""
+    log_state = {name: committer.log_state for name, committer in by_name.items() if committer.log_state is not None}
+    if not accepted or len(log_state) < settle_level - 1:
+        missing = ", ".join(name for name in by_name if name not in log_state)
+        kind = LogError if own.complete and own.starts else LogLostError
+        raise kind(f"no answer from {missing} within committer_wait_s", retryable=True)
+    return by_name.get(_latest_survivor(log_state))
 
 
-async def _copied(data_dir: Path, limits: StreamLimits, own: Held, source: CommitterLink, disk: Disk) -> Log:
-    assert source.held is not None
+async def _restore(data_dir: Path, limits: StreamLimits, own: LogState, source: CommitterLink, disk: Disk) -> Log:
+    assert source.log_state is not None
     directory = log_directory(data_dir)
-    if not of_one_venue(own, source.held):
-        mend = f"bring back the log that it is a copy of, or give {source.name} an empty directory"
-        raise LogError(f"{directory}: {source.name} holds the log of another venue: {mend}")
-    shared, end = shared_end(own, source.held), source.held.end
-    log.warning("log copied", committer=source.name, log_offset=shared, size=end - shared)
-    write_file(disk, directory / FILLING, b"")
+    if not is_same_venue(own, source.log_state):
+        remedy = f"restore that venue's log, or give {source.name} an empty directory"
+        raise LogError(f"{directory}: {source.name} holds the log of another venue: {remedy}")
+    shared, end = shared_end(own, source.log_state), source.log_state.end
+    log.warning("restoring log from committer", committer=source.name, log_offset=shared, size=end - shared)
+    write_file(disk, directory / RESTORING_MARKER, b"")
     disk.sync_directory(directory)
     if shared < own.end:
-        cut_dead_tail(disk, directory, shared)
-    copy = open_own_log(data_dir, limits, disk)
+        truncate_stale_tail(disk, directory, shared)
+    restored = open_own_log(data_dir, limits, disk)
     try:
-        while copy.end < end:
-            for header, block, runs in split_blocks(await source.read(copy.end)):
-                copy.append(block, header, runs)
-            copy.commit_now()
+        while restored.end < end:
+            for header, block, runs in split_blocks(await source.read(restored.end)):
+                restored.append(block, header, runs)
+            restored.commit_now()
     except ConnectionError as error:
-        copy.close()
-        raise LogError(f"{directory}: the log was not copied to its end: {reason_of(error)}", may_pass=True) from error
-    _filled(copy, disk)
-    return copy
+        restored.close()
+        raise LogError(f"{directory}: log restore was interrupted: {reason_of(error)}", retryable=True) from error
+    _mark_complete(restored, disk)
+    return restored
 
 
-def _filled(copy: Log, disk: Disk) -> None:
-    disk.remove(copy.directory / FILLING)
-    disk.sync_directory(copy.directory)
+def _mark_complete(restored: Log, disk: Disk) -> None:
+    disk.remove(restored.directory / RESTORING_MARKER)
+    disk.sync_directory(restored.directory)

@@ -1,7 +1,7 @@
-"""Archived files: the bytes of a sealed segment, compressed in chunks, so that any place is read without the rest.
+"""Segment archives, compressed in chunks for random access.
 
-A chunk that nobody needs any more may be left out: whoever reads there is told so, and every offset stays what it was.
-An archive is the chunks back to back, a table with a row for each, and a trailer.
+Unneeded chunks may be omitted. Offsets do not change, and reading an omitted chunk raises HistoryRemovedError. An
+archive consists of the chunks, a table with one row per chunk, and a trailer.
 """
 
 import struct
@@ -24,48 +24,48 @@ _TRAILER = struct.Struct("<QIII8s")
 _LEVEL = 3
 
 Range = tuple[int, int]
-"""From one byte of a file up to another."""
+"""A half-open range of file offsets."""
 
 
 class Source(Protocol):
-    """What is archived."""
+    """A file to archive."""
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The size in bytes."""
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes from `offset` on."""
+        """Read at most `size` bytes at `offset`."""
 
 
 def write_archive(disk: Disk, source: Source, target: Path, keep: Sequence[Range]) -> None:
-    """Archive the chunks of `source` that overlap the ranges of `keep`: verified and durable on return.
+    """Archive the chunks of `source` that overlap `keep`. The archive is verified and durable on return.
 
-    Raises LogError when what is read back is not what was written; then `target` is not there.
+    Raises LogError, without writing `target`, if verification fails.
     """
     size = source.size
-    aside = target.with_suffix(".archiving")
-    descriptor = disk.create(aside)
+    temporary = target.with_suffix(".archiving")
+    descriptor = disk.create(temporary)
     rows = []
-    place = 0
+    chunk_offset = 0
     try:
         for start in range(0, size, CHUNK_BYTES):
             if not any(first < start + CHUNK_BYTES and start < end for first, end in keep):
-                rows.append(_ROW.pack(place, 0, 0))
+                rows.append(_ROW.pack(chunk_offset, 0, 0))
                 continue
             raw = source.read(start, CHUNK_BYTES)
             data = zstandard.compress(raw, _LEVEL)
             write_all(disk, descriptor, [data])
-            rows.append(_ROW.pack(place, len(data), zlib.crc32(raw)))
-            place += len(data)
+            rows.append(_ROW.pack(chunk_offset, len(data), zlib.crc32(raw)))
+            chunk_offset += len(data)
         table = b"".join(rows)
         trailer = _TRAILER.pack(size, len(rows), zlib.crc32(table), ARCHIVE_VERSION, _MAGIC)
         write_all(disk, descriptor, [table, trailer])
         disk.sync(descriptor)
     finally:
         disk.close(descriptor)
-    _verify(disk, source, aside)
-    disk.rename(aside, target)
+    _verify(disk, source, temporary)
+    disk.rename(temporary, target)
     disk.sync_directory(target.parent)
 
 
@@ -73,14 +73,14 @@ def _verify(disk: Disk, source: Source, archive: Path) -> None:
     written = Archive(disk, archive)
     for start in range(0, written.size, CHUNK_BYTES):
         if written.has(start) and written.read(start, CHUNK_BYTES) != source.read(start, CHUNK_BYTES):
-            raise LogError(f"{archive}: differs at byte {start} from what it was made of")
+            raise LogError(f"{archive}: differs from its source at byte {start}")
 
 
 class Archive:
-    """An archive opened to read: what it was made of, by byte offsets of that file."""
+    """Reads an archive using the byte offsets of the original file."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
-        """Raises LogError."""
+        """Open an archive. Raises LogError if it is invalid."""
         self._disk = disk
         self._path = path
         end = disk.size(path) - _TRAILER.size
@@ -97,8 +97,8 @@ class Archive:
         self._chunk = (-1, b"")
 
     @property
-    def whole(self) -> bool:
-        """Whether nothing was left out."""
+    def complete(self) -> bool:
+        """Whether all chunks were kept."""
         return all(size for _, size, _ in self._rows)
 
     def has(self, offset: int) -> bool:
@@ -106,9 +106,9 @@ class Archive:
         return self._rows[offset // CHUNK_BYTES][1] > 0
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes from `offset` on, fewer before a chunk that was left out or is damaged.
+        """Read at most `size` bytes at `offset`, stopping before an omitted or damaged chunk.
 
-        Raises LogError or HistoryRemovedError when `offset` itself lies in such a chunk.
+        Raises HistoryRemovedError or LogError if `offset` itself is in such a chunk.
         """
         end = min(offset + size, self.size)
         pieces: list[bytes] = []
@@ -126,15 +126,19 @@ class Archive:
 
     def _read_chunk(self, number: int) -> bytes:
         if self._chunk[0] != number:
-            place, size, crc = self._rows[number]
+            chunk_offset, size, crc = self._rows[number]
             if not size:
                 raise HistoryRemovedError(f"{self._path}: removed from byte {number * CHUNK_BYTES} on")
             try:
                 # Streamed, because `decompress` allocates whatever size a damaged frame header states.
-                raw = zstandard.ZstdDecompressor().decompressobj().decompress(self._disk.read(self._path, place, size))
+                raw = (
+                    zstandard.ZstdDecompressor()
+                    .decompressobj()
+                    .decompress(self._disk.read(self._path, chunk_offset, size))
+                )
             except zstandard.ZstdError:
                 raw = b""
             if zlib.crc32(raw) != crc:
-                raise LogError(f"{self._path}: damaged at byte {place}")
+                raise LogError(f"{self._path}: damaged at byte {chunk_offset}")
             self._chunk = (number, raw)
         return self._chunk[1]

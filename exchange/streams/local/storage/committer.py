@@ -1,8 +1,8 @@
-"""The committer: writes what it is given to the log and syncs it, group after group.
+"""The committer: writes blocks to the log and syncs them in groups.
 
-It has a worker: while a sync runs there, blocks gather, and the next sync takes all of them (group commit). A small
-group on a quick disk is committed on the loop itself, since handing it over would take longer than the disk does.
-The committer decides nothing: which file, which bytes and which index are decided on the loop, in order.
+Blocks accumulate while the worker thread syncs, and the next sync covers them all (group commit). A small group on a
+fast disk is committed on the event loop, because the thread handoff would take longer than the sync. The committer only
+executes jobs: files, bytes and indexes are chosen in order on the event loop.
 """
 
 from collections import deque
@@ -20,13 +20,13 @@ class Write(NamedTuple):
 
 
 class Written(NamedTuple):
-    """Blocks of so many bytes that `write_here` has appended: to be synced."""
+    """A request to sync `size` bytes that `write_inline` has already appended."""
 
     size: int
 
 
 class Seal(NamedTuple):
-    """Sync and close the active segment, write its index, begin the next one."""
+    """A request to sync and close the active segment, write its index and start the next segment."""
 
     index_path: Path
     index_bytes: bytes
@@ -35,7 +35,7 @@ class Seal(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """A group is on disk: how many bytes of blocks, and how long write and sync took."""
+    """The result of a group commit: the bytes synced and the duration of the write and sync."""
 
     size: int
     sync_ns: int
@@ -58,14 +58,14 @@ class Committer:
         self._worker = disk.worker()
 
     def submit(self, jobs: list[Job]) -> None:
-        """Queue jobs; they are done in order and synced together with whatever else waits."""
+        """Queue jobs for the worker, which runs them in order and syncs all pending jobs together."""
         self._submitted.append(jobs)
         self._worker.submit(self._work)
 
-    def write_here(self, blocks: Sequence[bytes]) -> None:
-        """Append blocks on the caller's thread, while no submitted Write or Seal is unreported. Raises OSError.
+    def write_inline(self, blocks: Sequence[bytes]) -> None:
+        """Append blocks on the caller's thread. No submitted Write or Seal may be outstanding.
 
-        That of the worker, too, when its last sync has failed and the caller has not heard of it yet.
+        Raises OSError if the write fails, or if the worker's last sync failed and has not been reported yet.
         """
         if self._failed is not None:
             raise self._failed
@@ -75,19 +75,22 @@ class Committer:
             self._failed = error
             raise
 
-    def commit_here(self, jobs: Sequence[Job]) -> Committed | OSError:
-        """Write and sync on the caller's thread: only while nothing submitted is unreported, never after an error."""
+    def commit_inline(self, jobs: Sequence[Job]) -> Committed | OSError:
+        """Write and sync on the caller's thread.
+
+        Not allowed while submitted jobs are outstanding, or after an error.
+        """
         assert self._failed is None, "nothing is written after an error"
         try:
             return self._commit(jobs)
         except OSError as error:
-            # Nothing is retried on a descriptor whose write or sync has failed: what the kernel dropped
-            # a second sync would call durable (architecture, streams).
+            # Never retry after a failed write or sync: a second sync could report success for pages that the kernel has
+            # dropped (architecture, streams).
             self._failed = error
             return error
 
     def stop(self) -> None:
-        """Finish what is queued, sync and close."""
+        """Finish the queued jobs, sync and close."""
         self._worker.finish()
         self._disk.close(self._descriptor)
 
@@ -96,7 +99,7 @@ class Committer:
         while self._submitted:
             jobs += self._submitted.popleft()
         if jobs and self._failed is None:
-            self._report(self.commit_here(jobs))
+            self._report(self.commit_inline(jobs))
 
     def _commit(self, jobs: Sequence[Job]) -> Committed:
         started = self._disk.now_ns()
@@ -119,7 +122,7 @@ class Committer:
     def _seal(self, job: Seal) -> None:
         self._disk.sync(self._descriptor)
         write_file(self._disk, job.index_path, job.index_bytes)
-        # Whole or not there: nobody could start with a segment whose header a crash has left half on disk.
+        # Written atomically, because a torn segment header would prevent the next start.
         write_file(self._disk, job.next_path, job.next_header)
         self._disk.sync_directory(job.next_path.parent)
         following = self._disk.append(job.next_path)
@@ -128,7 +131,7 @@ class Committer:
 
 
 def write_all(disk: Disk, descriptor: int, pieces: Sequence[bytes]) -> None:
-    """Write every byte of every piece; OSError when the disk takes no more."""
+    """Write all of `pieces`, retrying short writes. Raises OSError."""
     for start in range(0, len(pieces), _WRITEV_MAX):
         group = pieces[start : start + _WRITEV_MAX]
         rest = sum(map(len, group)) - disk.write(descriptor, group)
@@ -142,12 +145,12 @@ def _write_rest(disk: Disk, descriptor: int, rest: bytes) -> None:
 
 
 def write_file(disk: Disk, path: Path, data: bytes) -> None:
-    """A whole file or none: written aside, synced, renamed."""
-    aside = path.with_suffix(".writing")
-    descriptor = disk.create(aside)
+    """Write a file atomically: write a temporary file, sync it and rename it."""
+    temporary = path.with_suffix(".writing")
+    descriptor = disk.create(temporary)
     try:
         write_all(disk, descriptor, [data])
         disk.sync(descriptor)
     finally:
         disk.close(descriptor)
-    disk.rename(aside, path)
+    disk.rename(temporary, path)

@@ -1,6 +1,6 @@
-"""The disk under a log: every file access of streams, its clock, and the thread that waits for it.
+"""File access, I/O timing and the I/O thread for the log.
 
-All of it goes through one object, so that the simulator can put a disk in its place that loses what was not synced.
+All of them go through one object, so that the simulator can substitute a disk that loses unsynced data.
 """
 
 import fcntl
@@ -13,7 +13,7 @@ from pathlib import Path
 
 
 class Worker:
-    """A thread that does jobs one after another, off the loop."""
+    """A thread that runs jobs sequentially, off the event loop."""
 
     def __init__(self) -> None:
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -21,11 +21,11 @@ class Worker:
         self._thread.start()
 
     def submit(self, job: Callable[[], None]) -> None:
-        """Do `job` after those submitted before it."""
+        """Queue a job."""
         self._jobs.put(job)
 
     def finish(self) -> None:
-        """Return when every job submitted is done; none may follow."""
+        """Wait for all queued jobs and stop the thread. No more may be submitted."""
         self._jobs.put(None)
         self._thread.join()
 
@@ -35,22 +35,22 @@ class Worker:
 
 
 class Disk:
-    """The real one. Any method may raise OSError; descriptors are its own, from `append`, `create` or `lock`."""
+    """The real file system. Any method may raise OSError. Descriptors must come from `append`, `create` or `lock`."""
 
     def worker(self) -> Worker:
-        """What does jobs that wait for this disk off the loop."""
+        """Start a worker for blocking I/O on this disk."""
         return Worker()
 
     def now_ns(self) -> int:
-        """A clock that never goes back, to tell how long the disk took."""
+        """Return a monotonic time for measuring I/O."""
         return time.perf_counter_ns()
 
     def make_directory(self, path: Path) -> None:
-        """The directory, with those above it, unless it is there."""
+        """Create a directory and its parents if they do not exist."""
         path.mkdir(parents=True, exist_ok=True)
 
     def lock(self, path: Path) -> int:
-        """Hold a lock file until `close` or the end of the process. BlockingIOError when another process holds it."""
+        """Lock a file until `close` or process exit. Raises BlockingIOError if another process holds the lock."""
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -60,19 +60,19 @@ class Disk:
         return descriptor
 
     def append(self, path: Path) -> int:
-        """Open a file to write behind what it holds."""
+        """Open a file for appending."""
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
     def create(self, path: Path) -> int:
-        """Open a file to write from its beginning; what it held is gone."""
+        """Create or truncate a file and open it for writing."""
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_TRUNC, 0o600)
 
     def write(self, descriptor: int, pieces: Sequence[bytes]) -> int:
-        """Write pieces, at most 512, one behind another; returns how many bytes were taken, which may not be all."""
+        """Write up to 512 buffers in order. Return the number of bytes written, which may be short."""
         return os.writev(descriptor, pieces)
 
     def overwrite(self, path: Path, offset: int, data: bytes) -> None:
-        """Write bytes into a file at a place where it has some already."""
+        """Overwrite existing bytes of a file at `offset`."""
         descriptor = os.open(path, os.O_WRONLY)
         try:
             while data:
@@ -82,27 +82,27 @@ class Disk:
             os.close(descriptor)
 
     def sync(self, descriptor: int) -> None:
-        """Return when what was written is durable."""
+        """Block until the written data is durable."""
         os.fdatasync(descriptor)
 
     def close(self, descriptor: int) -> None:
-        """Let go of a descriptor."""
+        """Close a descriptor."""
         os.close(descriptor)
 
     def truncate(self, path: Path, size: int) -> None:
-        """Cut a file to `size` bytes."""
+        """Truncate a file to `size` bytes."""
         os.truncate(path, size)
 
     def rename(self, path: Path, name: Path) -> None:
-        """Give a file another name, in place of whatever has that name."""
+        """Rename a file, replacing any existing target."""
         path.replace(name)
 
     def remove(self, path: Path) -> None:
-        """Take a file's name away, if there is one."""
+        """Delete a file if it exists."""
         path.unlink(missing_ok=True)
 
     def sync_directory(self, path: Path) -> None:
-        """Return when the names in a directory are durable."""
+        """Block until a directory's entries are durable."""
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(descriptor)
@@ -110,23 +110,23 @@ class Disk:
             os.close(descriptor)
 
     def files(self, directory: Path, pattern: str) -> list[Path]:
-        """The files of a directory whose names match, in the order of their names."""
+        """List the files that match `pattern`, sorted by name."""
         return sorted(directory.glob(pattern))
 
     def size(self, path: Path) -> int:
-        """Bytes in a file."""
+        """Return a file's size in bytes."""
         return path.stat().st_size
 
     def read(self, path: Path, offset: int = 0, size: int = -1) -> bytes:
-        """At most `size` bytes of a file from `offset` on; all the rest when it is negative."""
+        """Read at most `size` bytes at `offset`, or to the end of the file if `size` is negative."""
         with path.open("rb", buffering=0) as file:
             file.seek(offset)
             data = file.read(size)
-        assert data is not None, "a file never has nothing to say yet"
+        assert data is not None, "a blocking read never returns None"
         return data
 
     def free_bytes(self, directory: Path) -> int:
-        """What can still be written where the directory lies."""
+        """Return the available space on the directory's file system."""
         disk = os.statvfs(directory)
         return disk.f_bavail * disk.f_frsize
 

@@ -1,4 +1,4 @@
-"""How copies of one log compare: by the starts of the sequencer that they hold (architecture, epochs)."""
+"""Compares replicas of a log by the sequencer starts that they contain (architecture, epochs)."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -6,10 +6,10 @@ from typing import NamedTuple
 from exchange.records.positions import Epoch, Nanoseconds
 
 
-class Start(NamedTuple):
-    """A start of the sequencer: the epoch that it began, the log offset it began at, and when. No two are equal.
+class SequencerStart(NamedTuple):
+    """A sequencer start, uniquely identified by its epoch, log offset and time.
 
-    `settle_level` is how many committers had to hold what it settled.
+    `settle_level` is the number of committers required to settle a record in that epoch.
     """
 
     epoch: Epoch
@@ -18,32 +18,38 @@ class Start(NamedTuple):
     settle_level: int
 
 
-class Held(NamedTuple):
-    """What a disk holds of the log: the starts in it and its end. `whole`: it lacks nothing that it ever held."""
+class LogState(NamedTuple):
+    """The sequencer starts and end offset of one log replica.
 
-    starts: tuple[Start, ...] = ()
+    `complete` is False if it may have lost data it once held.
+    """
+
+    starts: tuple[SequencerStart, ...] = ()
     end: int = 0
-    whole: bool = True
+    complete: bool = True
 
 
-def shared_end(one: Held, other: Held) -> int:
-    """The log offset up to which two copies are the same: behind the last start that both hold, the shorter's end.
+def shared_end(one: LogState, other: LogState) -> int:
+    """Return the log offset up to which two replicas are identical: the shorter extent of their last common start.
 
-    Only one sequencer ever wrote behind a start, so copies that share it cannot differ before the next.
+    Only one sequencer writes after a start, so replicas that share it cannot diverge before the next one.
     """
     shared = 0
     while shared < min(len(one.starts), len(other.starts)) and one.starts[shared] == other.starts[shared]:
         shared += 1
     if shared == 0:
         return 0
-    return min(held.starts[shared].offset if shared < len(held.starts) else held.end for held in (one, other))
+    return min(
+        log_state.starts[shared].offset if shared < len(log_state.starts) else log_state.end
+        for log_state in (one, other)
+    )
 
 
-def latest(copies: Mapping[str, Held]) -> str:
-    """Who holds the most of what was last written: a long tail of a dead epoch does not count."""
-    return max(copies, key=lambda name: (copies[name].starts[-1:], copies[name].end))
+def latest(replicas: Mapping[str, LogState]) -> str:
+    """Return the name of the most up-to-date replica. A later start outranks a longer tail from an earlier epoch."""
+    return max(replicas, key=lambda name: (replicas[name].starts[-1:], replicas[name].end))
 
 
-def of_one_venue(one: Held, other: Held) -> bool:
-    """Whether two copies can be of the same log: they begin with the same start, or one is empty."""
+def is_same_venue(one: LogState, other: LogState) -> bool:
+    """Return whether two replicas can belong to the same log: their first starts match, or one is empty."""
     return not one.starts or not other.starts or one.starts[0] == other.starts[0]

@@ -1,4 +1,4 @@
-"""The one log that all partitions of a sequencer share: repaired at start, appended, synced in groups, read back."""
+"""The log shared by all partitions of a sequencer: crash recovery, appends and group commit."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -18,7 +18,7 @@ from exchange.streams.local.storage.committer import (
     write_file,
 )
 from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.lineage import Held, Start
+from exchange.streams.local.storage.lineage import LogState, SequencerStart
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
 from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
@@ -30,19 +30,19 @@ from exchange.streams.local.storage.segment import (
 )
 from exchange.streams.log_error import LogError
 
-FILLING = "filling"
-"""A file of this name lies in a log that is being copied from another disk, until it holds what it is to hold."""
+RESTORING_MARKER = "filling"
+"""A marker file that exists while a log is being restored from another disk."""
 
-_QUICK_SYNC_NS = 1_000_000
+_FAST_SYNC_NS = 1_000_000
 _SLOW_SYNCS = 3
-"""So many syncs in a row that took longer say that the loop must not wait for this disk, until one is quick again."""
+"""After this many consecutive slow syncs, syncing moves off the event loop until a sync is fast again."""
 
 
 class Log:
-    """Appends blocks and tells when they are on disk. Lives on the loop; the committer does the writing.
+    """Appends blocks and reports when they are durable. Runs on the event loop and delegates I/O to a committer.
 
-    `committed` is called on the loop, once per group, within `commit` or later, with the size of what is synced now or
-    the error that stopped the log; after an error nothing is written again.
+    `committed` is called on the loop once per group, during `commit` or later, with the synced size or the error that
+    stopped the log. Nothing is written after an error.
     """
 
     def __init__(
@@ -58,17 +58,17 @@ class Log:
         self.directory = directory = log_directory(data_dir)
         disk.make_directory(directory)
         self._lock = lock_directory(disk, directory)
-        loaded = load_log(directory, disk, mend=True)
-        self.torn = cut_torn_tail(loaded)
+        loaded = load_log(directory, disk, rebuild_indexes=True)
+        self.torn = truncate_torn_tail(loaded)
         if not loaded.segments:
             loaded.segments.append(create_segment(disk, directory, 1, 0))
         self.reader = LogReader(loaded)
         self._index = loaded.active_index
         self.end = loaded.end
         self.synced = loaded.end
-        self._submitted: list[Job] = []
-        self._handed_over = loaded.end
-        self._left_to_worker = loaded.end
+        self._pending: list[Job] = []
+        self._submitted_end = loaded.end
+        self._worker_write_end = loaded.end
         self._slow_syncs = 0
         self.committed = committed
         self._committer = Committer(
@@ -85,33 +85,38 @@ class Log:
         return self.end - self.synced
 
     @property
-    def held(self) -> Held:
-        """What is on disk, while nothing is on its way there."""
-        assert self.synced == self.end, "asked of a log that is being written"
-        return Held(tuple(self.reader.table.starts), self.end, not self._disk.files(self.directory, FILLING))
+    def log_state(self) -> LogState:
+        """The state of the log on disk. Valid only while it is fully synced."""
+        assert self.synced == self.end, "the log must be fully synced"
+        return LogState(
+            tuple(self.reader.table.starts), self.end, not self._disk.files(self.directory, RESTORING_MARKER)
+        )
 
-    def begin_epochs(self, partitions: Sequence[str], now: Nanoseconds, settle_level: int = 1, least: int = 1) -> None:
-        """Start the next epoch of every partition, `least` or above, on disk before anything is appended in it.
+    def begin_epochs(
+        self, partitions: Sequence[str], now: Nanoseconds, settle_level: int = 1, min_epoch: int = 1
+    ) -> None:
+        """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
-        Each says at which level it settles: whoever finds a copy of the log later judges by that what it may lack.
-
-        An epoch's number is never used again, since it is durable before its first record (architecture, epochs).
+        Each epoch records its settle level, from which repair later determines what a replica may lack. An epoch number
+        is never reused, because it is durable before the epoch's first record (architecture, epochs).
         """
         table = self.reader.table
-        epoch = Epoch(max([least, *(epoch + 1 for known in table.partitions.values() for epoch, _ in known.epochs)]))
-        start = Start(epoch, self.synced, now, settle_level)
+        epoch = Epoch(
+            max([min_epoch, *(epoch + 1 for known in table.partitions.values() for epoch, _ in known.epochs)])
+        )
+        start = SequencerStart(epoch, self.synced, now, settle_level)
         for name in partitions:
             self._begin(name, start)
         self.commit_now()
 
     def begin_partition(self, name: str) -> tuple[bytes, BlockHeader]:
-        """A partition that is new begins in the present start of the sequencer, like all the others. Its first block.
+        """Add a partition in the current epoch and return its first block.
 
-        Nothing may be told of it before that is on disk.
+        The partition must not be announced until that block is on disk.
         """
         return self._begin(name, self.reader.table.starts[-1])
 
-    def _begin(self, name: str, start: Start) -> tuple[bytes, BlockHeader]:
+    def _begin(self, name: str, start: SequencerStart) -> tuple[bytes, BlockHeader]:
         table = self.reader.table
         known = table.named(name)
         number, end = (len(table.partitions) + 1, End(0)) if known is None else (known.number, known.end)
@@ -124,132 +129,132 @@ class Log:
         return block, header
 
     def commit_now(self) -> None:
-        """Write and sync what was appended before returning: at starts, while nobody else is served. Raises OSError."""
-        jobs, self._submitted = self._submitted, []
-        outcome = self._committer.commit_here(jobs)
+        """Write and sync pending blocks before returning. For start-up, before peers are served. Raises OSError."""
+        jobs, self._pending = self._pending, []
+        outcome = self._committer.commit_inline(jobs)
         if isinstance(outcome, OSError):
             raise outcome
-        self.synced = self.reader.end = self._handed_over = self.end
+        self.synced = self.reader.end = self._submitted_end = self.end
 
     def append(self, block: bytes, header: BlockHeader, runs: Sequence[Run]) -> None:
-        """Take a sealed block; `submit` sends it on its way. `runs` are the block's own, in order."""
+        """Queue a sealed block for writing. `runs` are the block's runs, in order."""
         if self._index.block_count >= self._limits.segment_blocks or (
             self.end - self._active.base >= self._limits.segment_bytes
         ):
             self._seal()
         self.reader.table.apply(header, block[HEADER_SIZE:] if not runs else b"", runs)
-        self._index.note(self.end, header, runs)
+        self._index.add(self.end, header, runs)
         self.end += len(block)
-        self._submitted.append(Write(block))
+        self._pending.append(Write(block))
 
     def _seal(self) -> None:
         sealed = self._active
         following = Segment(segment_path(sealed.path.parent, sealed.number + 1), sealed.number + 1, self.end)
         index = encode_index(self._index, self.reader.table)
         header = segment_header(following.number, following.base)
-        self._submitted.append(Seal(sealed.index_path, index, following.path, header))
+        self._pending.append(Seal(sealed.index_path, index, following.path, header))
         self._index = self.reader.roll(following)
 
     def write(self) -> None:
-        """Give what was appended to the operating system, which keeps it when this process is killed.
+        """Write pending blocks to the operating system without syncing, so that they survive a process crash.
 
-        It need not be on disk for that. While a segment is sealed, the committer does it a moment later.
+        While a segment is being sealed, the committer thread writes them shortly afterwards instead.
         """
-        blocks = [job.block for job in self._submitted if isinstance(job, Write)]
+        blocks = [job.block for job in self._pending if isinstance(job, Write)]
         if not blocks:
             return
-        if self.synced < self._left_to_worker or self._seals:
+        if self.synced < self._worker_write_end or self._has_pending_seal:
             self.submit()
             return
         try:
-            self._committer.write_here(blocks)
+            self._committer.write_inline(blocks)
         except OSError as error:
             self.committed(error)
         else:
-            written = [job for job in self._submitted if isinstance(job, Written)]
-            self._submitted = [*written, Written(sum(map(len, blocks)))]
+            written = [job for job in self._pending if isinstance(job, Written)]
+            self._pending = [*written, Written(sum(map(len, blocks)))]
 
     @property
-    def _seals(self) -> bool:
-        return any(isinstance(job, Seal) for job in self._submitted)
+    def _has_pending_seal(self) -> bool:
+        return any(isinstance(job, Seal) for job in self._pending)
 
     def submit(self) -> None:
-        """Hand what was appended to the committer."""
-        if self._submitted:
-            if not all(isinstance(job, Written) for job in self._submitted):
-                self._left_to_worker = self.end  # `write` must not overtake it
-            self._committer.submit(self._submitted)
-            self._submitted = []
-            self._handed_over = self.end
+        """Pass the pending jobs to the committer thread."""
+        if self._pending:
+            if not all(isinstance(job, Written) for job in self._pending):
+                self._worker_write_end = self.end  # `write` must not overtake it
+            self._committer.submit(self._pending)
+            self._pending = []
+            self._submitted_end = self.end
 
     @property
-    def prompt(self) -> bool:
-        """Whether what was appended is better committed here and now: it is little, and the disk idle and quick."""
+    def can_commit_inline(self) -> bool:
+        """Whether to commit on the event loop: little data is pending, and the disk is idle and fast."""
         return (
-            self._handed_over == self.synced
+            self._submitted_end == self.synced
             and self.end - self.synced <= self._limits.prompt_sync_bytes
             and self._slow_syncs < _SLOW_SYNCS
         )
 
     def commit(self) -> None:
-        """Have what was appended on disk soon: on return, when that is quick."""
-        if not self._submitted or not self.prompt or self._seals:
+        """Sync pending blocks: inline if that is fast, otherwise on the committer thread."""
+        if not self._pending or not self.can_commit_inline or self._has_pending_seal:
             self.submit()
             return
-        jobs, self._submitted = self._submitted, []
-        self._handed_over = self.end
-        self._on_committed(self._committer.commit_here(jobs))
+        jobs, self._pending = self._pending, []
+        self._submitted_end = self.end
+        self._on_committed(self._committer.commit_inline(jobs))
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, Committed):
             self.synced += outcome.size
-            self._slow_syncs = 0 if outcome.sync_ns < _QUICK_SYNC_NS else self._slow_syncs + 1
+            self._slow_syncs = 0 if outcome.sync_ns < _FAST_SYNC_NS else self._slow_syncs + 1
             self.reader.end = self.synced
         self.committed(outcome)
 
     def close(self) -> None:
-        """Write and sync what is left; release the directory."""
+        """Write and sync pending blocks, then unlock the directory."""
         self.submit()
         self._committer.stop()
         self._disk.close(self._lock)
 
 
 def lock_directory(disk: Disk, directory: Path) -> int:
-    """The lock that makes this the only appender of a directory. LogError when another process holds it."""
+    """Take the exclusive write lock of a log directory. Raises LogError if another process holds it."""
     try:
         return disk.lock(directory / "lock")
     except BlockingIOError:
-        raise LogError(f"{directory}: another process holds this log", may_pass=True) from None
+        raise LogError(f"{directory}: another process holds this log", retryable=True) from None
 
 
 def create_segment(disk: Disk, directory: Path, number: int, base: int) -> Segment:
-    """A new segment file with its header, durable."""
+    """Durably create a segment file with its header."""
     path = segment_path(directory, number)
     write_file(disk, path, segment_header(number, base))
     disk.sync_directory(directory)
     return Segment(path, number, base)
 
 
-def cut_torn_tail(loaded: LoadedLog) -> TornTail | None:
-    """Cut a torn tail behind the last whole block, keeping the bytes aside, and sync what was found.
+def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
+    """Move a torn tail to a separate file, truncate after the last complete block, and sync the segment.
 
-    What is found at a start is on disk before anybody is told of it (architecture, epochs). A sync alone would not do:
-    where one has failed before, a kernel may hold for written what it has dropped, and show it until the machine stops.
-    So what was not surely on disk is written again.
+    Recovered data must be durable before it is advertised (architecture, epochs). A sync alone is not enough: after a
+    failed sync, the kernel may treat unwritten pages as clean and serve them until reboot. Everything not known to be
+    synced is therefore rewritten.
     """
     if not loaded.segments:
         return None
     disk, segment = loaded.disk, loaded.segments[-1]
     if loaded.torn is not None:
-        _cut_segment(disk, segment, loaded.torn.offset, "torn")
-    unsure = SEGMENT_HEADER_SIZE + loaded.synced - segment.base if loaded.synced > segment.base else 0
-    disk.overwrite(segment.path, unsure, disk.read(segment.path, unsure))
+        _truncate_segment(disk, segment, loaded.torn.offset, "torn")
+    unsynced_from = SEGMENT_HEADER_SIZE + loaded.synced - segment.base if loaded.synced > segment.base else 0
+    disk.overwrite(segment.path, unsynced_from, disk.read(segment.path, unsynced_from))
     _sync_segment(disk, segment)
     return loaded.torn
 
 
-def cut_dead_tail(disk: Disk, directory: Path, offset: int) -> None:
-    """Cut a log that nobody has open at the log offset of a block, keeping what lay behind it aside."""
+def truncate_stale_tail(disk: Disk, directory: Path, offset: int) -> None:
+    """Truncate a closed log at a block's log offset, saving the removed bytes in separate files."""
     segments = list_segments(disk, directory)
     while segments[-1].base > offset:
         segment = segments.pop()
@@ -257,13 +262,13 @@ def cut_dead_tail(disk: Disk, directory: Path, offset: int) -> None:
         disk.rename(segment.path, segment.path.with_suffix(f".dead-{segment.base}"))
         disk.sync_directory(directory)  # one by one from the end, so that a crash leaves no hole
     disk.remove(segments[-1].index_path)
-    _cut_segment(disk, segments[-1], offset, "dead")
+    _truncate_segment(disk, segments[-1], offset, "dead")
     _sync_segment(disk, segments[-1])
 
 
-def _cut_segment(disk: Disk, segment: Segment, offset: int, what: str) -> None:
+def _truncate_segment(disk: Disk, segment: Segment, offset: int, suffix: str) -> None:
     cut = SEGMENT_HEADER_SIZE + offset - segment.base
-    write_file(disk, segment.path.with_suffix(f".{what}-{offset}"), disk.read(segment.path, cut))
+    write_file(disk, segment.path.with_suffix(f".{suffix}-{offset}"), disk.read(segment.path, cut))
     disk.truncate(segment.path, cut)
 
 

@@ -1,6 +1,6 @@
-"""Reading a log: the sequencer's own reads behind the edge, and read-only tools on a stopped or running venue.
+"""Reads a log, for the sequencer's lagging readers and for read-only tools on a stopped or running venue.
 
-`load_log` reads the last index and scans the segments behind it; everything else is a look-up and a forward read.
+`load_log` reads the last index and scans the segments after it. All other reads are an index lookup and a forward scan.
 """
 
 from bisect import bisect_left, bisect_right
@@ -34,7 +34,7 @@ _INDEXES_CACHED = 8
 
 @dataclass(frozen=True, slots=True)
 class TornTail:
-    """Bytes at the end of the last segment that are no whole block: from log offset `offset` on."""
+    """An incomplete write at the end of the last segment, starting at log offset `offset`."""
 
     segment: Segment
     offset: int
@@ -43,9 +43,9 @@ class TornTail:
 
 @dataclass(slots=True)
 class LoadedLog:
-    """What was found on `disk`: table and end of the log, the active segment's index, a torn tail if there is one.
+    """The result of loading a log: its table and end, the active segment's index and any torn tail.
 
-    `synced` is how far the log was surely on disk when its last block was sealed.
+    `synced` is the log offset known to be on disk when the last block was sealed.
     """
 
     disk: Disk
@@ -58,53 +58,57 @@ class LoadedLog:
 
 
 def log_directory(data_dir: Path) -> Path:
-    """Where a sequencer's log lies in its data directory."""
+    """Return the log directory within a data directory."""
     return data_dir / "log"
 
 
-def load_log(directory: Path, disk: Disk = DISK, mend: bool = False) -> LoadedLog:
-    """Read a log's table without scanning sealed history. Raises LogError naming any damage that is no torn tail.
+def load_log(directory: Path, disk: Disk = DISK, rebuild_indexes: bool = False) -> LoadedLog:
+    """Load a log's table without scanning indexed segments. Raises LogError for damage other than a torn tail.
 
-    Whoever owns the log may `mend` it: write the indexes again that the last segments have lost.
+    The log's owner may pass `rebuild_indexes` to rewrite the missing indexes of the last segments.
     """
     segments = list_segments(disk, directory)
     loaded = LoadedLog(disk, LogTable(), segments, SegmentIndex(), 0, None)
     known = _last_indexed(disk, segments)
     if known is not None:
-        place, loaded.table = known
-        loaded.end = segments[place + 1].base if place + 1 < len(segments) else _end_of(disk, segments[place])
-    _scan_new(segments[known[0] + 1 if known else 0 :], loaded, mend)
+        segment_idx, loaded.table = known
+        loaded.end = (
+            segments[segment_idx + 1].base if segment_idx + 1 < len(segments) else _end_of(disk, segments[segment_idx])
+        )
+    _scan_new(segments[known[0] + 1 if known else 0 :], loaded, rebuild_indexes)
     return loaded
 
 
 def load_more(directory: Path, loaded: LoadedLog) -> None:
-    """Take in what somebody else has written into the log since it was loaded. Raises LogError."""
+    """Load the blocks that another process has appended since the last load. Raises LogError."""
     known = loaded.segments
     loaded.segments = list_segments(loaded.disk, directory)
-    loaded.torn = None  # or so it seemed while it was being written
+    loaded.torn = None  # a write in progress looks like a torn tail
     if known:
         _scan(known[-1], loaded, loaded.end)
     _scan_new([segment for segment in loaded.segments if not known or segment.number > known[-1].number], loaded)
 
 
-def _scan_new(segments: list[Segment], loaded: LoadedLog, mend: bool = False) -> None:
+def _scan_new(segments: list[Segment], loaded: LoadedLog, rebuild_indexes: bool = False) -> None:
     for segment in segments:
         if loaded.torn is not None:
-            raise LogError(f"{loaded.torn.segment.path}: damaged at log offset {loaded.torn.offset}, with more behind")
+            raise LogError(
+                f"{loaded.torn.segment.path}: damaged at log offset {loaded.torn.offset}, before the last segment"
+            )
         if segment.base < loaded.end or segment.base > loaded.end:
             raise LogError(f"{segment.path}: begins at log offset {segment.base}, not at {loaded.end}")
         loaded.active_index = SegmentIndex()
         _scan(segment, loaded, segment.base)
-        if mend and segment is not segments[-1]:
+        if rebuild_indexes and segment is not segments[-1]:
             write_file(loaded.disk, segment.index_path, encode_index(loaded.active_index, loaded.table))
 
 
 def _last_indexed(disk: Disk, segments: list[Segment]) -> tuple[int, LogTable] | None:
-    """The last segment with a whole index; the very last one is active and has none that counts."""
-    for place in range(len(segments) - 2, -1, -1):
-        index = load_index(disk, segments[place])
+    """Return the list index and table of the last sealed segment that has a valid index file, or None."""
+    for segment_idx in range(len(segments) - 2, -1, -1):
+        index = load_index(disk, segments[segment_idx])
         if index is not None:
-            return place, index[1]
+            return segment_idx, index[1]
     return None
 
 
@@ -117,7 +121,7 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
         for offset, header, block in read_blocks(loaded.disk, segment, start):
             runs = list(parse_runs(block, HEADER_SIZE)) if header.record_count else []
             loaded.table.apply(header, block[HEADER_SIZE:], runs)
-            loaded.active_index.note(offset, header, runs)
+            loaded.active_index.add(offset, header, runs)
             loaded.end = offset + header.size
             loaded.synced = header.synced
     except DamagedBlockError as error:
@@ -129,23 +133,23 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
 
 
 class RecordLog(Protocol):
-    """Partitions and their records by name: those of one log, or of several together."""
+    """Read access to partitions by name, over one or more logs."""
 
     @property
     def partitions(self) -> dict[str, PartitionTable]:
         """The partitions by name."""
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
-        """The records of a partition from `first` to `end`. KeyError: no such partition."""
+        """Yield a partition's records from `first` to `end`. Raises KeyError for an unknown partition."""
 
     def stream_records(
         self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
     ) -> Iterator[Record]:
-        """The records of one stream from `first` on, none when it is not there."""
+        """Yield a stream's records starting at `first`, or nothing if the stream does not exist."""
 
 
 class LogReader:
-    """Forward reads from any position of any partition or stream. Holds few indexes of sealed segments at a time."""
+    """Reads forward from any position of a partition or stream. Caches a few indexes of sealed segments."""
 
     def __init__(self, loaded: LoadedLog) -> None:
         self.disk = loaded.disk
@@ -168,36 +172,36 @@ class LogReader:
         return {table.name: table for table in self.table.partitions.values()}
 
     def blocks(self, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
-        """The blocks of a partition from the one that holds `first` to the end of what is written.
+        """Yield a partition's blocks, from the one that contains `first` to the end of the log.
 
-        Partitions share a log, and what the disk has spoiled of another one is passed over: positions are dense, so the
-        next block tells that nothing of this one was in it. LogError when something was, and when no block follows.
+        Damage to other partitions is skipped: positions are dense, so the next block proves that this partition lost
+        nothing. Raises LogError if it did lose records, or if no block follows the damage.
         """
-        spoiled: list[Damage] = []
-        place: int = first
-        for header, block in self._forward(self.position_offset(partition, first), spoiled):
+        skipped: list[Damage] = []
+        position: int = first
+        for header, block in self._read_forward(self.position_offset(partition, first), skipped):
             if header.partition == partition and header.record_count and header.end > first:
-                if spoiled and header.first > place:
+                if skipped and header.first > position:
                     break
-                spoiled.clear()
-                place = header.end
+                skipped.clear()
+                position = header.end
                 yield header, block
-        if spoiled:
-            raise LogError(str(spoiled[0]))
+        if skipped:
+            raise LogError(str(skipped[0]))
 
     def stream_blocks(self, partition: int, stream: int, first: StreamPosition) -> Iterator[tuple[BlockHeader, bytes]]:
-        """The blocks that hold records of a stream, from the one with the stream position `first` on.
+        """Yield the blocks with records of a stream, starting with the one that contains stream position `first`.
 
-        The indexes lead from each to the next: what lies between two of them costs a look-up, however much it is.
-        Damage to other streams is skipped. Damage to this one raises LogError, or RecordsLostError once it is accepted.
+        The indexes locate the blocks, so skipping any amount of other data costs one lookup. Damage to other streams is
+        skipped. Damage to this one raises LogError, or RecordsLostError once it is accepted.
         """
-        place, next_ = 0, int(first)
+        segment_idx, next_ = 0, int(first)
         while self.segments:
             last = self._last_written
-            place = self._place(lambda table: table.stream_end(partition, stream), next_, place)
+            segment_idx = self._find_segment(lambda table: table.stream_end(partition, stream), next_, segment_idx)
             skipped: list[Damage] = []
-            for offset, end in self._index(place).stream_offsets(partition, stream, next_):
-                for header, block in self._between(place, offset, end, skipped):
+            for offset, end in self._index(segment_idx).stream_offsets(partition, stream, next_):
+                for header, block in self._read_range(segment_idx, offset, end, skipped):
                     runs = [run for run in parse_runs(block, HEADER_SIZE) if run.stream == stream]
                     if header.partition != partition or not runs:
                         continue
@@ -208,12 +212,12 @@ class LogReader:
                         next_ = runs[-1].end
                         yield header, block
             if skipped:
-                table = self._table(place) if place < last else self.table
+                table = self._table(segment_idx) if segment_idx < last else self.table
                 if table.stream_end(partition, stream) > next_:
                     raise self._build_loss_error(skipped, table.stream_end(partition, stream))
-            if place >= last:
+            if segment_idx >= last:
                 return
-            place += 1
+            segment_idx += 1
 
     def _build_loss_error(self, skipped: list[Damage], end: int) -> LogError:
         for damage in skipped:
@@ -224,14 +228,14 @@ class LogReader:
     def blocks_of_streams(
         self, partition: int, streams: frozenset[int], first: Position
     ) -> Iterator[tuple[BlockHeader, bytes]]:
-        """The blocks with records of any of these streams, from the one that holds the partition position `first` on.
+        """Yield the blocks with records of any of `streams`, starting at partition position `first`.
 
-        What lies between two of them is not read.
+        The indexes are used to skip other data.
         """
-        place = self._place(lambda table: table.partition_end(partition), first)
+        segment_idx = self._find_segment(lambda table: table.partition_end(partition), first)
         while self.segments:
             last = self._last_written
-            index = self._index(place)
+            index = self._index(segment_idx)
             grains: dict[int, tuple[int, int]] = {}
             for offset, end in sorted(
                 {found for stream in streams for found in index.stream_offsets(partition, stream, 0)}
@@ -242,21 +246,21 @@ class LogReader:
             skipped: list[Damage] = []
             is_verified = False
             for offset, end in grains.values():
-                blocks = list(self._between(place, offset, end, skipped))
+                blocks = list(self._read_range(segment_idx, offset, end, skipped))
                 if skipped and not is_verified:
-                    self._verify_streams(place, partition, streams)
+                    self._verify_streams(segment_idx, partition, streams)
                     is_verified = True
                 for header, block in blocks:
-                    if header.partition == partition and header.end > first and holds(block, streams):
+                    if header.partition == partition and header.end > first and contains_streams(block, streams):
                         yield header, block
-            if place >= last:
+            if segment_idx >= last:
                 return
-            place += 1
+            segment_idx += 1
 
-    def _verify_streams(self, place: int, partition: int, streams: frozenset[int]) -> None:
+    def _verify_streams(self, segment_idx: int, partition: int, streams: frozenset[int]) -> None:
         """Raise LogError if damage in a segment has hit any of these streams."""
-        before = self._table(place - 1) if place else LogTable()
-        after = self._table(place) if place < self._last_written else self.table
+        before = self._table(segment_idx - 1) if segment_idx else LogTable()
+        after = self._table(segment_idx) if segment_idx < self._last_written else self.table
         for stream in sorted(streams):
             for header, _ in self.stream_blocks(
                 partition, stream, StreamPosition(before.stream_end(partition, stream))
@@ -267,7 +271,7 @@ class LogReader:
     def stream_records(
         self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
     ) -> Iterator[Record]:
-        """The records of one stream from `first` on, none when it is not there."""
+        """Yield a stream's records starting at `first`, or nothing if the stream does not exist."""
         table = self.partitions.get(partition)
         wanted = None if table is None else table.stream(stream)
         if table is None or wanted is None:
@@ -277,25 +281,27 @@ class LogReader:
                 if record.stream_position >= first:
                     yield record
 
-    def _between(self, place: int, offset: int, end: int, skipped: list[Damage]) -> Iterator[tuple[BlockHeader, bytes]]:
-        """The blocks with records that one entry of an index stands for, as far as they are written."""
-        for _, header, block in self._read(self.segments[place], offset, min(end, self.end), skipped):
+    def _read_range(
+        self, segment_idx: int, offset: int, end: int, skipped: list[Damage]
+    ) -> Iterator[tuple[BlockHeader, bytes]]:
+        """Yield the non-empty blocks covered by one index entry, up to the end of the log."""
+        for _, header, block in self._read(self.segments[segment_idx], offset, min(end, self.end), skipped):
             if header.record_count:
                 yield header, block
 
     def blocks_of_all(self, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
-        """The blocks of every partition in the log's order, from the one that holds `first` of `partition` or before.
+        """Yield the blocks of all partitions in log order, starting at or before position `first` of `partition`.
 
-        What a record causes, in whatever partition, lies behind it in the log.
+        A record's effects, in any partition, come after it in the log.
         """
-        for header, block in self._forward(self.position_offset(partition, first)):
+        for header, block in self._read_forward(self.position_offset(partition, first)):
             if header.record_count:
                 yield header, block
 
-    def copied(self, offset: int, size: int) -> list[bytes]:
-        """The blocks from the one at log offset `offset` on, as they are: `size` bytes of them or a little more."""
+    def read_raw_blocks(self, offset: int, size: int) -> list[bytes]:
+        """Return about `size` bytes of whole, unmodified blocks, starting at a log offset."""
         blocks = []
-        for _, block in self._forward(offset):
+        for _, block in self._read_forward(offset):
             blocks.append(block)
             size -= len(block)
             if size <= 0:
@@ -303,7 +309,7 @@ class LogReader:
         return blocks
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
-        """The records of a partition from `first` to `end`, with their stream names. KeyError: no such partition."""
+        """Yield a partition's records from `first` to `end`. Raises KeyError for an unknown partition."""
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
@@ -316,33 +322,37 @@ class LogReader:
 
     @property
     def _last_written(self) -> int:
-        """The last segment with something on disk. Those before it have their index there."""
+        """The list index of the last segment with data on disk. All earlier segments have had their index written."""
         return max(0, bisect_left(self.segments, self.end, key=lambda segment: segment.base) - 1)
 
-    def _place(self, end: Callable[[LogTable], int], wanted: int, start: int = 0) -> int:
-        """The first segment from `start` on that ends above the wanted place; the last one written when none before."""
+    def _find_segment(self, end: Callable[[LogTable], int], wanted: int, start: int = 0) -> int:
+        """Return the list index of the first segment from `start` that ends above `wanted`, or of the last written."""
         last = self._last_written
         if start < last and end(self._table(start)) > wanted:
             return start
-        return bisect_right(range(last), wanted, lo=min(start, last), key=lambda place: end(self._table(place)))
+        return bisect_right(
+            range(last), wanted, lo=min(start, last), key=lambda segment_idx: end(self._table(segment_idx))
+        )
 
     def position_offset(self, partition: int, first: Position) -> int:
-        """A log offset at or before the block that holds a position; the log's end when it is not written yet."""
+        """Return a log offset at or before the block containing a position, or the log's end if it is not written."""
         if not self.segments:
             return self.end
-        place = self._place(lambda table: table.partition_end(partition), first)
-        offset = self._index(place).position_offset(partition, first)
+        segment_idx = self._find_segment(lambda table: table.partition_end(partition), first)
+        offset = self._index(segment_idx).position_offset(partition, first)
         return self.end if offset is None else offset
 
     def stream_offset(self, partition: int, stream: int, position: StreamPosition) -> int:
-        """A log offset at or before the block that holds a stream's position; the log's end when there is none yet."""
-        place = self._place(lambda table: table.stream_end(partition, stream), position)
-        return next((offset for offset, _ in self._index(place).stream_offsets(partition, stream, position)), self.end)
+        """Return a log offset at or before the block containing a stream position, or the log's end if none does."""
+        segment_idx = self._find_segment(lambda table: table.stream_end(partition, stream), position)
+        return next(
+            (offset for offset, _ in self._index(segment_idx).stream_offsets(partition, stream, position)), self.end
+        )
 
     def roll(self, following: Segment) -> SegmentIndex:
-        """The active segment is sealed and `following` becomes active; returns its index, empty yet.
+        """Make `following` the active segment and return its empty index.
 
-        The sealed one's index stays at hand: its file is not written before the committer's turn.
+        The sealed segment's index stays cached, because the committer has not written its file yet.
         """
         self._indexes[len(self.segments) - 1] = (self.active_index, None)
         self.segments.append(following)
@@ -350,32 +360,32 @@ class LogReader:
         self.active_index = SegmentIndex()
         return self.active_index
 
-    def _index(self, place: int) -> SegmentIndex:
-        if place == len(self.segments) - 1:
+    def _index(self, segment_idx: int) -> SegmentIndex:
+        if segment_idx == len(self.segments) - 1:
             return self.active_index
-        if place not in self._indexes:
-            self._indexes[place] = self._load(place)
-        self._indexes.move_to_end(place)
+        if segment_idx not in self._indexes:
+            self._indexes[segment_idx] = self._load(segment_idx)
+        self._indexes.move_to_end(segment_idx)
         self._drop_indexes()
-        return self._indexes[place][0]
+        return self._indexes[segment_idx][0]
 
-    def _table(self, place: int) -> LogTable:
-        """The table as it stood at the end of a segment that is sealed and wholly on disk."""
-        table = self._indexes[place][1] if place in self._indexes else None
+    def _table(self, segment_idx: int) -> LogTable:
+        """Return the table as of the end of a sealed, fully synced segment."""
+        table = self._indexes[segment_idx][1] if segment_idx in self._indexes else None
         if table is None:
-            self._indexes[place] = self._load(place)
-            table = self._indexes[place][1]
-        self._indexes.move_to_end(place)
+            self._indexes[segment_idx] = self._load(segment_idx)
+            table = self._indexes[segment_idx][1]
+        self._indexes.move_to_end(segment_idx)
         self._drop_indexes()
         assert table is not None
         return table
 
-    def _load(self, place: int) -> tuple[SegmentIndex, LogTable]:
-        """The index of a sealed segment; a lost one is made again, from the last before it that is not."""
-        loaded = load_index(self.disk, self.segments[place])
+    def _load(self, segment_idx: int) -> tuple[SegmentIndex, LogTable]:
+        """Load a sealed segment's index. A missing index is rebuilt, starting from the nearest earlier one."""
+        loaded = load_index(self.disk, self.segments[segment_idx])
         if loaded is not None:
             return loaded
-        start, table = place, LogTable()
+        start, table = segment_idx, LogTable()
         while start > 0:
             start -= 1
             before = load_index(self.disk, self.segments[start])
@@ -383,30 +393,30 @@ class LogReader:
                 start, table = start + 1, before[1]
                 break
         index = SegmentIndex()
-        for segment, following in pairwise(self.segments[start : place + 2]):
+        for segment, following in pairwise(self.segments[start : segment_idx + 2]):
             index = SegmentIndex()
             for offset, header, block in self._read(segment, segment.base, following.base):
                 runs = list(parse_runs(block, HEADER_SIZE)) if header.record_count else []
                 table.apply(header, block[HEADER_SIZE:], runs)
-                index.note(offset, header, runs)
+                index.add(offset, header, runs)
         return index, table
 
     def _drop_indexes(self) -> None:
         while len(self._indexes) > _INDEXES_CACHED:
-            place = next(iter(self._indexes))
-            if self.segments[place + 1].base >= self.end:
-                break  # not written yet: it could not be had again
-            del self._indexes[place]
+            segment_idx = next(iter(self._indexes))
+            if self.segments[segment_idx + 1].base >= self.end:
+                break  # not on disk yet, so it could not be reloaded
+            del self._indexes[segment_idx]
 
-    def _forward(self, offset: int, spoiled: list[Damage] | None = None) -> Iterator[tuple[BlockHeader, bytes]]:
-        """Blocks from a log offset on. With `spoiled`, what is damaged is noted there and passed over."""
-        # As the log is now: what is synced or sealed meanwhile would let a segment end elsewhere than where reading it
-        # stopped, and the next one begin behind a gap.
+    def _read_forward(self, offset: int, skipped: list[Damage] | None = None) -> Iterator[tuple[BlockHeader, bytes]]:
+        """Yield blocks starting at a log offset. If `skipped` is given, append damage to it instead of raising."""
+        # Capture the current extent. Otherwise a sync or seal during iteration could extend a segment past the point
+        # where reading it stopped, leaving a gap before the next one.
         first = max(0, bisect_right(self.segments, offset, key=lambda segment: segment.base) - 1)
         segments, end = self.segments[first:], self.end
-        for place, segment in enumerate(segments):
-            stop = min(segments[place + 1].base, end) if place + 1 < len(segments) else end
-            for _, header, block in self._read(segment, max(offset, segment.base), stop, spoiled):
+        for segment_idx, segment in enumerate(segments):
+            stop = min(segments[segment_idx + 1].base, end) if segment_idx + 1 < len(segments) else end
+            for _, header, block in self._read(segment, max(offset, segment.base), stop, skipped):
                 yield header, block
 
     def _read(
@@ -423,13 +433,13 @@ class LogReader:
             skipped.append(found)
 
 
-def holds(block: bytes, streams: frozenset[int]) -> bool:
-    """Whether a block has records of any of these streams."""
+def contains_streams(block: bytes, streams: frozenset[int]) -> bool:
+    """Return whether a block contains records of any of `streams`."""
     return any(run.stream in streams for run in parse_runs(block, HEADER_SIZE))
 
 
 def records_of(header: BlockHeader, block: bytes, names: dict[int, str]) -> Iterator[Record]:
-    """The records of one block that are of the streams in `names`, in position order."""
+    """Yield a block's records that belong to the streams in `names`, in position order."""
     for run in parse_runs(block, HEADER_SIZE):
         if run.stream not in names:
             continue
@@ -444,8 +454,8 @@ def records_of(header: BlockHeader, block: bytes, names: dict[int, str]) -> Iter
 
 
 def open_log(data_dir: Path) -> LogReader:
-    """A read-only reader of a venue's log. Raises LogError; FileNotFoundError when there is none."""
+    """Open a venue's log read-only. Raises FileNotFoundError if it is missing and LogError if it is unusable."""
     directory = log_directory(data_dir)
     if not directory.is_dir():
-        raise FileNotFoundError(f"{directory}: no log here")
+        raise FileNotFoundError(f"{directory}: log directory not found")
     return LogReader(load_log(directory))

@@ -1,7 +1,7 @@
-"""What a log says: partitions, their epochs and streams, and where in a segment to look (architecture, streams).
+"""Log metadata: partitions, epochs, streams and segment indexes (architecture, streams).
 
-The table is a fold over blocks. A sealed segment's index file carries the table as it stood at its end, so that a start
-reads the last index and the active segment, whatever the age of the log.
+The table is built by applying blocks in order. A sealed segment's index file includes the table as of its end, so
+start-up reads only the last index and the active segment, however long the log is.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any
 
 import msgpack
 
-from exchange.records.platform.bindings import StreamOwned, binding_of
+from exchange.records.platform.bindings import StreamOwned, decode_binding
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd
 from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
-from exchange.streams.local.storage.lineage import Start
+from exchange.streams.local.storage.lineage import SequencerStart
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""
@@ -25,7 +25,7 @@ INDEX_GRAIN = 64 * 1024
 
 @dataclass(slots=True)
 class StreamTable:
-    """A stream: its name, its number in the partition, its end, and the incarnation of its last owner, if any."""
+    """A stream's name, number within its partition, end, and latest fencing token (0 if never owned)."""
 
     name: str
     number: int
@@ -45,53 +45,53 @@ class PartitionTable:
     sequencing_time: Nanoseconds = Nanoseconds(0)
 
     def stream(self, name: str) -> StreamTable | None:
-        """The stream of that name, or None."""
+        """Return the named stream, or None."""
         return next((stream for stream in self.streams.values() if stream.name == name), None)
 
     def epoch_starts(self, epoch: Epoch) -> None:
-        """A new epoch begins at the present end."""
+        """Begin a new epoch at the current end."""
         self.epochs.append((epoch, Position(self.end)))
         if BINDING_NUMBER not in self.streams:
             self.streams[BINDING_NUMBER] = StreamTable(BINDING_STREAM, BINDING_NUMBER, StreamEnd(0))
 
     def cut_after(self, epoch: Epoch) -> Position | None:
-        """Where the epoch after `epoch` began: what was read in `epoch` at or above it did not survive."""
+        """Return the start of the epoch after `epoch`, or None. Records read in `epoch` at or above it were lost."""
         return next((start for number, start in self.epochs if number > epoch), None)
 
 
 class TableError(ValueError):
-    """A block that cannot follow the ones before it: the log is not one this program wrote."""
+    """A block is out of sequence, so the log is not one that this program wrote."""
 
 
 class LogTable:
-    """All partitions of a log, by number, and the starts of the sequencer in it."""
+    """A log's partitions, by number, and its sequencer starts."""
 
     def __init__(self) -> None:
         self.partitions: dict[int, PartitionTable] = {}
-        self.starts: list[Start] = []
+        self.starts: list[SequencerStart] = []
 
     def named(self, name: str) -> PartitionTable | None:
-        """The partition of that name, or None."""
+        """Return the named partition, or None."""
         return next((table for table in self.partitions.values() if table.name == name), None)
 
     def partition_end(self, partition: int) -> int:
-        """The end of a partition by number; 0 when it has not begun."""
+        """Return a partition's end, or 0 if it does not exist yet."""
         table = self.partitions.get(partition)
         return 0 if table is None else table.end
 
     def stream_end(self, partition: int, stream: int) -> int:
-        """The end of a stream by numbers; 0 when it has not begun."""
+        """Return a stream's end, or 0 if it does not exist yet."""
         table = self.partitions.get(partition)
         return 0 if table is None or stream not in table.streams else table.streams[stream].end
 
     def apply(self, header: BlockHeader, body: bytes, runs: Iterable[Run]) -> None:
-        """Fold one block in. Raises TableError when it does not follow."""
+        """Apply the next block. Raises TableError if it is out of sequence."""
         if header.record_count == 0:
             self._apply_epoch(header, body)
             return
         partition = self.partitions.get(header.partition)
         if partition is None or header.first > partition.end or header.first < partition.end:
-            raise TableError(f"block at position {header.first} of partition {header.partition} does not follow")
+            raise TableError(f"block at position {header.first} of partition {header.partition} is out of sequence")
         for run in runs:
             self._apply_run(partition, run)
         partition.end = header.end
@@ -104,26 +104,26 @@ class LogTable:
             partition = PartitionTable(name, header.partition)
             self.partitions[header.partition] = partition
         partition.epoch_starts(header.epoch)
-        # What was synced when they were sealed is where the first of these blocks lies.
-        start = Start(header.epoch, header.synced, header.sequencing_time, settle_level)
+        # In epoch blocks, `synced` is the log offset of the first block of that sequencer start.
+        start = SequencerStart(header.epoch, header.synced, header.sequencing_time, settle_level)
         if self.starts[-1:] != [start]:
             self.starts.append(start)
 
     def _apply_run(self, partition: PartitionTable, run: Run) -> None:
         stream = partition.streams.get(run.stream)
         if stream is None or stream.end < run.first or stream.end > run.first:
-            raise TableError(f"run at stream position {run.first} of stream {run.stream} does not follow")
+            raise TableError(f"run at stream position {run.first} of stream {run.stream} is out of sequence")
         stream.end = run.end
         if run.stream == BINDING_NUMBER:
             for payload in run.payloads():
-                named = binding_of(payload)
+                named = decode_binding(payload)
                 if isinstance(named, StreamOwned):
                     partition.streams[named.number].fencing_token = named.fencing_token
                 else:
                     partition.streams[named.number] = StreamTable(named.name, named.number, StreamEnd(0))
 
     def to_fields(self) -> list[Any]:
-        """The table as msgpack-able arrays."""
+        """Convert the table to arrays for msgpack."""
         partitions = [
             [
                 table.name,
@@ -139,100 +139,100 @@ class LogTable:
 
     @classmethod
     def from_fields(cls, fields: Any) -> LogTable:
-        """The table back from `to_fields`."""
+        """Rebuild a table from the output of `to_fields`."""
         table = cls()
         starts, partitions = fields
-        table.starts = [Start(*start) for start in starts]
+        table.starts = [SequencerStart(*start) for start in starts]
         for name, number, end, epochs, streams, time in partitions:
             table.partitions[number] = PartitionTable(
                 name,
                 number,
                 End(end),
                 [(Epoch(epoch), Position(start)) for epoch, start in epochs],
-                {place: StreamTable(stream, place, StreamEnd(last), owned) for stream, place, last, owned in streams},
+                {key: StreamTable(stream, key, StreamEnd(last), token) for stream, key, last, token in streams},
                 Nanoseconds(time),
             )
         return table
 
 
-class _Places:
-    """Ascending places, and between which log offsets to look for what follows them in their grain of the log."""
+class _SparseIndex:
+    """Ascending positions, each with the range of log offsets that its blocks occupy within one INDEX_GRAIN."""
 
-    __slots__ = ("ends", "offsets", "places")
+    __slots__ = ("ends", "offsets", "positions")
 
-    def __init__(self, places: bytes = b"", offsets: bytes = b"", ends: bytes = b"") -> None:
-        self.places, self.offsets, self.ends = array("Q", places), array("Q", offsets), array("Q", ends)
+    def __init__(self, positions: bytes = b"", offsets: bytes = b"", ends: bytes = b"") -> None:
+        self.positions, self.offsets, self.ends = array("Q", positions), array("Q", offsets), array("Q", ends)
 
-    def note(self, place: int, offset: int, end: int) -> None:
+    def add(self, position: int, offset: int, end: int) -> None:
         if self.offsets and self.offsets[-1] // INDEX_GRAIN == offset // INDEX_GRAIN:
             self.ends[-1] = end
             return
-        self.places.append(place)
+        self.positions.append(position)
         self.offsets.append(offset)
         self.ends.append(end)
 
-    def offset_for(self, place: int) -> int | None:
-        index = bisect_right(self.places, place) - 1
+    def offset_for(self, position: int) -> int | None:
+        index = bisect_right(self.positions, position) - 1
         return self.offsets[index] if index >= 0 else None
 
-    def offsets_from(self, place: int) -> Iterable[tuple[int, int]]:
-        start = max(0, bisect_right(self.places, place) - 1)
+    def offsets_from(self, position: int) -> Iterable[tuple[int, int]]:
+        start = max(0, bisect_right(self.positions, position) - 1)
         return zip(self.offsets[start:], self.ends[start:], strict=True)
 
     def to_fields(self) -> tuple[bytes, bytes, bytes]:
-        return self.places.tobytes(), self.offsets.tobytes(), self.ends.tobytes()
+        return self.positions.tobytes(), self.offsets.tobytes(), self.ends.tobytes()
 
 
 class SegmentIndex:
-    """Where to begin looking in one segment: by partition position and by stream position, sparse."""
+    """A sparse index of one segment, from partition positions and stream positions to log offsets."""
 
     def __init__(self) -> None:
-        self._partitions: dict[int, _Places] = {}
-        self._streams: dict[tuple[int, int], _Places] = {}
+        self._partitions: dict[int, _SparseIndex] = {}
+        self._streams: dict[tuple[int, int], _SparseIndex] = {}
         self.block_count = 0
 
-    def note(self, offset: int, header: BlockHeader, runs: Iterable[Run]) -> None:
-        """Take the block at log offset `offset` in."""
+    def add(self, offset: int, header: BlockHeader, runs: Iterable[Run]) -> None:
+        """Index the block at log offset `offset`."""
         self.block_count += 1
-        places = self._partitions.get(header.partition)
-        if places is None:
-            places = self._partitions[header.partition] = _Places()
-        places.note(header.first, offset, offset + header.size)
+        positions = self._partitions.get(header.partition)
+        if positions is None:
+            positions = self._partitions[header.partition] = _SparseIndex()
+        positions.add(header.first, offset, offset + header.size)
         for run in runs:
             key = (header.partition, run.stream)
-            places = self._streams.get(key)
-            if places is None:
-                places = self._streams[key] = _Places()
-            places.note(run.first, offset, offset + header.size)
+            positions = self._streams.get(key)
+            if positions is None:
+                positions = self._streams[key] = _SparseIndex()
+            positions.add(run.first, offset, offset + header.size)
 
     def position_offset(self, partition: int, position: Position) -> int | None:
-        """A log offset at or before the block that holds `position`; None when it lies before this segment."""
-        places = self._partitions.get(partition)
-        return None if places is None else places.offset_for(position)
+        """Return a log offset at or before the block containing `position`, or None if it precedes this segment."""
+        positions = self._partitions.get(partition)
+        return None if positions is None else positions.offset_for(position)
 
     def stream_offsets(self, partition: int, stream: int, first: int) -> Iterable[tuple[int, int]]:
-        """Log offsets between which every block of this segment lies that has records of a stream from `first` on.
+        """Return log offset ranges that cover this segment's blocks of a stream, starting at position `first`.
 
-        Each pair is of one grain: a block with some begins at the first, and another, or the same, ends at the second.
+        There is one range per INDEX_GRAIN, from the start of the stream's first block in it to the end of its last.
         """
-        places = self._streams.get((partition, stream))
-        return () if places is None else places.offsets_from(first)
+        positions = self._streams.get((partition, stream))
+        return () if positions is None else positions.offsets_from(first)
 
     def to_fields(self) -> list[Any]:
-        """The index as msgpack-able arrays."""
+        """Convert the index to arrays for msgpack."""
         return [
             self.block_count,
-            [[key, *places.to_fields()] for key, places in self._partitions.items()],
-            [[*key, *places.to_fields()] for key, places in self._streams.items()],
+            [[key, *positions.to_fields()] for key, positions in self._partitions.items()],
+            [[*key, *positions.to_fields()] for key, positions in self._streams.items()],
         ]
 
     @classmethod
     def from_fields(cls, fields: Any) -> SegmentIndex:
-        """The index back from `to_fields`."""
+        """Rebuild an index from the output of `to_fields`."""
         index = cls()
         index.block_count, partitions, streams = fields
-        for number, *places in partitions:
-            index._partitions[number] = _Places(*places)
-        for number, stream, *places in streams:
-            index._streams[number, stream] = _Places(*places)
+        for number, *positions in partitions:
+            index._partitions[number] = _SparseIndex(*positions)
+        for number, stream, *positions in streams:
+            index._streams[number, stream] = _SparseIndex(*positions)
         return index

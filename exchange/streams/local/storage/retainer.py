@@ -1,4 +1,4 @@
-"""Sees to retention while the sequencer runs: one segment after another, off the loop."""
+"""Applies retention while the sequencer runs, one segment at a time, off the event loop."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -13,13 +13,13 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import ProcessStatus
 
-LOOK_S = 10.0
+POLL_S = 10.0
 _SECOND_NS = 1_000_000_000
 log = logger()
 
 
 class Retainer:
-    """`committed` says how far every committer has synced the log, `wall_clock` what time it is."""
+    """The retention task. `committed` returns the log offset that every committer has synced."""
 
     def __init__(
         self,
@@ -27,74 +27,74 @@ class Retainer:
         retention: Retention,
         committed: Callable[[], int],
         wall_clock: Callable[[], int],
-        look_s: float = LOOK_S,
+        poll_s: float = POLL_S,
     ) -> None:
-        self._look_s = look_s
+        self._poll_s = poll_s
         self._log = source
         self.retention = retention
         self._committed = committed
         self._wall_clock = wall_clock
-        self._seen_to = 0
+        self._processed = 0
         self._free_point = 0
         self._loop = asyncio.get_running_loop()
         self._worker = None if retention.history == KEEP else source.reader.disk.worker()
 
     async def run(self) -> None:
-        """Look for what is due until cancelled. What fails is said, and tried again at the next look."""
+        """Poll for expired segments until cancelled. A failure is logged and retried at the next poll."""
         while self._worker is not None:
-            await asyncio.sleep(self._look_s)
+            await asyncio.sleep(self._poll_s)
             try:
-                await self._see_to_what_is_due(self._worker)
+                await self._archive_expired(self._worker)
             except Exception as error:
-                # Trading goes on, whatever is wrong with old history.
-                segment = self._log.reader.segments[self._seen_to]
-                mistake = not isinstance(error, LogError | OSError)
+                # A problem with old history must not stop trading.
+                segment = self._log.reader.segments[self._processed]
+                unexpected = not isinstance(error, LogError | OSError)
                 log.warning(
-                    "segment not archived", segment=str(segment.path), reason=reason_of(error), exc_info=mistake
+                    "segment not archived", segment=str(segment.path), reason=reason_of(error), exc_info=unexpected
                 )
 
-    async def _see_to_what_is_due(self, worker: Worker) -> None:
-        if not self._next_is_old():
+    async def _archive_expired(self, worker: Worker) -> None:
+        if not self._is_next_expired():
             return
         reader = self._log.reader
-        # Once a look: it takes many indexes to find, and the loop has better to do.
+        # Computed once per poll, because it reads many indexes on the event loop.
         self._free_point = free_point(reader, self.retention.checkpoints, self._committed())
         journals, end = journal_tails(reader), self._log.end
-        # A crash may take the end of a journal back, and then what was before it is needed.
-        while self._committed() < end:  # noqa: ASYNC110 - there is no hurry, and nobody is to be bothered with it
-            await asyncio.sleep(self._look_s)
-        while self._next_is_old() and reader.segments[self._seen_to + 1].base <= self._free_point:
-            segment = reader.segments[self._seen_to]
+        # Wait until the journal tails are durable. If a crash lost them, earlier records would be needed.
+        while self._committed() < end:  # noqa: ASYNC110 - not urgent, and polling keeps this off the commit path
+            await asyncio.sleep(self._poll_s)
+        while self._is_next_expired() and reader.segments[self._processed + 1].base <= self._free_point:
+            segment = reader.segments[self._processed]
             done: asyncio.Future[bool] = self._loop.create_future()
             worker.submit(partial(self._retain, segment, journals, done))
             if await done:
                 log.info("segment archived", segment=str(segment.archive_path), history=self.retention.history)
-            self._seen_to += 1
+            self._processed += 1
 
-    def _next_is_old(self) -> bool:
+    def _is_next_expired(self) -> bool:
         reader = self._log.reader
-        if self._seen_to + 1 >= len(reader.segments):
+        if self._processed + 1 >= len(reader.segments):
             return False
-        youngest = last_time(reader.disk, reader.segments[self._seen_to])
-        return youngest is not None and youngest <= self._wall_clock() - self.retention.age_s * _SECOND_NS
+        newest = last_time(reader.disk, reader.segments[self._processed])
+        return newest is not None and newest <= self._wall_clock() - self.retention.age_s * _SECOND_NS
 
     def _retain(self, segment: Segment, journals: Mapping[int, int], done: asyncio.Future[bool]) -> None:
-        """In the worker's thread."""
+        """Archive one segment. Runs on the worker thread."""
         outcome: bool | Exception
         try:
             outcome = retain(self._log.reader.disk, segment, self.retention, journals)
         except Exception as error:
             outcome = error
-        self._loop.call_soon_threadsafe(_settle, done, outcome)
+        self._loop.call_soon_threadsafe(_resolve, done, outcome)
 
     def status(self) -> ProcessStatus:
-        """What becomes of history, and from which log offset on it was needed when some was last old enough."""
-        return {"history": self.retention.history, "free_point": self._free_point, "segments": self._seen_to}
+        """Return the policy, the free point as last computed, and the number of segments processed."""
+        return {"history": self.retention.history, "free_point": self._free_point, "segments": self._processed}
 
 
-def _settle(done: asyncio.Future[bool], outcome: bool | Exception) -> None:
+def _resolve(done: asyncio.Future[bool], outcome: bool | Exception) -> None:
     if done.done():
-        return  # nobody waits any more: the sequencer has stopped
+        return  # cancelled because the sequencer has stopped
     if isinstance(outcome, Exception):
         done.set_exception(outcome)
     else:

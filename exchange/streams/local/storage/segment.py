@@ -1,6 +1,6 @@
-"""Segment files: a header, then blocks back to back; an index file beside each sealed one (architecture, streams).
+"""Segment files: a header followed by blocks, with an index file beside each sealed segment (architecture, streams).
 
-A log offset counts bytes of blocks from the first segment on, whatever file they lie in.
+A log offset counts the bytes of blocks from the start of the first segment, across files.
 """
 
 import contextlib
@@ -38,7 +38,7 @@ _CHUNK = 256 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Segment:
-    """One segment file; its first block lies at log offset `base`."""
+    """A segment file whose first block is at log offset `base`."""
 
     path: Path
     number: int
@@ -46,21 +46,21 @@ class Segment:
 
     @property
     def index_path(self) -> Path:
-        """The index beside a sealed segment."""
+        """The index file of a sealed segment."""
         return self.path.with_suffix(".index")
 
     @property
     def archive_path(self) -> Path:
-        """What takes the file's place once retention has been there."""
+        """The archive with which retention replaces the segment file."""
         return archive_path(self.path)
 
     def size(self, disk: Disk) -> int:
-        """Bytes of blocks in the file now."""
+        """Return the current size of the segment's blocks in bytes."""
         return max(0, SegmentBytes(disk, self.path).size - SEGMENT_HEADER_SIZE)
 
 
 class SegmentBytes:
-    """The bytes of a segment's file, or out of its archive; retention may change one into the other meanwhile."""
+    """Reads a segment from its file or its archive. Retention may archive the file between reads."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
         self._disk = disk
@@ -69,7 +69,7 @@ class SegmentBytes:
 
     @property
     def size(self) -> int:
-        """Bytes of the file. Raises FileNotFoundError."""
+        """The uncompressed file size in bytes. Raises FileNotFoundError."""
         if self._archive is None:
             try:
                 return self._disk.size(self._path)
@@ -77,12 +77,12 @@ class SegmentBytes:
                 self._archive = Archive(self._disk, archive_path(self._path))
         return self._archive.size
 
-    def awaits(self, removal: bool) -> bool:
-        """Whether it is still to be archived, or, for a `removal`, to be archived without most of it."""
-        return self.size > 0 and (self._archive is None or (removal and self._archive.whole))
+    def needs_archiving(self, removal: bool) -> bool:
+        """Return whether the segment is not archived yet or, with `removal`, still has all its chunks."""
+        return self.size > 0 and (self._archive is None or (removal and self._archive.complete))
 
     def read(self, offset: int, size: int) -> bytes:
-        """At most `size` bytes from `offset` on. Raises LogError for damage, HistoryRemovedError for what is gone."""
+        """Read at most `size` bytes at `offset`. Raises LogError if damaged and HistoryRemovedError if removed."""
         if self._archive is None:
             try:
                 return self._disk.read(self._path, offset, size)
@@ -92,22 +92,22 @@ class SegmentBytes:
 
 
 def archive_path(path: Path) -> Path:
-    """The archive of a segment's file."""
+    """Return the archive path for a segment file."""
     return path.with_suffix(".archive")
 
 
 def segment_path(directory: Path, number: int) -> Path:
-    """The file of segment `number`."""
+    """Return the path of segment `number`."""
     return directory / f"segment-{number:08d}.log"
 
 
 def segment_header(number: int, base: int) -> bytes:
-    """The first bytes of a segment file."""
+    """Encode a segment file's header."""
     return _HEADER.pack(_MAGIC, SEGMENT_VERSION, number, base)
 
 
 def list_segments(disk: Disk, directory: Path) -> list[Segment]:
-    """The segments of a log in order. Raises LogError for a foreign or unknown file, or a missing number."""
+    """List a log's segments in order. Raises LogError for an invalid, unsupported or missing segment."""
     segments: list[Segment] = []
     files = disk.files(directory, "segment-*.log") + disk.files(directory, "segment-*.archive")
     for path in sorted({path.with_suffix(".log") for path in files}):
@@ -122,10 +122,10 @@ def list_segments(disk: Disk, directory: Path) -> list[Segment]:
 
 
 def _open_segment(disk: Disk, path: Path) -> Segment | None:
-    """None for the file of a segment whose creation was cut short: it holds nothing."""
+    """Read a segment's header. Return None if its creation was interrupted, in which case it has no blocks."""
     match = _NAME.fullmatch(path.name)
     if match is None:
-        raise LogError(f"{path}: not a segment's name")
+        raise LogError(f"{path}: invalid segment file name")
     header = SegmentBytes(disk, path).read(0, SEGMENT_HEADER_SIZE)
     if len(header) < SEGMENT_HEADER_SIZE:
         return None
@@ -138,16 +138,16 @@ def _open_segment(disk: Disk, path: Path) -> Segment | None:
             "use a new data directory (--data), or the release that wrote this one"
         )
     if number != int(match[1]):
-        raise LogError(f"{path}: the file says it is segment {number}")
+        raise LogError(f"{path}: its header has segment number {number}")
     return Segment(path, number, base)
 
 
 def read_blocks(
     disk: Disk, segment: Segment, offset: int, stop: int | None = None
 ) -> Iterator[tuple[int, BlockHeader, bytes]]:
-    """(log offset, header, bytes) of the whole blocks from log offset `offset` (a block's) to `stop` or the file's end.
+    """Yield (log offset, header, bytes) for each block from log offset `offset` to `stop` or the end of the file.
 
-    Raises DamagedBlockError at the first bytes that are none, also when the last one is cut off.
+    `offset` must be the start of a block. Raises DamagedBlockError at the first invalid or truncated block.
     """
     in_file = SEGMENT_HEADER_SIZE - segment.base
     file = SegmentBytes(disk, segment.path)
@@ -162,7 +162,7 @@ def read_blocks(
         if len(buffer) - start < size:
             buffer, start = file.read(in_file + offset, max(_CHUNK, size)), 0
             if len(buffer) < size:
-                file.read(in_file + offset + len(buffer), 1)  # says so when retention has removed the rest
+                file.read(in_file + offset + len(buffer), 1)  # raises if retention has removed the rest
         header = checked_header(buffer, start)
         yield offset, header, buffer[start : start + size]
         start += size
@@ -170,15 +170,15 @@ def read_blocks(
 
 
 def damage_is_torn_tail(disk: Disk, segment: Segment, offset: int) -> bool:
-    """Whether bytes that are no block at log offset `offset` can be a write that a crash cut short.
+    """Return whether invalid bytes at log offset `offset` could be a write interrupted by a crash.
 
-    They cannot when a whole block lies behind them that was sealed when more than `offset` was already on disk.
+    They cannot be if a later intact block shows that the log was already synced beyond `offset`.
     """
-    return all(header.synced <= offset for _, header in whole_blocks_behind(disk, segment, offset))
+    return all(header.synced <= offset for _, header in find_blocks_after(disk, segment, offset))
 
 
-def whole_blocks_behind(disk: Disk, segment: Segment, offset: int) -> Iterator[tuple[int, BlockHeader]]:
-    """(log offset, header) of whatever is a whole block behind log offset `offset`, where something is none."""
+def find_blocks_after(disk: Disk, segment: Segment, offset: int) -> Iterator[tuple[int, BlockHeader]]:
+    """Yield (log offset, header) for each intact block after the invalid bytes at log offset `offset`."""
     rest = SegmentBytes(disk, segment.path).read(SEGMENT_HEADER_SIZE + offset - segment.base, segment.size(disk))
     found = rest.find(MAGIC, 1)
     while found >= 0:
@@ -188,13 +188,13 @@ def whole_blocks_behind(disk: Disk, segment: Segment, offset: int) -> Iterator[t
 
 
 def encode_index(index: SegmentIndex, table: LogTable) -> bytes:
-    """The bytes of an index file."""
+    """Encode an index file."""
     body: bytes = msgpack.packb([_INDEX_VERSION, index.to_fields(), table.to_fields()])
     return _INDEX_CRC.pack(zlib.crc32(body)) + body
 
 
 def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | None:
-    """The index and the table at the segment's end; None when there is no whole one (it can be made again)."""
+    """Load a segment's index and final table. Return None if the file is missing or invalid; it can be rebuilt."""
     try:
         data = disk.read(segment.index_path)
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""A sequencer in this process on a real Unix socket, and what tests talk to it with."""
+"""An in-process sequencer on a real Unix socket, with test clients."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -13,7 +13,7 @@ from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
-from exchange.streams.local.replication.log_follower import Leader, LogFollower
+from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
 from exchange.streams.local.replication.repair import mark_as_run, repair
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer
@@ -40,7 +40,7 @@ async def sequencer(
     settle_level: int = 1,
     loss: AcceptedLoss | None = None,
 ) -> AsyncIterator[Sequencer]:
-    """A running sequencer of the partition sym-1, started as its process starts it."""
+    """Run a sequencer for partition sym-1, using the production start-up sequence."""
     limits = limits or StreamLimits()
     links = [CommitterLink(name, committer_socket(data_dir, name), limits) for name in committers]
     for link in links:
@@ -77,21 +77,21 @@ def committer_socket(data_dir: Path, name: str) -> Path:
 async def committer(
     data_dir: Path, name: str, disk: Disk = DISK, limits: StreamLimits | None = None
 ) -> AsyncIterator[LogFollower]:
-    """A running extra committer for the sequencer of `data_dir`, in a directory beside it."""
-    copy = LogFollower(data_dir.with_name(name), limits or StreamLimits(), disk)
+    """Run an extra committer for the sequencer of `data_dir`, in a sibling directory."""
+    follower = LogFollower(data_dir.with_name(name), limits or StreamLimits(), disk)
     path = committer_socket(data_dir, name)
     path.unlink(missing_ok=True)
-    server = await asyncio.get_running_loop().create_unix_server(lambda: Leader(copy), str(path))
+    server = await asyncio.get_running_loop().create_unix_server(lambda: LeaderConnection(follower), str(path))
     try:
-        yield copy
+        yield follower
     finally:
         server.close()
-        copy.close()
+        follower.close()
         await asyncio.sleep(0)
 
 
 class Recorder:
-    """A reader that keeps everything, and can be waited for."""
+    """A reader that stores every record it receives."""
 
     def __init__(self, level: int, first: Position | None = None, streams: tuple[str, ...] | None = None) -> None:
         self.level = level
@@ -102,24 +102,24 @@ class Recorder:
         self.ends: dict[str, StreamEnd] = {}
         self._moved = asyncio.Event()
 
-    def subscribed(self, ends: dict[str, StreamEnd]) -> None:
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         self.ends = ends
         self._moved.set()
 
-    def cut(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> None:
         self.cuts.append(cut)
         self.records = [record for record in self.records if record[0] < cut]
         self.block_reader = BlockReader("sym-1", cut)
 
-    def received(self, run: ReadRun) -> None:
+    def on_records(self, run: ReadRun) -> None:
         for offset, payload in enumerate(run.payloads):
             self.records.append((run.position + offset, run.stream, run.first + offset, payload))
 
-    def level_passed(self, end: End) -> None:
+    def on_level(self, end: End) -> None:
         self._moved.set()
 
     async def until(self, count: int) -> list[tuple[int, str, int, bytes]]:
-        """Everything received, once it is at least `count` records."""
+        """Wait for at least `count` records and return all received so far."""
         async with asyncio.timeout(30):
             while len(self.records) < count:
                 self._moved.clear()
@@ -129,7 +129,7 @@ class Recorder:
 
 @asynccontextmanager
 async def client(data_dir: Path, process: str) -> AsyncIterator[StreamClient]:
-    """A connected client."""
+    """Run a client that connects to the sequencer of `data_dir`."""
     connected = StreamClient(address(data_dir), process, StreamLimits())
     connected.start()
     try:
@@ -141,7 +141,7 @@ async def client(data_dir: Path, process: str) -> AsyncIterator[StreamClient]:
 
 
 async def until(condition: Callable[[], object]) -> None:
-    """Let the loop turn until the condition holds; thirty seconds at most."""
+    """Poll until the condition is true, for at most 30 seconds."""
     async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 - what is waited for are plain attributes of the product's objects
+        while not condition():  # noqa: ASYNC110 - conditions are plain attributes with no event to await
             await asyncio.sleep(0.001)

@@ -1,4 +1,4 @@
-"""A partition begins while its sequencer runs: who is connected stays so, and it is there after every start."""
+"""Adding a partition to a running sequencer: peers stay connected, and the partition survives restarts."""
 
 import asyncio
 from pathlib import Path
@@ -16,7 +16,7 @@ from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until
 
-GROWN = AccessTable(
+EXTENDED_ACCESS = AccessTable(
     (*ACCESS, Access("writer", "sym-2", ("*",), ("*",)), Access("writer", "command", ("*",), ("*",)))
 )  # fmt: skip
 
@@ -28,24 +28,22 @@ async def write(writer: StreamClient, partition: str, *payloads: bytes) -> None:
     await writer.settled(stream)
 
 
-def told(data_dir: Path, partition: str) -> list[tuple[int, str, bytes]]:
+def read_records(data_dir: Path, partition: str) -> list[tuple[int, str, bytes]]:
     return [(record.position, record.stream, record.payload) for record in open_log(data_dir).records(partition)]
 
 
 @pytest.mark.parametrize("committers", [(), ("committer-2",)])
-async def test_a_partition_that_begins_takes_records_over_connections_that_were_there(
-    tmp_path: Path, committers: tuple[str, ...]
-) -> None:
+async def test_added_partition_is_usable_on_existing_connections(tmp_path: Path, committers: tuple[str, ...]) -> None:
     data_dir, level = tmp_path / "data", 1 + len(committers)
     data_dir.mkdir()
-    async with committer(data_dir, "committer-2") as copy:
+    async with committer(data_dir, "committer-2") as follower:
         async with (
             sequencer(data_dir, committers=committers, settle_level=level) as running,
             client(data_dir, "writer") as writer,
         ):
             await write(writer, "sym-1", b"1")
             early = writer.writer("sym-2", "early", None)
-            await running.begin(("sym-1", "sym-2"), GROWN)
+            await running.begin(("sym-1", "sym-2"), EXTENDED_ACCESS)
             await write(writer, "sym-1", b"2")
             await write(writer, "sym-2", b"a", b"b")
             await writer.opened(early)
@@ -57,32 +55,32 @@ async def test_a_partition_that_begins_takes_records_over_connections_that_were_
             epochs = {name: appender.epoch for name, appender in running.appenders.items()}
             assert epochs == {"sym-1": 1, "sym-2": 1}
         if committers:
-            await until(lambda: copy.log.end == running.log.end)
-            copied = b"".join(path.read_bytes() for path in sorted(copy.log.directory.glob("*.log")))
+            await until(lambda: follower.log.end == running.log.end)
+            copied = b"".join(path.read_bytes() for path in sorted(follower.log.directory.glob("*.log")))
             assert copied == b"".join(path.read_bytes() for path in sorted((data_dir / "log").glob("*.log")))
-    assert told(data_dir, "sym-2")[-2:] == [(2, "tape", b"a"), (3, "tape", b"b")]
+    assert read_records(data_dir, "sym-2")[-2:] == [(2, "tape", b"a"), (3, "tape", b"b")]
     async with (
         committer(data_dir, "committer-2"),
         sequencer(data_dir, committers=committers, settle_level=level) as again,
     ):
-        assert again.log.reader.partitions["sym-2"].end == 4  # whoever starts it with one partition loses no other
+        assert again.log.reader.partitions["sym-2"].end == 4  # preserved, although this start lists only sym-1
 
 
-async def test_the_command_partition_says_where_a_partition_has_begun(tmp_path: Path) -> None:
+async def test_added_partition_is_recorded_in_the_command_partition(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running:
-        await running.begin(("command",), GROWN)
-        await running.begin(("command", "sym-2"), GROWN)
+        await running.begin(("command",), EXTENDED_ACCESS)
+        await running.begin(("command", "sym-2"), EXTENDED_ACCESS)
         assert running.appenders["sym-2"].epoch == 1
-    records = [decode(payload) for _, stream, payload in told(tmp_path, "command") if stream == "epochs"]
+    records = [decode(payload) for _, stream, payload in read_records(tmp_path, "command") if stream == "epochs"]
     assert records == [
         tuple(epoch_began("command", 1, 0, ((("streams", 0)),))),
         tuple(epoch_began("sym-2", 1, 0, ((("streams", 0)),))),
     ]
 
 
-async def test_a_start_of_the_sequencer_has_one_epoch_for_all_partitions(tmp_path: Path) -> None:
+async def test_added_partition_shares_the_current_sequencer_start(tmp_path: Path) -> None:
     async def starts(running: Sequencer) -> int:
-        await running.begin(("sym-2",), GROWN)
+        await running.begin(("sym-2",), EXTENDED_ACCESS)
         return len(running.log.reader.table.starts)
 
     for number in (1, 2):

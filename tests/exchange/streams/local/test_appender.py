@@ -16,7 +16,7 @@ def run(first: int, *payloads: bytes) -> object:
     return make_run(0, StreamPosition(first), Nanoseconds(5), payloads)
 
 
-def test_replicas_fill_a_stream_once_and_the_second_copy_is_absorbed() -> None:
+def test_first_replica_appends_and_second_is_absorbed() -> None:
     appender = appender_at()
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None
@@ -34,7 +34,7 @@ def test_replicas_fill_a_stream_once_and_the_second_copy_is_absorbed() -> None:
     assert sealed.header.first == 0
     assert sealed.header.end == 4
     assert sealed.header.sequencing_time == 77
-    assert (tape.end, tape.filled, tape.absorbed) == (3, {"a": 2, "b": 1}, {"a": 1, "b": 2})
+    assert (tape.end, tape.appended, tape.absorbed) == (3, {"a": 2, "b": 1}, {"a": 1, "b": 2})
 
 
 def test_a_gap_writes_nothing() -> None:
@@ -64,30 +64,30 @@ def test_a_stream_is_settled_when_its_block_is() -> None:
     assert (appender.settled, tape.settled) == (4, 3)
 
 
-def test_a_partition_has_room_for_so_many_streams_and_no_more() -> None:
+def test_stream_limit_is_enforced() -> None:
     appender = appender_at()
     names = [appender.bind(name, Nanoseconds(1)) for name in ("a", "b", "c", "d", "a")]
     assert [stream and stream.number for stream in names] == [1, 2, 3, None, 1]
 
 
-def test_recent_blocks_are_let_go_only_when_settled() -> None:
+def test_recent_blocks_are_evicted_only_when_settled() -> None:
     appender = appender_at(recent_bytes=1)
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None
     sealed = []
-    for place in range(4):
-        appender.publish(tape, None, run(place, b"x"))
-        sealed.append(appender.seal(Nanoseconds(place), 0))
+    for index in range(4):
+        appender.publish(tape, None, run(index, b"x"))
+        sealed.append(appender.seal(Nanoseconds(index), 0))
         appender.release()
     assert appender.recent.first == 0
     assert sealed[1] is not None
     appender.settle(sealed[1])
     appender.release()
     assert appender.recent.first == 3
-    assert [len(appender.recent.holding(Position(p))) for p in (3, 4)] == [2, 1]
+    assert [len(appender.recent.blocks_from(Position(p))) for p in (3, 4)] == [2, 1]
 
 
-def test_an_appender_goes_on_where_the_log_ends() -> None:
+def test_appender_resumes_at_the_log_end() -> None:
     table = PartitionTable("sym-1", 3, End(40))
     table.epoch_starts(Epoch(1))
     table.epoch_starts(Epoch(2))
@@ -98,7 +98,7 @@ def test_an_appender_goes_on_where_the_log_ends() -> None:
     assert table.cut_after(Epoch(2)) is None
 
 
-def test_replicas_that_publish_other_bytes_at_one_position_are_noticed() -> None:
+def test_diverging_replicas_are_detected() -> None:
     appender = appender_at()
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None

@@ -1,4 +1,4 @@
-"""Laws of readers that were away: they miss nothing and go back only when something was lost (rules 5 and 13)."""
+"""Lagging readers miss nothing and rewind only if records were lost (architecture, rules 5 and 13)."""
 
 import threading
 from pathlib import Path
@@ -20,7 +20,7 @@ from tests.exchange.streams.local.harness import Recorder, client, sequencer, un
 TAPE = "tape"
 
 
-async def test_a_reader_that_is_slow_while_a_segment_is_sealed_misses_nothing(tmp_path: Path) -> None:
+async def test_slow_reader_misses_nothing_across_a_segment_roll(tmp_path: Path) -> None:
     limits = StreamLimits(segment_bytes=2_000_000, recent_bytes=20_000, reader_buffer_bytes=40_000)
     async with (
         sequencer(tmp_path, limits) as running,
@@ -42,7 +42,7 @@ async def test_a_reader_that_is_slow_while_a_segment_is_sealed_misses_nothing(tm
 
 
 class HeldDisk(Disk):
-    """Syncs only while it is `free`."""
+    """A disk whose syncs block until `free` is set."""
 
     def __init__(self) -> None:
         self.free = threading.Event()
@@ -53,8 +53,8 @@ class HeldDisk(Disk):
         super().sync(descriptor)
 
 
-async def test_a_far_reader_is_served_while_seals_wait_for_the_disk(tmp_path: Path) -> None:
-    """More segments are sealed than indexes are kept, and none of their files is there yet."""
+async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_path: Path) -> None:
+    """More segments are sealed than the index cache holds, and none of their files exists yet."""
     disk = HeldDisk()
     limits = StreamLimits(segment_bytes=20_000, recent_bytes=10_000, prompt_sync_bytes=0)
     async with (
@@ -84,15 +84,15 @@ async def test_a_far_reader_is_served_while_seals_wait_for_the_disk(tmp_path: Pa
 
 
 async def publish(writer: StreamClient, stream: StreamWriter, count: int) -> None:
-    """So many long records, a block each."""
+    """Publish `count` large records, one per block."""
     for _ in range(count):
         end = stream.next + 1
         writer.stage(stream, [b"y" * 9_000])
         await until(lambda: stream.settled == end)  # noqa: B023 (awaited in the same turn)
 
 
-async def test_a_reader_of_an_old_stream_is_not_sent_back_when_nothing_was_lost(tmp_path: Path) -> None:
-    """What it reads lies in the first epoch, what it is passed over in the second, and the third begins."""
+async def test_reader_of_an_idle_stream_does_not_rewind_if_nothing_was_lost(tmp_path: Path) -> None:
+    """The reader's records are in epoch 1, it skips those of epoch 2, and then epoch 3 begins."""
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", TAPE, None)
         writer.stage(tape, [b"trade"])
@@ -118,7 +118,7 @@ async def test_a_reader_of_an_old_stream_is_not_sent_back_when_nothing_was_lost(
 
 
 def blocks_of(*streams: str) -> list[bytes]:
-    """A block for each name, with the next record of that stream."""
+    """Build one block per name, containing the next record of that stream."""
     table = PartitionTable("sym-1", 1)
     table.epoch_starts(Epoch(1))
     appender = Appender(table, 1_000_000, 10)
@@ -133,34 +133,34 @@ def blocks_of(*streams: str) -> list[bytes]:
     return blocks
 
 
-def test_a_reader_takes_only_the_next_record_of_each_stream_it_reads() -> None:
+def test_reader_detects_a_gap_within_a_stream() -> None:
     first, second, third, fourth = blocks_of("a", "b", "a", "a")
     reader = BlockReader("sym-1", Position(0))
-    reader.subscribed(Epoch(1), Position(0), [])
+    reader.on_subscribed(Epoch(1), Position(0), [])
     assert [run[:3] for block in (first, second) for run in reader.read(block, Position(0))] == [
         ("streams", 0, 0), ("a", 1, 0), ("streams", 2, 1), ("b", 3, 0),
     ]  # fmt: skip
-    with pytest.raises(ReadGapError, match="sym-1 a: 2 follows 1"):
-        list(reader.read(fourth, Position(4)))  # as if the third held nothing of interest
+    with pytest.raises(ReadGapError, match="sym-1 a: got position 2, expected 1"):
+        list(reader.read(fourth, Position(4)))  # as if the third block had been skipped
     again = BlockReader("sym-1", Position(0))
-    again.subscribed(Epoch(1), Position(0), [])
+    again.on_subscribed(Epoch(1), Position(0), [])
     for block in (first, second, third, fourth):
         list(again.read(block, again.end))  # type: ignore[arg-type]
     assert again.end == 6
 
 
-def test_a_stream_bound_while_reading_begins_at_its_first_record() -> None:
+def test_newly_bound_stream_must_start_at_position_0() -> None:
     first, _, third = blocks_of("a", "b", "a")
     reader = BlockReader("sym-1", Position(0))
-    reader.subscribed(Epoch(1), Position(0), [])
+    reader.on_subscribed(Epoch(1), Position(0), [])
     bound_only = next(iter(reader.read(first, Position(0))))
     assert bound_only.stream == "streams"
-    reader.subscribed(Epoch(1), Position(1), [(1, "a", End(0))])  # type: ignore[list-item]
-    with pytest.raises(ReadGapError, match="sym-1 a: 1 follows 0"):
+    reader.on_subscribed(Epoch(1), Position(1), [(1, "a", End(0))])  # type: ignore[list-item]
+    with pytest.raises(ReadGapError, match="sym-1 a: got position 1, expected 0"):
         list(reader.read(third, Position(1)))
 
 
-async def test_a_peer_that_does_not_read_is_told_nothing_until_it_does(tmp_path: Path) -> None:
+async def test_blocked_peer_is_sent_nothing_until_it_resumes(tmp_path: Path) -> None:
     async with (
         sequencer(tmp_path, StreamLimits(reader_buffer_bytes=1_000)) as running,
         client(tmp_path, "writer") as writer,
@@ -169,8 +169,8 @@ async def test_a_peer_that_does_not_read_is_told_nothing_until_it_does(tmp_path:
         tape = writer.writer("sym-1", TAPE, "a")
         reader = Recorder(SEQUENCED, Position(0))
         replica.subscribe(reader)
-        copy = replica.writer("sym-1", TAPE, "b")
-        await until(lambda: copy.number is not None and tape.number is not None)
+        replica_tape = replica.writer("sym-1", TAPE, "b")
+        await until(lambda: replica_tape.number is not None and tape.number is not None)
         (peer,) = (peer for peer in running.peers if peer.process == "replica")
         replica._transport.pause_reading()  # type: ignore[union-attr]
         while not peer._paused:
@@ -181,4 +181,4 @@ async def test_a_peer_that_does_not_read_is_told_nothing_until_it_does(tmp_path:
         assert peer._transport.get_write_buffer_size() == buffered  # type: ignore[union-attr]
         replica._transport.resume_reading()  # type: ignore[union-attr]
         await until(lambda: reader.block_reader.end == tape.next + 1)
-        await until(lambda: copy.settled == tape.next)
+        await until(lambda: replica_tape.settled == tape.next)

@@ -1,4 +1,4 @@
-"""The sequencer over real sockets: replicas, levels, epochs, rights, hostile peers, slow readers."""
+"""The sequencer over real sockets: replicas, levels, epochs, access control, hostile peers and slow readers."""
 
 import asyncio
 import gc
@@ -34,16 +34,16 @@ async def test_replicas_write_one_stream_and_readers_get_it_once(tmp_path: Path,
     async with sequencer(tmp_path), client(tmp_path, "writer") as a, client(tmp_path, "replica") as b:
         recorder = Recorder(level, Position(0))
         a.subscribe(recorder)
-        for place in range(50):
+        for index in range(50):
             for replica, tag in ((a, "a"), (b, "b")):
-                replica.stage(replica.writer("sym-1", "tape", tag), [b"%d" % place, b"more"])
+                replica.stage(replica.writer("sym-1", "tape", tag), [b"%d" % index, b"more"])
             await asyncio.sleep(0)
         records = await recorder.until(101)
-    payloads = [payload for place in range(50) for payload in (b"%d" % place, b"more")]
+    payloads = [payload for index in range(50) for payload in (b"%d" % index, b"more")]
     assert records == [BINDING] + [(n + 1, "tape", n, payload) for n, payload in enumerate(payloads)]
 
 
-async def test_a_client_always_says_why_it_is_not_connected(tmp_path: Path) -> None:
+async def test_disconnected_client_always_has_a_reason(tmp_path: Path) -> None:
     async with client(tmp_path, "observer") as reader:
         assert reader.reason == "not connected yet"
         await until(lambda: reader.reason != "not connected yet")
@@ -52,7 +52,7 @@ async def test_a_client_always_says_why_it_is_not_connected(tmp_path: Path) -> N
             await until(lambda: reader.connected)
             assert reader.reason == ""
             reader.subscribe(Recorder(SEQUENCED, Position(0)))
-            assert (reader.connected, reader.reason) == (False, "the sequencer has yet to say where streams end")
+            assert (reader.connected, reader.reason) == (False, "waiting for the sequencer to confirm subscriptions")
             await until(lambda: reader.connected)
         await until(lambda: not reader.connected)
         assert reader.reason == "connection lost"
@@ -60,26 +60,26 @@ async def test_a_client_always_says_why_it_is_not_connected(tmp_path: Path) -> N
         assert reader.reason == "connection lost: ConnectionResetError"
 
 
-async def test_last_words_are_sequenced_though_the_sequencer_writes_before_it_reads_them(tmp_path: Path) -> None:
-    async def say_last_words(opened: threading.Event, is_busy: threading.Event) -> None:
+async def test_records_sent_on_close_are_sequenced_if_the_sequencer_writes_first(tmp_path: Path) -> None:
+    async def publish_and_close(opened: threading.Event, is_busy: threading.Event) -> None:
         async with client(tmp_path, "writer") as leaving:
             orders = leaving.writer("sym-1", "orders/A", None)
             await leaving.opened(orders)
             opened.set()
             is_busy.wait(10)
-            leaving.stage(orders, [b"last words"])
+            leaving.stage(orders, [b"final record"])
 
     async with sequencer(tmp_path) as running:
         opened, is_busy = threading.Event(), threading.Event()
-        leaving = asyncio.create_task(asyncio.to_thread(asyncio.run, say_last_words(opened, is_busy)))
+        leaving = asyncio.create_task(asyncio.to_thread(asyncio.run, publish_and_close(opened, is_busy)))
         await asyncio.to_thread(opened.wait, 10)
         (peer,) = running.peers
         assert peer._transport is not None
         hang_up = select.poll()
         hang_up.register(peer._transport.get_extra_info("socket").fileno(), select.POLLRDHUP)
         is_busy.set()
-        assert hang_up.poll(10_000), "this loop stands still meanwhile"
-        peer.tell_partitions(FrameType.BEGUN)
+        assert hang_up.poll(10_000), "the client must close while this event loop is blocked"
+        peer.send_partitions(FrameType.PARTITIONS_ADDED)
         await leaving
         stream = running.appenders["sym-1"].stream("orders/A")
         assert stream is not None
@@ -89,7 +89,7 @@ async def test_last_words_are_sequenced_though_the_sequencer_writes_before_it_re
 async def test_a_reader_may_begin_at_any_position_and_at_the_end(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", "tape", None)
-        writer.stage(tape, [b"%d" % place for place in range(10)])
+        writer.stage(tape, [b"%d" % index for index in range(10)])
         first = Recorder(SEQUENCED, Position(0))
         writer.subscribe(first)
         await first.until(11)
@@ -109,17 +109,17 @@ async def test_a_reader_of_named_streams_gets_those_and_no_others(tmp_path: Path
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         recorder = Recorder(SEQUENCED, Position(0), ("orders/A/1",))
         writer.subscribe(recorder)
-        for place in range(3):
-            writer.stage(writer.writer("sym-1", "tape", None), [b"t%d" % place])
-            writer.stage(writer.writer("sym-1", "orders/A/1", None), [b"o%d" % place])
+        for index in range(3):
+            writer.stage(writer.writer("sym-1", "tape", None), [b"t%d" % index])
+            writer.stage(writer.writer("sym-1", "orders/A/1", None), [b"o%d" % index])
             await asyncio.sleep(0.01)
         records = await recorder.until(5)
-    assert [(stream, place, payload) for _, stream, place, payload in records if stream != "streams"] == [
-        ("orders/A/1", place, b"o%d" % place) for place in range(3)
+    assert [(stream, index, payload) for _, stream, index, payload in records if stream != "streams"] == [
+        ("orders/A/1", index, b"o%d" % index) for index in range(3)
     ]
 
 
-async def test_reading_and_writing_need_rights(tmp_path: Path) -> None:
+async def test_reads_and_writes_require_permission(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
         gateway.subscribe(Recorder(SEQUENCED, Position(0), ("tape",)))
         with pytest.raises(StreamClientError, match=r"gateway may not read \('tape',\) of sym-1"):
@@ -133,11 +133,11 @@ async def test_reading_and_writing_need_rights(tmp_path: Path) -> None:
         with pytest.raises(StreamClientError, match="gateway may not write sym-1 tape"):
             await gateway.failed
     async with sequencer(tmp_path), client(tmp_path, "stranger") as stranger:
-        with pytest.raises(StreamClientError, match="rejected this process: process 'stranger' is not of this venue"):
+        with pytest.raises(StreamClientError, match="rejected this process: process 'stranger' is not configured"):
             await stranger.failed
 
 
-async def test_a_stream_name_has_a_longest_length_and_a_longer_one_is_never_written_down(tmp_path: Path) -> None:
+async def test_overlong_stream_name_is_rejected_and_not_stored(tmp_path: Path) -> None:
     longest = "orders/" + "\xe9" * 60 + "x"
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         writer.stage(writer.writer("sym-1", longest, "a"), [b"first"])
@@ -149,7 +149,7 @@ async def test_a_stream_name_has_a_longest_length_and_a_longer_one_is_never_writ
                 gateway.writer("sym-1", name, None)
                 with pytest.raises(StreamClientError) as rejected:
                     await gateway.failed
-            assert str(rejected.value) == f"a stream name of {len(name.encode())} bytes is over stream_name_bytes 128"
+            assert str(rejected.value) == f"a stream name of {len(name.encode())} bytes exceeds stream_name_bytes 128"
         writer.stage(writer.writer("sym-1", "tape", "a"), [b"second"])
         records = await recorder.until(4)
     async with sequencer(tmp_path) as again:
@@ -177,7 +177,7 @@ async def test_an_untagged_stream_has_one_live_writer(tmp_path: Path) -> None:
 
 
 class HeldDisk(Disk):
-    """Takes what is written, and makes it durable once it may."""
+    """A disk whose syncs block until `may_sync` is set."""
 
     def __init__(self) -> None:
         self.may_sync = threading.Event()
@@ -188,8 +188,8 @@ class HeldDisk(Disk):
         super().sync(descriptor)
 
 
-async def test_a_writer_does_not_number_on_from_what_may_still_be_lost(tmp_path: Path) -> None:
-    """The sequencer's death would leave a gap between what survives and the new writer's first record."""
+async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> None:
+    """A sequencer crash would leave a gap between the surviving end and the new writer's first record."""
     disk = HeldDisk()
     async with sequencer(tmp_path, StreamLimits(prompt_sync_bytes=1), disk) as running:
         async with client(tmp_path, "writer") as first:
@@ -201,7 +201,7 @@ async def test_a_writer_does_not_number_on_from_what_may_still_be_lost(tmp_path:
         async with client(tmp_path, "gateway") as second:
             following = second.writer("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: second.connected)
-            await second.state("sym-1")  # answered behind the request to open
+            await second.state("sym-1")  # processed after the OPEN request
             assert following.number is None
             disk.may_sync.set()
             await until(lambda: following.number is not None)
@@ -212,8 +212,8 @@ async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> Non
     limits = StreamLimits(recent_bytes=1, segment_bytes=4000, reader_buffer_bytes=500)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", "tape", None)
-        for place in range(200):
-            writer.stage(tape, [b"%d" % place])
+        for index in range(200):
+            writer.stage(tape, [b"%d" % index])
             await asyncio.sleep(0)
             await asyncio.sleep(0)
         await until(lambda: tape.settled >= 200)
@@ -227,7 +227,7 @@ async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> Non
         assert last is (len(found) == 50)
 
 
-async def test_writers_publish_again_what_a_new_epoch_has_not_got(tmp_path: Path) -> None:
+async def test_writers_republish_missing_records_in_a_new_epoch(tmp_path: Path) -> None:
     async with client(tmp_path, "writer") as writer:
         recorder = Recorder(SEQUENCED, Position(0))
         writer.subscribe(recorder)
@@ -245,7 +245,7 @@ async def test_writers_publish_again_what_a_new_epoch_has_not_got(tmp_path: Path
     assert records == [BINDING] + [(n + 1, "tape", n, b"%d" % n) for n in range(4)]
 
 
-async def test_a_reader_past_the_end_of_its_epoch_is_told_the_cut(tmp_path: Path) -> None:
+async def test_reader_past_its_epoch_end_receives_the_cut(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", "tape", "a")
         writer.stage(tape, [b"0", b"1"])
@@ -265,7 +265,7 @@ async def test_a_reader_past_the_end_of_its_epoch_is_told_the_cut(tmp_path: Path
 
 
 async def raw_exchange(data_dir: Path, sent: bytes) -> list[tuple[int, bytes]]:
-    """What the sequencer answers to raw bytes until it closes."""
+    """Send raw bytes and return the frames received until the sequencer disconnects."""
     reader, writer = await asyncio.open_unix_connection(address(data_dir).unix_path)
     writer.write(sent)
     answer = await asyncio.wait_for(reader.read(-1), 10)
@@ -282,15 +282,18 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
         (b"\xff\xff\xff\x7f\x01", "a frame of 2147483647 bytes is outside 1 to frame_bytes 16777216"),
         (b"GET / HTTP/1.1\r\n\r\n", "a frame of 542393671 bytes is outside 1 to frame_bytes 16777216"),
         (control_frame(FrameType.HELLO, 1, "writer", None), "protocol version 1 is not 5"),
-        (control_frame(FrameType.HELLO, PROTOCOL_VERSION, "nobody", None), "process 'nobody' is not of this venue"),
-        (control_frame(FrameType.OPEN, 1, "sym-1", "tape", None), "the first frame is not a hello"),
+        (control_frame(FrameType.HELLO, PROTOCOL_VERSION, "nobody", None), "process 'nobody' is not configured"),
+        (control_frame(FrameType.OPEN, 1, "sym-1", "tape", None), "the first frame is not HELLO"),
         (b"\x02\x00\x00\x00\x01\xc1", "a control frame is not msgpack: FormatError"),
         (HELLO + b"\x01\x00\x00\x00\x1f", "frame type 31 is not a request"),
-        (HELLO + publish_frame(1, 1, [b"garbage"]), "a run header is cut off"),
-        (HELLO + publish_frame(9, 1, []), "partition number 9 is not homed here"),
-        (HELLO + publish_frame(1, 7, []), "a publish made under epoch 7 reached epoch 1"),
-        (HELLO + control_frame(FrameType.OPEN, 1, "sym-9", "tape", None), "partition 'sym-9' is not homed here"),
-        (HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 7, None, 0), "level 7 is not kept here"),
+        (HELLO + publish_frame(1, 1, [b"garbage"]), "a run header is truncated"),
+        (HELLO + publish_frame(9, 1, []), "partition number 9 is not hosted here"),
+        (HELLO + publish_frame(1, 7, []), "PUBLISH for epoch 7 received in epoch 1"),
+        (HELLO + control_frame(FrameType.OPEN, 1, "sym-9", "tape", None), "partition 'sym-9' is not hosted here"),
+        (
+            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 7, None, 0),
+            "level 7 exceeds the number of committers",
+        ),
         (
             HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", "0", 0, None, 0),
             "field 2 of a control frame is a str",
@@ -301,7 +304,7 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
         ),
         (
             HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 0, [["tape"]], 0),
-            "a subscription names a stream that is no text",
+            "a stream name in SUBSCRIBE is not a string",
         ),
         (HELLO + control_frame(FrameType.READ, 1, "sym-1", "tape", 1.5, 1), "field 3 of a control frame is a float"),
         (
@@ -310,9 +313,7 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
         ),
     ],
 )
-async def test_a_peer_that_breaks_the_protocol_is_rejected_with_a_reason_and_nobody_else_notices(
-    tmp_path: Path, sent: bytes, reason: str
-) -> None:
+async def test_protocol_violation_rejects_only_that_peer(tmp_path: Path, sent: bytes, reason: str) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
         recorder = Recorder(SEQUENCED, Position(0))
         writer.subscribe(recorder)
@@ -328,12 +329,12 @@ async def test_a_peer_that_breaks_the_protocol_is_rejected_with_a_reason_and_nob
         assert writer.connections == 1
 
 
-async def test_damaged_history_rejects_who_reads_it_with_the_place_and_nobody_else(tmp_path: Path) -> None:
+async def test_damaged_history_rejects_only_its_reader_and_gives_the_location(tmp_path: Path) -> None:
     limits = StreamLimits(recent_bytes=1, segment_bytes=4000)
     async with sequencer(tmp_path, limits), client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", "tape", None)
-        for place in range(200):
-            writer.stage(tape, [b"%d" % place])
+        for index in range(200):
+            writer.stage(tape, [b"%d" % index])
             await asyncio.sleep(0)
             await asyncio.sleep(0)
         await until(lambda: tape.settled == 200)
@@ -356,12 +357,12 @@ def damage(path: Path) -> None:
     path.write_bytes(data)
 
 
-async def test_a_read_near_the_edge_looks_at_the_blocks_of_its_stream_only(tmp_path: Path) -> None:
+async def test_cached_read_scans_only_the_streams_blocks(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
         tape = writer.writer("sym-1", "tape", None)
         other = writer.writer("sym-1", "orders/A/1", None)
-        for place in range(50):
-            writer.stage(tape if place % 10 == 0 else other, [b"%d" % place])
+        for index in range(50):
+            writer.stage(tape if index % 10 == 0 else other, [b"%d" % index])
             await asyncio.sleep(0.001)
         await until(lambda: tape.settled == 5)
         number = running.appenders["sym-1"].stream("tape")
@@ -372,7 +373,7 @@ async def test_a_read_near_the_edge_looks_at_the_blocks_of_its_stream_only(tmp_p
         assert await writer.read_stream("sym-1", "tape", StreamPosition(3)) == ([(3, [b"30"]), (4, [b"40"])], True)
 
 
-async def test_a_peer_that_is_gone_is_forgotten_without_a_collector(tmp_path: Path) -> None:
+async def test_disconnected_peer_is_freed_without_garbage_collection(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running:
         gc.collect()
         gc.disable()
@@ -388,7 +389,7 @@ async def test_a_peer_that_is_gone_is_forgotten_without_a_collector(tmp_path: Pa
             gc.enable()
 
 
-async def test_a_process_stops_when_somebody_else_has_written_its_stream(tmp_path: Path) -> None:
+async def test_process_fails_on_foreign_records_in_its_stream(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
         orders = writer.writer("sym-1", "orders/A/1", None, from_end=True)
         await writer.opened(orders)
@@ -399,5 +400,5 @@ async def test_a_process_stops_when_somebody_else_has_written_its_stream(tmp_pat
         assert appender.publish(stream, None, foreign) is None
         assert writer._transport is not None
         writer._transport.abort()
-        with pytest.raises(ForeignRecordsError, match="orders/A/1 ends at 1, beyond its only writer's 0"):
+        with pytest.raises(ForeignRecordsError, match="orders/A/1 ends at 1, beyond its only writer's position 0"):
             await writer.failed

@@ -1,4 +1,4 @@
-"""The writer's side: nothing is forgotten before it is settled, nothing is sent that would only be absorbed."""
+"""StreamWriter retains records until they are settled and does not send settled duplicates."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def sent(runs: list[Run]) -> list[tuple[int, list[bytes]]]:
     return [(run.first, run.payloads()) for run in runs]
 
 
-def test_what_is_staged_before_the_stream_is_open_is_sent_once_it_is() -> None:
+def test_records_staged_before_open_are_sent_on_open() -> None:
     writer = StreamWriter("sym-1", "tape", "a")
     writer.stage([b"x"], NOW)
     assert writer.take_unsent() == []
@@ -28,31 +28,31 @@ def test_what_is_staged_before_the_stream_is_open_is_sent_once_it_is() -> None:
     assert writer.take_unsent() == []
 
 
-def test_on_a_new_epoch_everything_behind_the_surviving_end_is_sent_again() -> None:
+def test_new_epoch_republishes_from_the_surviving_end() -> None:
     writer = opened_writer()
     writer.stage([b"a", b"b"], NOW)
     writer.stage([b"c", b"d"], NOW)
     writer.take_unsent()
-    writer.progressed(StreamEnd(4), StreamEnd(1))
+    writer.update_ends(StreamEnd(4), StreamEnd(1))
     writer.closed()
     writer.stage([b"e"], NOW)
     writer.opened(9, StreamEnd(3), StreamEnd(3))
     assert sent(writer.take_unsent()) == [(3, [b"d"]), (4, [b"e"])]
 
 
-def test_settled_records_are_forgotten_run_by_run() -> None:
+def test_settled_records_are_released_run_by_run() -> None:
     writer = opened_writer()
     writer.stage([b"a", b"b"], NOW)
     writer.stage([b"c"], NOW)
-    writer.progressed(StreamEnd(3), StreamEnd(1))
+    writer.update_ends(StreamEnd(3), StreamEnd(1))
     assert writer.retained == 3
-    writer.progressed(StreamEnd(3), StreamEnd(2))
+    writer.update_ends(StreamEnd(3), StreamEnd(2))
     assert writer.retained == 1
-    writer.progressed(StreamEnd(3), StreamEnd(3))
+    writer.update_ends(StreamEnd(3), StreamEnd(3))
     assert (writer.retained, writer.retained_bytes) == (0, 0)
 
 
-def test_a_decoder_that_starts_over_sends_only_what_is_not_settled() -> None:
+def test_rewound_decoder_sends_only_unsettled_runs() -> None:
     writer = opened_writer(end=5, settled=3)
     writer.stage([b"0", b"1"], NOW)
     writer.stage([b"2", b"3"], NOW)
@@ -63,7 +63,7 @@ def test_a_decoder_that_starts_over_sends_only_what_is_not_settled() -> None:
     assert sent(writer.take_unsent()) == [(0, [b"0", b"1", b"2", b"3"])]
 
 
-def test_a_single_writer_numbers_on_from_the_end_it_finds() -> None:
+def test_sole_writer_starts_at_the_stream_end() -> None:
     writer = StreamWriter("sym-1", "orders/ACME/ACME-1", None, from_end=True)
     writer.opened(4, StreamEnd(7), StreamEnd(6))
     writer.stage([b"x"], NOW)
@@ -73,14 +73,14 @@ def test_a_single_writer_numbers_on_from_the_end_it_finds() -> None:
     assert sent(writer.take_unsent()) == [(7, [b"x"])]
 
 
-def test_a_log_that_lost_what_it_had_promised_is_not_written_on() -> None:
+def test_open_fails_if_settled_records_were_lost() -> None:
     writer = opened_writer(end=5, settled=5)
     writer.closed()
     with pytest.raises(LostRecordsError, match="sym-1 tape ends at 4, below the settled end 5"):
         writer.opened(4, StreamEnd(4), StreamEnd(4))
 
 
-def test_a_clock_goes_on_from_any_end_without_keeping_ticks() -> None:
+def test_clock_continues_from_any_position_without_retaining_ticks() -> None:
     writer = opened_writer(end=3, settled=3)
     writer.continue_from(StreamPosition(3))
     writer.stage([b""], NOW)
@@ -89,7 +89,7 @@ def test_a_clock_goes_on_from_any_end_without_keeping_ticks() -> None:
     assert sent(writer.take_unsent()) == [(4, [b""])]
 
 
-def test_a_clock_whose_tick_was_lost_goes_on_at_the_surviving_end() -> None:
+def test_clock_resumes_at_the_surviving_end_after_a_lost_tick() -> None:
     writer = opened_writer(end=3, settled=3)
     for position in (3, 4):
         writer.continue_from(StreamPosition(position))
@@ -102,22 +102,22 @@ def test_a_clock_whose_tick_was_lost_goes_on_at_the_surviving_end() -> None:
     assert sent(writer.take_unsent()) == [(3, [b""])]
 
 
-def test_what_one_input_causes_is_cut_into_runs_that_a_frame_can_carry() -> None:
+def test_large_batch_is_split_into_runs() -> None:
     writer = opened_writer()
-    payloads = [b"%d" % place for place in range(10_000)]
+    payloads = [b"%d" % index for index in range(10_000)]
     writer.stage(payloads, NOW)
     runs = writer.take_unsent()
     assert [(run.first, run.record_count) for run in runs] == [(0, 4096), (4096, 4096), (8192, 1808)]
     assert [payload for run in runs for payload in run.payloads()] == payloads
 
 
-def test_a_single_writer_does_not_write_on_behind_records_of_somebody_else() -> None:
+def test_sole_writer_rejects_foreign_records() -> None:
     writer = StreamWriter("sym-1", "orders/A/1", None, from_end=True)
     writer.opened(4, StreamEnd(7), StreamEnd(7))
     writer.stage([b"7"], Nanoseconds(1))
     writer.closed()
     writer.opened(4, StreamEnd(8), StreamEnd(7))
     writer.closed()
-    with pytest.raises(ForeignRecordsError, match="sym-1 orders/A/1 ends at 9, beyond its only writer's 8"):
+    with pytest.raises(ForeignRecordsError, match="sym-1 orders/A/1 ends at 9, beyond its only writer's position 8"):
         writer.opened(4, StreamEnd(9), StreamEnd(8))
     assert writer.number is None

@@ -1,4 +1,4 @@
-"""The book against what price-time priority means, and against leaving anything behind."""
+"""Order book: price-time priority and release of removed orders."""
 
 import gc
 from bisect import insort
@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from exchange.symbol_partition.book.order_book import LONGEST_RUN, Book, BookSide, Order, PriceLadder
+from exchange.symbol_partition.book.order_book import MAX_RUN_LENGTH, Book, BookSide, Order, PriceLadder
 
 
 def rest(side: BookSide, name: str, price: int, quantity: int) -> Order:
@@ -20,8 +20,8 @@ def resting(side: BookSide) -> list[tuple[str, int, int]]:
     return [(order.owner, order.price, order.leaves) for order in side.orders()]
 
 
-def taken(side: BookSide, limit: int | None, quantity: int) -> list[tuple[str, int]]:
-    return [(order.owner, lots) for order, lots in side.take(limit, quantity)]
+def match_orders(side: BookSide, limit: int | None, quantity: int) -> list[tuple[str, int]]:
+    return [(order.owner, lots) for order, lots in side.match(limit, quantity)]
 
 
 def test_better_price_first_then_earlier_arrival() -> None:
@@ -29,8 +29,8 @@ def test_better_price_first_then_earlier_arrival() -> None:
     for name, price in (("a", 10), ("b", 12), ("c", 11), ("d", 12)):
         rest(book.bids, name, price, 1)
         rest(book.asks, name, price, 1)
-    assert taken(book.bids, None, 9) == [("b", 1), ("d", 1), ("c", 1), ("a", 1)]
-    assert taken(book.asks, None, 9) == [("a", 1), ("c", 1), ("b", 1), ("d", 1)]
+    assert match_orders(book.bids, None, 9) == [("b", 1), ("d", 1), ("c", 1), ("a", 1)]
+    assert match_orders(book.asks, None, 9) == [("a", 1), ("c", 1), ("b", 1), ("d", 1)]
 
 
 def test_no_trade_beyond_the_limit() -> None:
@@ -38,45 +38,45 @@ def test_no_trade_beyond_the_limit() -> None:
     for price in (10, 11, 12):
         rest(book.bids, f"b{price}", price, 5)
         rest(book.asks, f"s{price + 10}", price + 10, 5)
-    assert taken(book.bids, 13, 99) == []
-    assert taken(book.bids, 11, 99) == [("b12", 5), ("b11", 5)]
-    assert taken(book.asks, 19, 99) == []
-    assert taken(book.asks, 21, 99) == [("s20", 5), ("s21", 5)]
+    assert match_orders(book.bids, 13, 99) == []
+    assert match_orders(book.bids, 11, 99) == [("b12", 5), ("b11", 5)]
+    assert match_orders(book.asks, 19, 99) == []
+    assert match_orders(book.asks, 21, 99) == [("s20", 5), ("s21", 5)]
     assert (book.bids.best(), book.asks.best()) == (10, 22)
 
 
-def test_an_exact_fill_touches_nobody_else() -> None:
-    """Trading ends when nothing is left to trade."""
+def test_exact_fill_leaves_other_orders_untouched() -> None:
+    """Matching stops when the taker is filled."""
     book = Book("ALFA")
     rest(book.asks, "first", 10, 5)
     second = rest(book.asks, "second", 10, 5)
-    assert taken(book.asks, 12, 5) == [("first", 5)]
+    assert match_orders(book.asks, 12, 5) == [("first", 5)]
     assert (second.leaves, second.notional) == (5, 0)
-    assert taken(book.asks, 12, 5) == [("second", 5)]
+    assert match_orders(book.asks, 12, 5) == [("second", 5)]
     assert resting(book.asks) == []
     assert book.asks.best() is None
 
 
-def test_a_partial_fill_keeps_its_place() -> None:
+def test_partial_fill_keeps_time_priority() -> None:
     book = Book("ALFA")
     rest(book.bids, "first", 5, 10)
     rest(book.bids, "second", 5, 10)
-    assert taken(book.bids, 5, 4) == [("first", 4)]
+    assert match_orders(book.bids, 5, 4) == [("first", 4)]
     assert resting(book.bids) == [("first", 5, 6), ("second", 5, 10)]
-    assert taken(book.bids, 5, 8) == [("first", 6), ("second", 2)]
+    assert match_orders(book.bids, 5, 8) == [("first", 6), ("second", 2)]
     assert resting(book.bids) == [("second", 5, 8)]
 
 
 def test_notional_is_the_sum_over_fills() -> None:
     book = Book("ALFA")
     order = rest(book.asks, "order", 7, 10)
-    book.asks.take(7, 3)
+    book.asks.match(7, 3)
     assert (order.leaves, order.notional) == (7, 21)
-    book.asks.take(9, 99)
+    book.asks.match(9, 99)
     assert (order.leaves, order.notional) == (0, 70)
 
 
-def test_removal_from_any_place_leaves_the_others_in_order() -> None:
+def test_removal_preserves_queue_order() -> None:
     for removed in range(3):
         book = Book("ALFA")
         orders = [rest(book.bids, f"o{number}", 5, 1) for number in range(3)]
@@ -84,10 +84,10 @@ def test_removal_from_any_place_leaves_the_others_in_order() -> None:
         names = [f"o{number}" for number in range(3) if number != removed]
         assert [name for name, _, _ in resting(book.bids)] == names
         rest(book.bids, "last", 5, 1)
-        assert [name for name, _ in taken(book.bids, 5, 9)] == [*names, "last"]
+        assert [name for name, _ in match_orders(book.bids, 5, 9)] == [*names, "last"]
 
 
-def test_a_level_ends_with_its_last_order_and_can_come_back() -> None:
+def test_empty_level_is_removed_and_can_be_recreated() -> None:
     book = Book("ALFA")
     order = rest(book.asks, "a", 5, 1)
     rest(book.asks, "b", 6, 1)
@@ -103,14 +103,14 @@ def test_a_level_ends_with_its_last_order_and_can_come_back() -> None:
             st.tuples(st.just("rest"), st.integers(1, 6), st.integers(1, 5)),
             st.tuples(st.just("remove"), st.integers(0, 30), st.just(0)),
             st.tuples(st.just("reduce"), st.integers(0, 30), st.integers(1, 4)),
-            st.tuples(st.just("take"), st.one_of(st.none(), st.integers(1, 6)), st.integers(1, 9)),
+            st.tuples(st.just("match"), st.one_of(st.none(), st.integers(1, 6)), st.integers(1, 9)),
         ),
         max_size=60,
     ),
     st.sampled_from([1, -1]),
 )
 @settings(max_examples=200, deadline=None)
-def test_a_side_is_a_sorted_list(program: list[tuple[str, int, int]], sign: int) -> None:
+def test_book_side_matches_a_sorted_list_model(program: list[tuple[str, int, int]], sign: int) -> None:
     side = BookSide("ALFA", sign)
     model: list[list[int]] = []  # [-rank, arrival, leaves]
     orders: dict[int, Order] = {}
@@ -120,14 +120,14 @@ def test_a_side_is_a_sorted_list(program: list[tuple[str, int, int]], sign: int)
             side.add(orders[arrival])
             insort(model, [-sign * number, arrival, quantity])
         elif verb == "remove" and model:
-            gone = model.pop(number % len(model))
-            side.remove(orders[gone[1]])
+            removed_entry = model.pop(number % len(model))
+            side.remove(orders[removed_entry[1]])
         elif verb == "reduce" and model:
             row = model[number % len(model)]
             if quantity < row[2]:
                 row[2] -= quantity
                 side.reduce(orders[row[1]], quantity)
-        elif verb == "take":
+        elif verb == "match":
             expected = []
             left = quantity
             while left and model and (number is None or -model[0][0] >= sign * number):
@@ -137,41 +137,41 @@ def test_a_side_is_a_sorted_list(program: list[tuple[str, int, int]], sign: int)
                 model[0][2] -= lots
                 if not model[0][2]:
                     del model[0]
-            assert side.holds(number, quantity) is (left == 0)
-            assert [(order.owner, lots) for order, lots in side.take(number, quantity)] == expected
+            assert side.can_fill(number, quantity) is (left == 0)
+            assert [(order.owner, lots) for order, lots in side.match(number, quantity)] == expected
         assert [(order.owner, order.leaves) for order in side.orders()] == [(row[1], row[2]) for row in model]
         assert side.best() == (-sign * model[0][0] if model else None)
         assert sum(level.lots for level in side.levels()) == sum(row[2] for row in model)
 
 
-def test_what_leaves_the_book_leaves_no_reference_cycle() -> None:
+def test_removed_orders_leave_no_reference_cycle() -> None:
     gc.collect()
     gc.disable()
     try:
         book = Book("ALFA")
         for number in range(1_000):
             order = rest(book.bids, "removed", number % 90 + 1, 5)
-            rest(book.bids, "taken", number % 70 + 1, 5)
-            rest(book.asks, "taken", number % 70 + 100, 5)
+            rest(book.bids, "matched", number % 70 + 1, 5)
+            rest(book.asks, "matched", number % 70 + 100, 5)
             if number % 2:
                 book.bids.remove(order)
-            book.asks.take(None, 3)
-        book.bids.take(None, 10**9)
-        book.asks.take(None, 10**9)
+            book.asks.match(None, 3)
+        book.bids.match(None, 10**9)
+        book.asks.match(None, 10**9)
         assert (book.bids.best(), book.asks.best()) == (None, None)
         assert gc.collect() == 0
     finally:
         gc.enable()
 
 
-def test_what_has_left_the_book_keeps_no_other_order_alive() -> None:
+def test_removed_order_references_no_other_order() -> None:
     book = Book("ALFA")
     orders = [rest(book.bids, "x", 5, 1) for _ in range(5)]
     book.bids.remove(orders[2])
-    book.bids.take(None, 1)
-    for gone in (orders[2], orders[0]):
-        assert not any(order is kept for order in orders for kept in gc.get_referents(gone))
-    book.bids.take(None, 2)
+    book.bids.match(None, 1)
+    for removed_entry in (orders[2], orders[0]):
+        assert not any(order is kept for order in orders for kept in gc.get_referents(removed_entry))
+    book.bids.match(None, 2)
     alone = orders[4]
     assert resting(book.bids) == [("x", 5, 1)]
     book.bids.remove(alone)
@@ -186,12 +186,12 @@ def test_a_ladder_is_a_sorted_set_whose_runs_are_bounded() -> None:
         ladder.insert(value)
         insort(model, value)
         if number % 3 == 2:
-            gone = model.pop((number * 31) % len(model))
-            ladder.delete(gone)
+            removed_entry = model.pop((number * 31) % len(model))
+            ladder.delete(removed_entry)
         assert ladder.last_run[-1] == model[-1]
         if number % 500 == 0:
             assert list(ladder.descending()) == model[::-1]
-            assert max(map(len, ladder.runs)) <= LONGEST_RUN
+            assert max(map(len, ladder.runs)) <= MAX_RUN_LENGTH
     assert len(ladder.runs) > 10
     while model:
         ladder.delete(model.pop(len(model) // 3))
@@ -208,20 +208,20 @@ def test_thousands_of_prices_stay_in_order_and_in_bounded_runs(sign: int) -> Non
     for price in prices:
         rest(side, "x", price, 1)
     prices.sort(reverse=sign == 1)
-    for price in range(20_000, 20_000 + 2 * LONGEST_RUN):  # each at the very end of the ladder, or at its start
+    for price in range(20_000, 20_000 + 2 * MAX_RUN_LENGTH):  # each at the very end of the ladder, or at its start
         rest(side, "y", price, 1)
         prices.insert(0 if sign == 1 else len(prices), price)
     assert [order.price for order in side.orders()] == prices
-    assert max(map(len, side._ladder.runs)) <= LONGEST_RUN
-    assert [order.price for order, _ in side.take(None, 5_000)] == prices[:5_000]
+    assert max(map(len, side._ladder.runs)) <= MAX_RUN_LENGTH
+    assert [order.price for order, _ in side.match(None, 5_000)] == prices[:5_000]
     assert side.best() == prices[5_000]
     assert [order.price for order in side.orders()] == prices[5_000:]
 
 
 def test_best_prices_can_be_popped_through_many_runs() -> None:
     side = BookSide("ALFA", 1)
-    for price in range(1, 3 * LONGEST_RUN):
+    for price in range(1, 3 * MAX_RUN_LENGTH):
         rest(side, "x", price, 1)
-    assert [order.price for order, _ in side.take(None, 10**6)] == list(range(3 * LONGEST_RUN - 1, 0, -1))
+    assert [order.price for order, _ in side.match(None, 10**6)] == list(range(3 * MAX_RUN_LENGTH - 1, 0, -1))
     rest(side, "again", 7, 1)
     assert resting(side) == [("again", 7, 1)]

@@ -1,4 +1,4 @@
-"""What must hold after every record, whatever the program: followed from the tape alone, then held against the book."""
+"""Invariants that hold after every record: order state is rebuilt from the tape and compared with the book."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -20,42 +20,42 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.symbol_partition.matching.matcher import Matcher
 
-TERMS = ("cl_ord_id", "account", "side", "order_type", "time_in_force", "quantity", "price")
+ATTRIBUTES = ("cl_ord_id", "account", "side", "order_type", "time_in_force", "quantity", "price")
 FILLED, CANCELED, EXPIRED = 2, 4, 12
 
 
 @dataclass
-class Told:
-    """What the reports on one order have said so far."""
+class ReportedOrder:
+    """An order's state according to its reports so far."""
 
     symbol: str
-    terms: tuple[Any, ...]
+    attributes: tuple[Any, ...]
     traded: int = 0
     notional: int = 0
-    ended_as: int | None = None
+    terminal_status: int | None = None
     cancel_id: str | None = None
 
     @property
     def quantity(self) -> int:
-        return int(self.terms[5])
+        return int(self.attributes[5])
 
     @property
     def leaves(self) -> int:
-        return self.quantity - self.traded if self.ended_as is None else 0
+        return self.quantity - self.traded if self.terminal_status is None else 0
 
     @property
     def state(self) -> int:
-        return self.ended_as if self.ended_as is not None else int(self.traded > 0)
+        return self.terminal_status if self.terminal_status is not None else int(self.traded > 0)
 
 
-class Reports:
-    """Every order's chain of reports: accepted, then fills and replacements, then one end and only status answers."""
+class ReportChecker:
+    """Checks each order's lifecycle: accepted, then fills and replaces, one terminal report, then only status."""
 
     def __init__(self) -> None:
-        self.orders: dict[int, Told] = {}
+        self.orders: dict[int, ReportedOrder] = {}
 
-    def follow(self, tape: Sequence[Any]) -> None:
-        """Take what one cause said. AssertionError at the first report that its order's chain does not allow."""
+    def apply(self, tape: Sequence[Any]) -> None:
+        """Apply the reports of one cause. Raises AssertionError at the first invalid transition."""
         ordinal = 0
         for record in tape:
             assert record.ordinal == ordinal, "each report has an ordinal of its own, without gaps"
@@ -64,85 +64,88 @@ class Reports:
                 case OrderAccepted():
                     assert record.order_position == record.cause not in self.orders
                     assert record.quantity > 0
-                    self.orders[record.order_position] = Told(record.symbol, terms_of(record))
+                    self.orders[record.order_position] = ReportedOrder(record.symbol, attributes_of(record))
                 case Trade():
-                    self.follow_trade(record)
+                    self.apply_trade(record)
                 case OrderReplaced():
-                    self.follow_replacement(record)
+                    self.apply_replace(record)
                 case OrderCanceled() | OrderExpired():
-                    self.follow_end(record)
+                    self.apply_terminal(record)
                 case OrderRestated():
-                    told = self.live(record)
-                    assert terms_of(record) == told.terms
-                    assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
-                    assert record.leaves == told.leaves
+                    reported = self.live(record)
+                    assert attributes_of(record) == reported.attributes
+                    assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
+                    assert record.leaves == reported.leaves
                 case OrderStatus():
-                    told = self.orders[record.order_position]
-                    assert terms_of(record) in (told.terms, (told.cancel_id, *told.terms[1:]))
-                    assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
-                    assert (record.leaves, record.ord_status) == (told.leaves, told.state)
+                    reported = self.orders[record.order_position]
+                    assert attributes_of(record) in (
+                        reported.attributes,
+                        (reported.cancel_id, *reported.attributes[1:]),
+                    )
+                    assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
+                    assert (record.leaves, record.ord_status) == (reported.leaves, reported.state)
                 case MassCanceled() | MassStatusReported():
                     assert record is tape[-1]
                     assert record.orders == len(tape) - 1
                 case CancelRejected() | ReplaceRejected():
-                    # Judged before anything else happens, and nothing else does.
+                    # A rejected request has no other effect.
                     assert len(tape) == 1
                     if record.order_position is not None:
                         assert record.ord_status == self.orders[record.order_position].state
 
-    def follow_trade(self, trade: Trade) -> None:
-        """Both halves say what the chain says, for the same quantity at the maker's price."""
+    def apply_trade(self, trade: Trade) -> None:
+        """Check that both halves agree with earlier reports and trade the same quantity at the maker's price."""
         assert trade.quantity > 0
         assert (trade.maker.side == 1) != (trade.taker.side == 1)
         assert trade.price == trade.maker.price
         if trade.taker.price is not None:
             assert (trade.price <= trade.taker.price) if trade.taker.side == 1 else (trade.price >= trade.taker.price)
         for half in (trade.maker, trade.taker):
-            told = self.live(half)
-            assert told.symbol == trade.symbol
-            told.traded += trade.quantity
-            told.notional += trade.price * trade.quantity
-            assert terms_of(half) == told.terms
-            assert (half.cumulative, int(half.notional)) == (told.traded, told.notional)
+            reported = self.live(half)
+            assert reported.symbol == trade.symbol
+            reported.traded += trade.quantity
+            reported.notional += trade.price * trade.quantity
+            assert attributes_of(half) == reported.attributes
+            assert (half.cumulative, int(half.notional)) == (reported.traded, reported.notional)
             assert half.leaves == half.quantity - half.cumulative >= 0
             if not half.leaves:
-                told.ended_as = FILLED
+                reported.terminal_status = FILLED
 
-    def follow_replacement(self, record: OrderReplaced) -> None:
-        """Ids and terms move here and nowhere else; what has traded stays."""
-        told = self.live(record)
-        assert record.orig_cl_ord_id == told.terms[0] != record.cl_ord_id
-        assert record.account == told.terms[1]
-        assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
+    def apply_replace(self, record: OrderReplaced) -> None:
+        """Apply a replace, the only report that changes ClOrdID and attributes. Fills must be preserved."""
+        reported = self.live(record)
+        assert record.orig_cl_ord_id == reported.attributes[0] != record.cl_ord_id
+        assert record.account == reported.attributes[1]
+        assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
         assert record.quantity == record.cumulative + record.leaves > 0
-        told.terms = terms_of(record)
+        reported.attributes = attributes_of(record)
         if not record.leaves:
-            told.ended_as = FILLED
+            reported.terminal_status = FILLED
 
-    def follow_end(self, record: OrderCanceled | OrderExpired) -> None:
-        """An order that ends unfilled had something left, and says what it traded."""
-        told = self.live(record)
+    def apply_terminal(self, record: OrderCanceled | OrderExpired) -> None:
+        """Check that a canceled or expired order had open quantity and reports its fills correctly."""
+        reported = self.live(record)
         id_of_the_order = record.order_cl_ord_id if isinstance(record, OrderCanceled) else record.cl_ord_id
-        assert (id_of_the_order, *terms_of(record)[1:]) == told.terms
-        assert (record.cumulative, int(record.notional)) == (told.traded, told.notional)
+        assert (id_of_the_order, *attributes_of(record)[1:]) == reported.attributes
+        assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
         assert record.cumulative < record.quantity
-        told.cancel_id = record.cl_ord_id
-        told.ended_as = CANCELED if isinstance(record, OrderCanceled) else EXPIRED
+        reported.cancel_id = record.cl_ord_id
+        reported.terminal_status = CANCELED if isinstance(record, OrderCanceled) else EXPIRED
 
-    def live(self, record: OrderReplaced | OrderCanceled | OrderExpired | OrderRestated | TradeHalf) -> Told:
-        """The order of a report that only a live order has."""
-        told = self.orders[record.order_position]
-        assert told.ended_as is None, "nothing but a status follows the end of an order"
-        return told
-
-
-def terms_of(record: Any) -> tuple[Any, ...]:
-    """The terms in a report, the order's ClOrdID first."""
-    return tuple(getattr(record, name) for name in TERMS)
+    def live(self, record: OrderReplaced | OrderCanceled | OrderExpired | OrderRestated | TradeHalf) -> ReportedOrder:
+        """Return the order that a report refers to, which must be live."""
+        reported = self.orders[record.order_position]
+        assert reported.terminal_status is None, "only status reports may follow a terminal report"
+        return reported
 
 
-def check_book(matcher: Matcher, reports: Reports) -> None:
-    """What rests is what the reports say lives; levels count it; no price is on both sides and none crossed."""
+def attributes_of(record: Any) -> tuple[Any, ...]:
+    """Return the order attributes in a report, ClOrdID first."""
+    return tuple(getattr(record, name) for name in ATTRIBUTES)
+
+
+def check_book(matcher: Matcher, reports: ReportChecker) -> None:
+    """Check that the book holds exactly the live orders, has correct level totals, and is not locked or crossed."""
     resting = {}
     for symbol, instrument in matcher.instruments.items():
         for side in (instrument.book.bids, instrument.book.asks):
@@ -154,11 +157,11 @@ def check_book(matcher: Matcher, reports: Reports) -> None:
             assert prices == sorted(set(prices), reverse=True)
             for order in side.orders():
                 assert order.leaves > 0
-                resting[order.terms[2]] = (symbol, order.terms[3:], order.leaves, order.notional, order.price)
+                resting[order.attributes[2]] = (symbol, order.attributes[3:], order.leaves, order.notional, order.price)
         bid, ask = instrument.book.bids.best(), instrument.book.asks.best()
         assert bid is None or ask is None or bid < ask
     assert resting == {
-        position: (told.symbol, told.terms, told.leaves, told.notional, told.terms[6])
-        for position, told in reports.orders.items()
-        if told.ended_as is None
+        position: (reported.symbol, reported.attributes, reported.leaves, reported.notional, reported.attributes[6])
+        for position, reported in reports.orders.items()
+        if reported.terminal_status is None
     }

@@ -1,7 +1,7 @@
-"""The matcher as slow and as obvious as it can be written, from docs/members/rules.md: all orders ever in one list.
+"""A slow, simple reference matcher, written from docs/members/rules.md. It keeps all orders in one list.
 
-Nothing is kept that can be found out by looking at every order again. It shares no code with the matcher but the record
-classes and the enumerations, and assumes well-formed input.
+It recomputes by scanning instead of keeping indexes. It shares only the record classes and enumerations with the real
+matcher, and assumes well-formed input.
 """
 
 from collections.abc import Iterator
@@ -63,11 +63,11 @@ MARKET, LIMIT = 1, 2
 DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = 0, 1, 3, 4
 NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
 SECOND = 1_000_000_000
-NOBODY = (None, None, None, None)
+UNSOLICITED = (None, None, None, None)
 FILL_OR_KILL_LEVELS = 1_000
-GATEWAY_LAPSE_TICKS = 30
-PRESENCES_REMEMBERED = 16
-AT_THE_GATE = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
+GATEWAY_TIMEOUT_TICKS = 30
+MAX_TRACKED_CONNECTIONS = 16
+ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
 
 REQUESTS: dict[int, Any] = {
     Kind.NEW_ORDER: NewOrder,
@@ -75,7 +75,7 @@ REQUESTS: dict[int, Any] = {
     Kind.REPLACE_ORDER: ReplaceOrder,
     Kind.INVALID_REPLACE: InvalidReplace,
 }
-"""What may be sent again."""
+"""The request classes that a PossDupRequest may wrap."""
 
 Request = CancelOrder | ReplaceOrder | InvalidCancel | InvalidReplace
 
@@ -97,7 +97,7 @@ class SlowInstrument:
 
 @dataclass
 class SlowOrder:
-    """One order and all its fills. `place` is the position of the input that gave it its place in the book."""
+    """An order and its fills. `priority` is the position of the input that set its time priority."""
 
     participant: str
     session: str
@@ -110,9 +110,9 @@ class SlowOrder:
     time_in_force: int
     quantity: int
     price: int | None
-    place: int
+    priority: int
     fills: list[tuple[int, int]] = field(default_factory=list)
-    ended_as: int | None = None
+    terminal_status: int | None = None
     cancel_id: str | None = None
 
     @property
@@ -126,18 +126,18 @@ class SlowOrder:
 
     @property
     def leaves(self) -> int:
-        return self.quantity - self.cumulative if self.ended_as is None else 0
+        return self.quantity - self.cumulative if self.terminal_status is None else 0
 
     @property
     def state(self) -> int:
-        if self.ended_as is not None:
-            return self.ended_as
+        if self.terminal_status is not None:
+            return self.terminal_status
         if self.leaves == 0:
             return FILLED
         return PARTLY_FILLED if self.fills else NEW
 
-    def takes(self, price: int) -> bool:
-        """Whether it may trade at a price."""
+    def accepts_price(self, price: int) -> bool:
+        """Return whether the order may trade at `price`."""
         if self.price is None:
             return True
         return price <= self.price if self.side == BUY else price >= self.price
@@ -150,15 +150,15 @@ class SlowOrder:
 
 
 @dataclass
-class SlowPresence:
-    """One presence of a session. `began` and `said_gone` count ticks."""
+class SlowConnection:
+    """One connection of a session. `connected_at` and `disconnected_at` are tick counts."""
 
     participant: str
     session: str
     position: int
-    began: int
+    connected_at: int
     record: SessionConnected
-    said_gone: int | None = None
+    disconnected_at: int | None = None
     is_over: bool = False
 
 
@@ -174,7 +174,7 @@ class UsedIds:
 
 
 class SlowMatcher:
-    """One symbol partition, one input at a time."""
+    """The reference matcher for one symbol partition."""
 
     def __init__(self) -> None:
         self.instruments: dict[str, SlowInstrument] = {}
@@ -188,31 +188,31 @@ class SlowMatcher:
         self.stall_timeout_ms: int | None = None
         self.ticks = self.ticks_before_epoch = 0
         self.sessions: list[tuple[str, str]] = []
-        """(Participant, session) in the order in which gateways first spoke of them."""
+        """(participant, session), in the order of their first connection record."""
         self.accounts: list[tuple[str, str]] = []
-        """Each with its participant."""
-        self.presences: list[SlowPresence] = []
-        self.heard: list[tuple[str, int, int]] = []
-        """Gateway, life and tick count of all that gateways said in their latest life of then."""
+        """(account, participant) pairs."""
+        self.connections: list[SlowConnection] = []
+        self.heartbeats: list[tuple[str, int, int]] = []
+        """(gateway, instance ID, tick count) of each heartbeat, except those from superseded instances."""
         self.canceled_for: dict[tuple[str, str], tuple[int, bool]] = {}
         self.canceled_at: list[tuple[str, str, int]] = []
-        """Participant, session and time of each disconnect that has canceled."""
+        """(participant, session, time) of each cancel on disconnect."""
 
-    def take(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
-        """The whole tape that one input causes."""
+    def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
+        """Apply one input and return its tape records."""
         self.position, self.event_time, self.now = position, event_time, now
         if stream == "refdata":
-            self.take_reference_data(request)
+            self.on_reference_data(request)
             return []
         if stream == "clock":
-            return numbered(self.tick() + self.cancel_disconnected())
+            return assign_ordinals(self.tick() + self.cancel_disconnected())
         if stream == "operator":
-            return self.obey(request)
+            return self.apply_command(request)
         if stream == "epochs":
             self.ticks_before_epoch = self.ticks
             return []
         if stream.startswith("gateways/"):
-            self.hear(stream.split("/")[1], request.life)
+            self.on_gateway_alive(stream.split("/")[1], request.instance_id)
             return []
         _, participant, session = stream.split("/")
         match request:
@@ -221,26 +221,26 @@ class SlowMatcher:
                 reject = self.reject_order if isinstance(request, NewOrder) else self.reject_request
                 return [reject(participant, session, request, RejectReason.LATE_ORDER, detail)]
             case NewOrder():
-                return numbered(self.enter(participant, session, request))
+                return assign_ordinals(self.enter(participant, session, request))
             case CancelOrder():
                 return self.cancel(participant, session, request)
             case ReplaceOrder():
-                return numbered(self.replace(participant, session, request))
+                return assign_ordinals(self.replace(participant, session, request))
             case StatusRequest():
-                return [self.tell_status(participant, session, request)]
+                return [self.report_status(participant, session, request)]
             case MassCancel() | MassStatusRequest():
-                return numbered(self.answer_mass_request(participant, session, request))
+                return assign_ordinals(self.on_mass_request(participant, session, request))
             case ScopedStatusRequest():
-                return self.answer_in_scope(participant, stream, request)
+                return self.on_scoped_request(participant, stream, request)
             case PossDupRequest():
-                return self.take_again(participant, session, stream, request)
+                return self.on_poss_dup(participant, session, stream, request)
             case SessionConnected() | SessionDisconnected() | DisconnectCompleted():
-                return numbered(self.take_presence(participant, session, request))
+                return assign_ordinals(self.on_connection_record(participant, session, request))
             case InvalidOrder():
-                reject_reason, detail = self.validate_invalid(participant, request)
+                reject_reason, detail = self.choose_reject_reason(participant, request)
                 return [self.reject_order(participant, session, request, reject_reason, detail)]
             case InvalidCancel() | InvalidReplace():
-                reject_reason, detail = self.validate_invalid(participant, request)
+                reject_reason, detail = self.choose_reject_reason(participant, request)
                 return [self.reject_request(participant, session, request, reject_reason, detail)]
         raise AssertionError(request)
 
@@ -251,12 +251,12 @@ class SlowMatcher:
         return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
 
     def head(self, kind: Kind) -> tuple[Kind, int, int, int]:
-        """What every record of the tape begins with; `numbered` gives the ordinals."""
+        """Return the leading fields of a tape record. `assign_ordinals` sets the ordinal later."""
         return kind, self.position, 0, self.now
 
     # Reference data, ticks, the operator
 
-    def take_reference_data(self, added: Any) -> None:
+    def on_reference_data(self, added: Any) -> None:
         match added:
             case InstrumentAdded() if added.symbol not in self.instruments:
                 self.instruments[added.symbol] = SlowInstrument(*added[1:5])
@@ -269,11 +269,11 @@ class SlowMatcher:
             case LimitSet(name="stall_timeout_ms"):
                 self.stall_timeout_ms = added.value
             case DayEndSet():
-                self.day_is_over = self.is_day_over()  # by the former day end: changing it takes back no day's end
+                self.day_is_over = self.is_day_over()  # an end of day that has already passed still applies
                 self.day_end, self.days_ended_until = added.time_of_day, self.now
 
     def is_day_over(self) -> bool:
-        """Whether a day's end has passed since the last that ended orders, or since `day_end` was set."""
+        """Return whether an end of day has passed since the last expiry, or since `day_end` was set."""
         if self.day_is_over or self.day_end is None:
             return self.day_is_over
         today = self.now - self.now % (86_400 * SECOND) + self.day_end * SECOND
@@ -289,7 +289,7 @@ class SlowMatcher:
             for side in (BUY, SELL):
                 for order in self.queue(symbol, side):
                     if order.time_in_force == DAY:
-                        order.ended_as = EXPIRED
+                        order.terminal_status = EXPIRED
                         self.use(order.participant, order.cl_ord_id, order.position)
                         tape.append(
                             OrderExpired(
@@ -299,8 +299,10 @@ class SlowMatcher:
                                 order.notional,
                             )
                         )  # fmt: skip
-        lives_on = [order for symbol in self.instruments for side in (BUY, SELL) for order in self.queue(symbol, side)]
-        return tape + [self.restated(order) for order in lives_on]
+        carried_over = [
+            order for symbol in self.instruments for side in (BUY, SELL) for order in self.queue(symbol, side)
+        ]
+        return tape + [self.restated(order) for order in carried_over]
 
     def restated(self, order: SlowOrder) -> OrderRestated:
         return OrderRestated(
@@ -309,7 +311,7 @@ class SlowMatcher:
             order.time_in_force, order.quantity, order.price, order.cumulative, order.leaves, order.notional,
         )  # fmt: skip
 
-    def obey(self, command: Any) -> list[Any]:
+    def apply_command(self, command: Any) -> list[Any]:
         match command:
             case InstrumentHalted() | InstrumentResumed():
                 instrument = self.instruments.get(command.symbol)
@@ -325,21 +327,21 @@ class SlowMatcher:
                 head = self.head(Kind.INSTRUMENT_STATE_CHANGED)
                 return [InstrumentStateChanged(*head, command.symbol, halted)]
             case CancelOnBehalf():
-                named = [order for order in self.orders if order.position == command.order_position]
-                if not named or not self.is_remembered(named[0]):
+                matches = [order for order in self.orders if order.position == command.order_position]
+                if not matches or not self.is_remembered(matches[0]):
                     return [self.reject_command(RejectReason.UNKNOWN_ORDER, str(command.order_position))]
-                if named[0].leaves == 0:
+                if matches[0].leaves == 0:
                     return [self.reject_command(RejectReason.ORDER_ENDED, str(command.order_position))]
-                return [self.end_canceled(named[0], NOBODY, CancelReason.OPERATOR)]
-        return []  # a session's reset is for gateways
+                return [self.mark_canceled(matches[0], UNSOLICITED, CancelReason.OPERATOR)]
+        return []  # SessionReset is handled by gateways
 
     def reject_command(self, reject_reason: RejectReason, detail: str) -> CommandRejected:
         return CommandRejected(*self.head(Kind.COMMAND_REJECTED), reject_reason, detail)
 
-    # Ids and names
+    # ClOrdIDs and order lookup
 
     def use(self, participant: str, cl_ord_id: str, order_position: int | None = None) -> None:
-        """Remember an id. Whenever N have come together, those remembered before them are forgotten."""
+        """Remember a ClOrdID. Each full generation of N evicts the previous one."""
         used = self.used[participant]
         used.younger.append((cl_ord_id, order_position))
         if len(used.younger) >= self.remembered_orders:
@@ -352,8 +354,8 @@ class SlowMatcher:
         live = [order.cl_ord_id for order in self.orders if order.participant == participant and order.leaves > 0]
         return cl_ord_id in live or cl_ord_id in [used for used, _ in self.used[participant].all()]
 
-    def named(self, participant: str, cl_ord_id: str, order_position: int | None) -> SlowOrder | None:
-        """The order that a request names, if it lives or is remembered: by its position, its id or a former id."""
+    def find_order(self, participant: str, cl_ord_id: str, order_position: int | None) -> SlowOrder | None:
+        """Find a live or remembered order by position, current ClOrdID or superseded ClOrdID."""
         if participant not in self.used:
             return None
         known = [order for order in self.orders if order.participant == participant and self.is_remembered(order)]
@@ -367,12 +369,12 @@ class SlowMatcher:
     # Orders
 
     def queue(self, symbol: str, side: int) -> list[SlowOrder]:
-        """Live orders in the order in which they trade: best price first, then by place."""
+        """Return the live orders in price-time priority."""
         resting = [order for order in self.orders if book_of(order) == (symbol, side) and order.leaves > 0]
-        return sorted(resting, key=lambda order: (sign(side) * (order.price or 0), order.place))
+        return sorted(resting, key=lambda order: (sign(side) * (order.price or 0), order.priority))
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
-        reject_reason = next(self.rejections_of_order(participant, request), None)
+        reject_reason = next(self.validate_order(participant, request), None)
         if reject_reason is not None:
             return [
                 self.reject_order(
@@ -380,38 +382,40 @@ class SlowMatcher:
                 )
             ]
         price = None if request.order_type == MARKET else request.price
-        order = SlowOrder(participant, session, self.position, *request[3:10], price, place=self.position)
+        order = SlowOrder(participant, session, self.position, *request[3:10], price, priority=self.position)
         instrument = self.instruments[order.symbol]
         tape: list[Any] = [
             OrderAccepted(
-                *self.head(Kind.ORDER_ACCEPTED), participant, session, request.session_epoch, request.msg_seq_num,
+                *self.head(Kind.ORDER_ACCEPTED), participant, session, request.sequence_index, request.msg_seq_num,
                 order.position, order.cl_ord_id, order.account, order.symbol, instrument.units, order.side,
                 order.order_type, order.time_in_force, order.quantity, order.price,
             )
         ]  # fmt: skip
         makers = self.queue(order.symbol, SELL if order.side == BUY else BUY)
         near = list(dict.fromkeys(maker.price for maker in makers))[:FILL_OR_KILL_LEVELS]
-        available = sum(maker.leaves for maker in makers if maker.price in near and order.takes(maker.price or 0))
+        available = sum(
+            maker.leaves for maker in makers if maker.price in near and order.accepts_price(maker.price or 0)
+        )
         if order.time_in_force != FILL_OR_KILL or available >= order.quantity:
             tape += self.trade(order)
         self.orders.append(order)
         if order.leaves == 0:
             self.use(participant, order.cl_ord_id, order.position)
         elif order.time_in_force == FILL_OR_KILL:
-            tape.append(self.end_canceled(order, NOBODY, CancelReason.FILL_OR_KILL))
+            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.FILL_OR_KILL))
         elif order.order_type == MARKET:
-            tape.append(self.end_canceled(order, NOBODY, CancelReason.MARKET_REMAINDER))
+            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER))
         elif order.time_in_force == IMMEDIATE_OR_CANCEL:
-            tape.append(self.end_canceled(order, NOBODY, CancelReason.IMMEDIATE_REMAINDER))
+            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER))
         return tape
 
     def trade(self, taker: SlowOrder) -> list[Any]:
-        """Trade lot by lot's worth with whoever is first on the other side, until nobody is or nothing is left."""
+        """Match the taker against the best opposite order until it is filled or no longer crosses."""
         instrument = self.instruments[taker.symbol]
         tape: list[Any] = []
         while taker.leaves > 0:
             makers = self.queue(taker.symbol, SELL if taker.side == BUY else BUY)
-            if not makers or not taker.takes(makers[0].price or 0):
+            if not makers or not taker.accepts_price(makers[0].price or 0):
                 break
             maker = makers[0]
             price = maker.price or 0
@@ -429,39 +433,40 @@ class SlowMatcher:
             )  # fmt: skip
         return tape
 
-    def end_canceled(self, order: SlowOrder, asked: tuple[Any, ...], reason: CancelReason) -> OrderCanceled:
-        order.ended_as = CANCELED
+    def mark_canceled(self, order: SlowOrder, requester: tuple[Any, ...], reason: CancelReason) -> OrderCanceled:
+        order.terminal_status = CANCELED
         self.use(order.participant, order.cl_ord_id, order.position)
         return OrderCanceled(
-            *self.head(Kind.ORDER_CANCELED), order.participant, order.session, *asked, order.position, order.cl_ord_id,
-            order.account, order.symbol, self.instruments[order.symbol].units, order.side, order.order_type,
-            order.time_in_force, order.quantity, order.price, order.cumulative, order.notional, reason,
+            *self.head(Kind.ORDER_CANCELED), order.participant, order.session, *requester, order.position,
+            order.cl_ord_id, order.account, order.symbol, self.instruments[order.symbol].units, order.side,
+            order.order_type, order.time_in_force, order.quantity, order.price, order.cumulative, order.notional,
+            reason,
         )  # fmt: skip
 
-    # Requests on an order
+    # Cancel, replace and status requests
 
     def cancel(self, participant: str, session: str, request: CancelOrder) -> list[Any]:
-        reject_reason = next(self.rejections_of_request(participant, request), None)
+        reject_reason = next(self.validate_request(participant, request), None)
         if reject_reason is not None:
             return [
                 self.reject_request(
                     participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
                 )
             ]
-        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         assert order is not None
         self.use(participant, request.cl_ord_id, order.position)
         order.cancel_id = request.cl_ord_id
-        asked = (session, request.session_epoch, request.msg_seq_num, request.cl_ord_id)
-        return [self.end_canceled(order, asked, CancelReason.REQUESTED)]
+        requester = (session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
+        return [self.mark_canceled(order, requester, CancelReason.REQUESTED)]
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
-        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         as_sent = request
         if order is not None and order.leaves and order.symbol == request.symbol:
             omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
             request = request._replace(**{name: getattr(order, name) for name in omitted})
-        reject_reason = next(self.rejections_of_request(participant, request), None)
+        reject_reason = next(self.validate_request(participant, request), None)
         if reject_reason is not None:
             return [
                 self.reject_request(
@@ -469,7 +474,7 @@ class SlowMatcher:
                 )
             ]
         assert order is not None
-        loses_place = self.loses_place(order, request)
+        loses_priority = self.loses_priority(order, request)
         former_id = order.cl_ord_id
         self.use(participant, former_id, order.position)
         order.cl_ord_id = request.cl_ord_id
@@ -480,26 +485,26 @@ class SlowMatcher:
             order.time_in_force = request.time_in_force
         tape: list[Any] = [
             OrderReplaced(
-                *self.head(Kind.ORDER_REPLACED), participant, order.session, session, request.session_epoch,
+                *self.head(Kind.ORDER_REPLACED), participant, order.session, session, request.sequence_index,
                 request.msg_seq_num, order.cl_ord_id, former_id, order.position, order.account, order.symbol,
                 self.instruments[order.symbol].units, order.side, order.order_type, order.time_in_force, order.quantity,
-                order.price, order.cumulative, order.leaves, order.notional, not loses_place,
+                order.price, order.cumulative, order.leaves, order.notional, not loses_priority,
             )
         ]  # fmt: skip
-        if loses_place:
-            order.place = self.position
+        if loses_priority:
+            order.priority = self.position
             tape += self.trade(order)
         if order.leaves == 0:
             self.use(participant, order.cl_ord_id, order.position)
         return tape
 
-    def loses_place(self, order: SlowOrder, request: ReplaceOrder) -> bool:
+    def loses_priority(self, order: SlowOrder, request: ReplaceOrder) -> bool:
         if request.quantity <= order.cumulative:
             return False
         return request.price != order.price or request.quantity > order.quantity
 
-    def tell_status(self, participant: str, session: str, request: StatusRequest) -> OrderStatus | StatusUnknown:
-        order = self.named(participant, request.cl_ord_id, request.order_position)
+    def report_status(self, participant: str, session: str, request: StatusRequest) -> OrderStatus | StatusUnknown:
+        order = self.find_order(participant, request.cl_ord_id, request.order_position)
         by_order_id = request.order_position is not None
         if participant not in self.used:
             reject_reason = RejectReason.UNKNOWN_PARTICIPANT
@@ -510,18 +515,18 @@ class SlowMatcher:
         elif book_of(order) != book_of(request) and not by_order_id:
             reject_reason = RejectReason.ORDER_MISMATCH
         else:
-            asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
-            status = self.status_of(order, participant, asked)
+            requester = (session, request.sequence_index, request.msg_seq_num, request.request_id)
+            status = self.status_of(order, participant, requester)
             return status._replace(cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
         return StatusUnknown(
-            *self.head(Kind.STATUS_UNKNOWN), participant, session, request.session_epoch, request.msg_seq_num,
+            *self.head(Kind.STATUS_UNKNOWN), participant, session, request.sequence_index, request.msg_seq_num,
             request.request_id, request.cl_ord_id, request.symbol, request.side, reject_reason,
         )  # fmt: skip
 
-    def answer_in_scope(self, participant: str, stream: str, request: ScopedStatusRequest) -> list[Any]:
-        """Forget the participant's other orders for as long as the question is answered."""
-        fields = decode(request.question)
-        asked = (StatusRequest if fields[0] == Kind.STATUS_REQUEST else MassStatusRequest)(*fields)
+    def on_scoped_request(self, participant: str, stream: str, request: ScopedStatusRequest) -> list[Any]:
+        """Process a status request with the participant's out-of-scope orders hidden."""
+        fields = decode(request.request_payload)
+        inner = (StatusRequest if fields[0] == Kind.STATUS_REQUEST else MassStatusRequest)(*fields)
         all_orders = self.orders
         self.orders = [
             order
@@ -530,48 +535,48 @@ class SlowMatcher:
             or order.session in request.sessions
             or order.account in request.accounts
         ]
-        answer = self.take(self.position, self.event_time, self.now, stream, asked)
+        response = self.apply(self.position, self.event_time, self.now, stream, inner)
         self.orders = all_orders
-        return answer
+        return response
 
-    # What is sent again
+    # Possible duplicates
 
-    def take_again(self, participant: str, session: str, stream: str, again: PossDupRequest) -> list[Any]:
-        request = REQUESTS[again.request[0]](*again.request)
+    def on_poss_dup(self, participant: str, session: str, stream: str, poss_dup: PossDupRequest) -> list[Any]:
+        request = REQUESTS[poss_dup.request[0]](*poss_dup.request)
         is_order = isinstance(request, NewOrder | InvalidOrder)
         is_known = participant in self.used and self.is_duplicate(participant, request.cl_ord_id)
-        if is_order and again.may_be_known and self.named(participant, request.cl_ord_id, None) is not None:
-            named = (request.cl_ord_id, None, request.symbol, request.side)
-            asked = status_request(request.session_epoch, request.msg_seq_num, None, *named)
-            return [self.tell_status(participant, session, asked)]
-        is_held_back = getattr(request, "reject_reason", None) in AT_THE_GATE
-        if is_held_back or participant not in self.used or is_known or self.is_late(participant, request):
-            return self.take(self.position, self.event_time, self.now, stream, request)
-        if self.is_stale(participant, session, again):
+        if is_order and poss_dup.poss_resend and self.find_order(participant, request.cl_ord_id, None) is not None:
+            lookup = (request.cl_ord_id, None, request.symbol, request.side)
+            query = status_request(request.sequence_index, request.msg_seq_num, None, *lookup)
+            return [self.report_status(participant, session, query)]
+        is_admission_reject = getattr(request, "reject_reason", None) in ADMISSION_REJECTS
+        if is_admission_reject or participant not in self.used or is_known or self.is_late(participant, request):
+            return self.apply(self.position, self.event_time, self.now, stream, request)
+        if self.is_stale(participant, session, poss_dup):
             if is_order:
                 return [self.reject_order(participant, session, request, RejectReason.STALE_ORDER, "")]
             return [self.reject_request(participant, session, request, RejectReason.STALE_ORDER, "")]
-        return self.take(self.position, self.event_time, self.now, stream, request)
+        return self.apply(self.position, self.event_time, self.now, stream, request)
 
-    def is_stale(self, participant: str, session: str, again: PossDupRequest) -> bool:
-        if again.first_sent is None:
+    def is_stale(self, participant: str, session: str, poss_dup: PossDupRequest) -> bool:
+        if poss_dup.orig_sending_time is None:
             return False
-        age = again.sent_again - again.first_sent
-        by_our_clock = again.first_sent if again.sent_again <= self.now else self.now - age
+        age = poss_dup.sending_time - poss_dup.orig_sending_time
+        by_our_clock = poss_dup.orig_sending_time if poss_dup.sending_time <= self.now else self.now - age
         canceled = [at for *of, at in self.canceled_at if of == [participant, session]]
-        return 0 < again.stale_after < age or any(by_our_clock <= at for at in canceled[-1:])
+        return 0 < poss_dup.stale_after < age or any(by_our_clock <= at for at in canceled[-1:])
 
-    def status_of(self, order: SlowOrder, participant: str, asked: tuple[Any, ...]) -> OrderStatus:
+    def status_of(self, order: SlowOrder, participant: str, requester: tuple[Any, ...]) -> OrderStatus:
         return OrderStatus(
-            *self.head(Kind.ORDER_STATUS), participant, *asked, order.position, order.cl_ord_id, order.account,
+            *self.head(Kind.ORDER_STATUS), participant, *requester, order.position, order.cl_ord_id, order.account,
             order.symbol, self.instruments[order.symbol].units, order.side, order.order_type, order.time_in_force,
             order.quantity, order.price, order.cumulative, order.leaves, order.notional, order.state,
         )  # fmt: skip
 
-    # Many orders at once
+    # Mass requests
 
     def live_in_order(self) -> list[SlowOrder]:
-        """By instrument, bids before asks, best price first, and at one price by the order's own position."""
+        """Return the live orders by instrument, bids before asks, best price first, then by order position."""
         return [
             order
             for symbol in self.instruments
@@ -581,12 +586,12 @@ class SlowMatcher:
             )
         ]
 
-    def answer_mass_request(self, participant: str, session: str, request: MassCancel | MassStatusRequest) -> list[Any]:
-        reject_reason, detail = next(self.rejections_of_mass_request(participant, request), (None, ""))
+    def on_mass_request(self, participant: str, session: str, request: MassCancel | MassStatusRequest) -> list[Any]:
+        reject_reason, detail = next(self.validate_mass_request(participant, request), (None, ""))
         cancels = isinstance(request, MassCancel)
         if cancels:
             self.use_for_rejected(participant, request.request_id, reject_reason)
-        asked = (session, request.session_epoch, request.msg_seq_num, request.request_id)
+        requester = (session, request.sequence_index, request.msg_seq_num, request.request_id)
         tape: list[Any] = []
         for order in self.live_in_order() if reject_reason is None else []:
             if (
@@ -596,20 +601,20 @@ class SlowMatcher:
                 and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
             ):
                 if cancels:
-                    tape.append(self.end_canceled(order, asked, CancelReason.MASS_CANCEL))
+                    tape.append(self.mark_canceled(order, requester, CancelReason.MASS_CANCEL))
                 else:
-                    status = self.status_of(order, participant, asked)
+                    status = self.status_of(order, participant, requester)
                     tape.append(OrderListed(*status)._replace(kind=Kind.ORDER_LISTED))
-        answer = (participant, session, *request[1:9], len(tape), reject_reason, detail)
+        response = (participant, session, *request[1:9], len(tape), reject_reason, detail)
         if cancels:
-            return [*tape, MassCanceled(*self.head(Kind.MASS_CANCELED), *answer)]
-        return [*tape, MassStatusReported(*self.head(Kind.MASS_STATUS_REPORTED), *answer)]
+            return [*tape, MassCanceled(*self.head(Kind.MASS_CANCELED), *response)]
+        return [*tape, MassStatusReported(*self.head(Kind.MASS_STATUS_REPORTED), *response)]
 
-    def rejections_of_mass_request(
+    def validate_mass_request(
         self, participant: str, request: MassCancel | MassStatusRequest
     ) -> Iterator[tuple[RejectReason, str]]:
         found = None if request.reject_reason is None else RejectReason(request.reject_reason)
-        if found in AT_THE_GATE:
+        if found in ADMISSION_REJECTS:
             yield found, request.detail
         if participant not in self.used:
             yield RejectReason.UNKNOWN_PARTICIPANT, ""
@@ -620,21 +625,21 @@ class SlowMatcher:
         if request.symbol is not None and request.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL, request.symbol
 
-    # Sessions that are disconnected
+    # Cancel on disconnect
 
-    def hear(self, gateway: str, life: int) -> None:
-        if all(life >= former for name, former, _ in self.heard if name == gateway):
-            self.heard.append((gateway, life, self.ticks))
+    def on_gateway_alive(self, gateway: str, instance_id: int) -> None:
+        if all(instance_id >= former for name, former, _ in self.heartbeats if name == gateway):
+            self.heartbeats.append((gateway, instance_id, self.ticks))
 
-    def latest(self, participant: str, session: str) -> SlowPresence | None:
+    def latest(self, participant: str, session: str) -> SlowConnection | None:
         own = [
-            presence
-            for presence in self.presences
-            if (presence.participant, presence.session) == (participant, session)
+            connection
+            for connection in self.connections
+            if (connection.participant, connection.session) == (participant, session)
         ]
         return own[-1] if own else None
 
-    def take_presence(
+    def on_connection_record(
         self, participant: str, session: str, record: SessionConnected | SessionDisconnected | DisconnectCompleted
     ) -> list[Any]:
         if (participant, session) not in self.sessions:
@@ -644,88 +649,92 @@ class SlowMatcher:
         canceled_for = self.canceled_for.get((participant, session), (0, False))[0]
         match record:
             case SessionConnected():
-                self.hear(record.gateway, record.life)
+                self.on_gateway_alive(record.gateway, record.instance_id)
                 if record.fencing_token > max(fencing_token, canceled_for):
-                    self.presences.append(SlowPresence(participant, session, self.position, self.ticks, record))
+                    self.connections.append(SlowConnection(participant, session, self.position, self.ticks, record))
             case SessionDisconnected() if latest is not None and record.fencing_token == fencing_token:
                 if not record.cancels:
                     latest.is_over = True
-                elif latest.said_gone is None:
-                    latest.said_gone = self.ticks
+                elif latest.disconnected_at is None:
+                    latest.disconnected_at = self.ticks
             case DisconnectCompleted() if record.fencing_token > canceled_for:
                 disconnect = participant, session, record.fencing_token, record.good_till_cancel
                 return self.cancel_for([disconnect], min(self.event_time, self.now))
-        return [self.tell_presence(participant, session)]
+        return [self.report_connection_state(participant, session)]
 
-    def gone_since(self, presence: SlowPresence) -> int | None:
-        """The tick count at a disconnect, however it is known."""
-        gateway, life = presence.record.gateway, presence.record.life
-        since = [max(ticks, presence.began) for name, other, ticks in self.heard if name == gateway and other > life]
-        since += [] if presence.said_gone is None else [presence.said_gone]
+    def disconnected_since(self, connection: SlowConnection) -> int | None:
+        """Return the tick count at which the session disconnected or its gateway failed, or None."""
+        gateway, instance_id = connection.record.gateway, connection.record.instance_id
+        since = [
+            max(ticks, connection.connected_at)
+            for name, other, ticks in self.heartbeats
+            if name == gateway and other > instance_id
+        ]
+        since += [] if connection.disconnected_at is None else [connection.disconnected_at]
         if since:
             return min(since)
-        last_heard = max(ticks for name, _, ticks in self.heard if name == gateway)
-        lapsed = max(last_heard, self.ticks_before_epoch) + GATEWAY_LAPSE_TICKS
-        return lapsed if self.ticks > lapsed else None
+        last_heartbeat = max(ticks for name, _, ticks in self.heartbeats if name == gateway)
+        deadline = max(last_heartbeat, self.ticks_before_epoch) + GATEWAY_TIMEOUT_TICKS
+        return deadline if self.ticks > deadline else None
 
     def cancel_disconnected(self) -> list[Any]:
         self.ticks += 1
         due = []
         for participant, session in self.sessions:
-            presence = self.latest(participant, session)
-            if presence is None:
+            connection = self.latest(participant, session)
+            if connection is None:
                 continue
-            _, _, _, fencing_token, _, _, cancels, grace, good_till_cancel = presence.record
-            since = self.gone_since(presence)
-            if not cancels or presence.is_over or since is None:
+            _, _, _, fencing_token, _, _, cancels, grace, good_till_cancel = connection.record
+            since = self.disconnected_since(connection)
+            if not cancels or connection.is_over or since is None:
                 continue
             if self.ticks - max(since, self.ticks_before_epoch) > grace:
                 due.append((participant, session, fencing_token, good_till_cancel))
         return self.cancel_for(due, self.now)
 
-    def cancel_for(self, disconnects: list[tuple[str, str, int, bool]], asked_at: int) -> list[Any]:
-        """Cancel what sessions entered before the first presence after an incarnation, and say so for each."""
+    def cancel_for(self, disconnects: list[tuple[str, str, int, bool]], requested_at: int) -> list[Any]:
+        """Cancel the orders entered on connections up to each fencing token, and report each connection state."""
         tape: list[Any] = []
         for order in self.live_in_order():
             for participant, session, fencing_token, good_till_cancel in disconnects:
                 later = [
-                    presence.position
-                    for presence in self.presences
-                    if (presence.participant, presence.session) == (participant, session)
-                    and presence.record.fencing_token > fencing_token
+                    connection.position
+                    for connection in self.connections
+                    if (connection.participant, connection.session) == (participant, session)
+                    and connection.record.fencing_token > fencing_token
                 ]
                 if (
                     (order.participant, order.session) == (participant, session)
-                    and len(later) <= PRESENCES_REMEMBERED
+                    and len(later) <= MAX_TRACKED_CONNECTIONS
                     and all(order.position < position for position in later)
                     and (good_till_cancel or order.time_in_force != GOOD_TILL_CANCEL)
                 ):
-                    tape.append(self.end_canceled(order, NOBODY, CancelReason.CANCEL_ON_DISCONNECT))
+                    tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.CANCEL_ON_DISCONNECT))
         for participant, session, fencing_token, good_till_cancel in disconnects:
-            self.canceled_at.append((participant, session, asked_at))
+            self.canceled_at.append((participant, session, requested_at))
             self.canceled_for[participant, session] = fencing_token, good_till_cancel
             latest = self.latest(participant, session)
             if latest is not None and latest.record.fencing_token <= fencing_token:
                 latest.is_over = True
-            tape.append(self.tell_presence(participant, session))
+            tape.append(self.report_connection_state(participant, session))
         return tape
 
-    def tell_presence(self, participant: str, session: str) -> ConnectionStateReported:
+    def report_connection_state(self, participant: str, session: str) -> ConnectionStateReported:
         latest = self.latest(participant, session)
         return ConnectionStateReported(
-            *self.head(Kind.CONNECTION_STATE_REPORTED), participant, session, latest.record.fencing_token if latest else 0,
-            *self.canceled_for.get((participant, session), (0, False)),
+            *self.head(Kind.CONNECTION_STATE_REPORTED), participant, session,
+            latest.record.fencing_token if latest else 0, *self.canceled_for.get((participant, session), (0, False)),
         )  # fmt: skip
 
-    # Rejections, each list in the order of docs/members/rules.md, "Which rejection"
+    # Reject reasons, in the order of precedence given in docs/members/rules.md
 
-    def rejections_of_any(self, participant: str, cl_ord_id: str) -> Iterator[RejectReason]:
+    def validate_ids(self, participant: str, cl_ord_id: str) -> Iterator[RejectReason]:
         if participant not in self.used:
             yield RejectReason.UNKNOWN_PARTICIPANT
         if self.is_duplicate(participant, cl_ord_id):
             yield RejectReason.DUPLICATE_CL_ORD_ID
 
-    def rejections_of_price_and_quantity(
+    def validate_price_and_quantity(
         self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int | None
     ) -> Iterator[RejectReason]:
         if order_type == LIMIT and price is not None and not 0 < price < 2**63:
@@ -735,8 +744,8 @@ class SlowMatcher:
         if quantity is not None and quantity > instrument.largest_order:
             yield RejectReason.QUANTITY_TOO_LARGE
 
-    def rejections_of_order(self, participant: str, order: NewOrder) -> Iterator[RejectReason]:
-        yield from self.rejections_of_any(participant, order.cl_ord_id)
+    def validate_order(self, participant: str, order: NewOrder) -> Iterator[RejectReason]:
+        yield from self.validate_ids(participant, order.cl_ord_id)
         if order.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL
         if order.order_type not in (MARKET, LIMIT):
@@ -746,7 +755,7 @@ class SlowMatcher:
         instrument = self.instruments[order.symbol]
         if order.order_type == LIMIT and order.price is None:
             yield RejectReason.PRICE_MISSING
-        yield from self.rejections_of_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
+        yield from self.validate_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
         if self.is_account_unknown(participant, order.account):
             yield RejectReason.UNKNOWN_ACCOUNT
         if instrument.halted:
@@ -760,16 +769,16 @@ class SlowMatcher:
             return False
         return bool(owners) or participant in [owner for _, owner in self.accounts]
 
-    def rejections_of_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[RejectReason]:
-        yield from self.rejections_of_any(participant, request.cl_ord_id)
+    def validate_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[RejectReason]:
+        yield from self.validate_ids(participant, request.cl_ord_id)
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             if request.order_type != LIMIT:
                 yield RejectReason.UNSUPPORTED_ORDER_TYPE
             if request.time_in_force not in (None, DAY, GOOD_TILL_CANCEL):
                 yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
-            yield from self.rejections_of_price_and_quantity(instrument, LIMIT, request.price, request.quantity)
-        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+            yield from self.validate_price_and_quantity(instrument, LIMIT, request.price, request.quantity)
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         if order is None:
             yield RejectReason.UNKNOWN_ORDER
             return
@@ -782,16 +791,16 @@ class SlowMatcher:
             yield RejectReason.ORDER_ENDED
         if request.order_position is None and request.orig_cl_ord_id != order.cl_ord_id:
             yield RejectReason.SUPERSEDED_CL_ORD_ID
-        if isinstance(request, ReplaceOrder) and self.loses_place(order, request):
+        if isinstance(request, ReplaceOrder) and self.loses_priority(order, request):
             if instrument.halted:
                 yield RejectReason.INSTRUMENT_HALTED
             if instrument.is_outside_band(request.price or 0):
                 yield RejectReason.PRICE_OUTSIDE_BAND
 
-    def validate_invalid(
+    def choose_reject_reason(
         self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace
     ) -> tuple[RejectReason, str]:
-        if request.reject_reason in AT_THE_GATE:
+        if request.reject_reason in ADMISSION_REJECTS:
             return RejectReason(request.reject_reason), request.detail
         if participant not in self.used:
             return RejectReason.UNKNOWN_PARTICIPANT, ""
@@ -803,7 +812,7 @@ class SlowMatcher:
         if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
             return str(request.account)
         if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
-            order = self.named(participant, request.orig_cl_ord_id, request.order_position)
+            order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
             assert order is not None
             if reject_reason == RejectReason.SUPERSEDED_CL_ORD_ID:
                 return f"use {order.cl_ord_id}"
@@ -823,35 +832,39 @@ class SlowMatcher:
         return "{}; allowed: {} to {}".format(*texts)
 
     def use_for_rejected(self, participant: str, cl_ord_id: str, reject_reason: RejectReason | None) -> None:
-        if reject_reason not in (RejectReason.UNKNOWN_PARTICIPANT, RejectReason.DUPLICATE_CL_ORD_ID, *AT_THE_GATE):
+        if reject_reason not in (
+            RejectReason.UNKNOWN_PARTICIPANT,
+            RejectReason.DUPLICATE_CL_ORD_ID,
+            *ADMISSION_REJECTS,
+        ):
             self.use(participant, cl_ord_id)
 
     def reject_order(
         self, participant: str, session: str, request: NewOrder | InvalidOrder, reject_reason: RejectReason, detail: str
     ) -> OrderRejected:
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
-        units, terms = None, (None, None, None, None)
+        units, attributes = None, (None, None, None, None)
         if isinstance(request, NewOrder) and request.symbol in self.instruments:
             units = self.instruments[request.symbol].units
-            terms = (request.order_type, request.time_in_force, request.quantity, request.price)
+            attributes = (request.order_type, request.time_in_force, request.quantity, request.price)
         return OrderRejected(
-            *self.head(Kind.ORDER_REJECTED), participant, session, request.session_epoch, request.msg_seq_num,
-            request.cl_ord_id, request.account, request.symbol, units, request.side, *terms, reject_reason, detail,
+            *self.head(Kind.ORDER_REJECTED), participant, session, request.sequence_index, request.msg_seq_num,
+            request.cl_ord_id, request.account, request.symbol, units, request.side, *attributes, reject_reason, detail,
         )  # fmt: skip
 
     def reject_request(
         self, participant: str, session: str, request: Request, reject_reason: RejectReason, detail: str
     ) -> CancelRejected | ReplaceRejected:
-        order = self.named(participant, request.orig_cl_ord_id, request.order_position)
-        answer = (
-            participant, session, request.session_epoch, request.msg_seq_num, request.cl_ord_id, request.orig_cl_ord_id,
-            order.position if order else None, order.state if order else None,
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        response = (
+            participant, session, request.sequence_index, request.msg_seq_num, request.cl_ord_id,
+            request.orig_cl_ord_id, order.position if order else None, order.state if order else None,
             order.account if order else None, reject_reason, detail,
         )  # fmt: skip
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
         if isinstance(request, CancelOrder | InvalidCancel):
-            return CancelRejected(*self.head(Kind.CANCEL_REJECTED), *answer)
-        return ReplaceRejected(*self.head(Kind.REPLACE_REJECTED), *answer)
+            return CancelRejected(*self.head(Kind.CANCEL_REJECTED), *response)
+        return ReplaceRejected(*self.head(Kind.REPLACE_REJECTED), *response)
 
 
 def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:
@@ -860,11 +873,11 @@ def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tu
 
 
 def sign(side: int) -> int:
-    """What makes a better price the smaller number."""
+    """Return the multiplier that sorts better prices first."""
     return -1 if side == BUY else 1
 
 
-def numbered(tape: list[Any]) -> list[Any]:
-    """Ordinals count the reports of one cause: a trade makes two."""
+def assign_ordinals(tape: list[Any]) -> list[Any]:
+    """Number the reports of one cause. A trade counts as two reports."""
     reports = [2 if isinstance(record, Trade) else 1 for record in tape]
     return [record._replace(ordinal=sum(reports[:at])) for at, record in enumerate(tape)]

@@ -1,6 +1,6 @@
-"""Random inputs that know the state: most requests name an order that exists, at a price or total that matters.
+"""Generates state-aware random inputs: most requests refer to an existing order, with boundary prices and quantities.
 
-The same code makes long programs from a seed and, driven by hypothesis, short ones that shrink.
+The same code generates long programs from a seed, and short shrinkable ones under Hypothesis.
 """
 
 import random
@@ -34,9 +34,9 @@ from exchange.records.trading.order_entry import (
     mass_status_request,
     new_order,
     order_stream,
+    poss_dup_request,
     replace_order,
     scoped_status_request,
-    sent_again,
     status_request,
 )
 from exchange.records.trading.reference_data import (
@@ -48,7 +48,7 @@ from exchange.records.trading.reference_data import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
-from tests.exchange.symbol_partition.tape import BUY, DAY, EPOCH, FOK, GTC, IOC, LIMIT, MARKET, SELL, UNITS
+from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
 
 LARGEST_ORDER = 30
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
@@ -62,7 +62,7 @@ Step = tuple[int, str, Any]
 
 
 class RandomProgram:
-    """One program. It leans to some kinds of input, drawn at its start, so that not all programs are alike."""
+    """Generates one program. The weights of the input kinds are drawn at the start, so that programs differ."""
 
     def __init__(self, choice: random.Random, slow: SlowMatcher) -> None:
         self.choice = choice
@@ -71,24 +71,24 @@ class RandomProgram:
             self.enter: 50,
             self.cancel: choice.choice((2, 10, 25)),
             self.replace: choice.choice((5, 25, 60)),
-            self.ask_status: 8,
-            self.ask_in_scope: 4,
+            self.request_status: 8,
+            self.request_scoped_status: 4,
             self.send_invalid: 2,
-            self.send_again: choice.choice((0, 3, 10)),
+            self.resend: choice.choice((0, 3, 10)),
             self.command: choice.choice((0, 2, 8)),
             self.tick: choice.choice((0, 0, 1, 6)),
             self.publish_reference_data: 2,
-            self.ask_about_many: choice.choice((0, 1, 4)),
+            self.send_mass_request: choice.choice((0, 1, 4)),
             self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
         }
         if self.steps[self.connect_or_disconnect]:
             self.steps[self.tick] = 20
-        self.fencing_token = self.life = 1
+        self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
 
-    def beginning(self) -> list[Step]:
-        """Reference data enough for the first order; the rest comes late or never."""
+    def initial_steps(self) -> list[Step]:
+        """Return the reference data needed for the first order. The rest is published later, or never."""
         records = [
             instrument_added("ALFA", UNITS, LARGEST_ORDER, self.choice.choice(BANDS)),
             participant_added("ACME", "user-1"),
@@ -100,7 +100,7 @@ class RandomProgram:
         return [(0, "refdata", record) for record in records]
 
     def step(self, position: int, now: int) -> Step:
-        """The next input, to be sequenced at `position`, at `now` unless time passes."""
+        """Return the next input, to be sequenced at `position` and at `now` plus the step's delay."""
         self.position, self.now = position, now
         if self.slow.instruments["ALFA"].halted and self.one_in(8):
             return 0, "operator", instrument_resumed("ALFA", "jane", "")
@@ -112,11 +112,11 @@ class RandomProgram:
     def one_in(self, number: int) -> bool:
         return self.choice.randrange(number) == 0
 
-    def asks(self, session: str, request: Any) -> Step:
+    def request_step(self, session: str, request: Any) -> Step:
         return 0, order_stream(session.split("-")[0], session), request
 
     def cl_ord_id(self, session: str) -> str:
-        """A fresh id mostly, else one that the participant has used."""
+        """Return a new ClOrdID, or occasionally a duplicate."""
         used = self.slow.used.get(session.split("-")[0])
         if used is not None and self.one_in(20):
             live = [order.cl_ord_id for order in self.slow.orders if order.leaves]
@@ -126,7 +126,7 @@ class RandomProgram:
         return f"N{self.choice.randrange(self.position) if self.one_in(30) else self.position}"
 
     def price(self, side: int) -> int:
-        """Around the last trade's, bids mostly below asks."""
+        """Return a price near the last trade, with bids usually below asks."""
         alfa = self.slow.instruments["ALFA"]
         middle = (
             max(self.spread, alfa.last_price or self.first_price) + (-self.spread if side == BUY else self.spread) // 2
@@ -147,23 +147,23 @@ class RandomProgram:
             quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
             price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
         account = self.choice.choice((None, "HOUSE"))
-        return self.asks(
+        return self.request_step(
             session,
             new_order(
-                EPOCH, self.position, self.cl_ord_id(session), account, symbol, side, order_type, time_in_force,
+                SEQ_INDEX, self.position, self.cl_ord_id(session), account, symbol, side, order_type, time_in_force,
                 quantity, price,
             ),
         )  # fmt: skip
 
-    def an_order(self, session: str) -> SlowOrder | None:
-        """An order of the session's participant, mostly a live one."""
+    def pick_order(self, session: str) -> SlowOrder | None:
+        """Pick one of the participant's orders, usually a live one."""
         own = [order for order in self.slow.orders if order.participant == session.split("-")[0]]
         live = [order for order in own if order.leaves]
         orders = own if not live or self.one_in(5) else live
         return self.choice.choice(orders[-20:]) if orders else None
 
-    def name_of(self, session: str, order: SlowOrder) -> tuple[str, int | None]:
-        """An id and an OrderID: either may be the order's, a former one or something else."""
+    def pick_order_ids(self, session: str, order: SlowOrder) -> tuple[str, int | None]:
+        """Pick a ClOrdID and an order position to refer to the order by: current, superseded or wrong."""
         draw = self.choice.randrange(12)
         if draw < 6:
             return order.cl_ord_id, None
@@ -176,9 +176,9 @@ class RandomProgram:
         return self.cl_ord_id(session), self.choice.choice((None, NO_ORDER, self.choice.randrange(self.position)))
 
     def target(self) -> tuple[str, SlowOrder | None, tuple[str, str, int | None], tuple[str, int]]:
-        """Who asks, about which order, under which ids, and the symbol and side of the request."""
+        """Pick a request's session, order, IDs, and symbol and side."""
         session = self.choice.choice(SESSIONS)
-        order = self.an_order(session)
+        order = self.pick_order(session)
         cl_ord_id = self.cl_ord_id(session)
         if order is None:
             return session, None, (cl_ord_id, "N9", None), ("ALFA", BUY)
@@ -187,11 +187,11 @@ class RandomProgram:
             side = self.choice.choice(SELLS)
         if self.one_in(15):
             symbol, side = self.choice.choice(("ALFA", "BETA", "NONE")), self.choice.choice(SIDES)
-        return session, order, (cl_ord_id, *self.name_of(session, order)), (symbol, side)
+        return session, order, (cl_ord_id, *self.pick_order_ids(session, order)), (symbol, side)
 
     def cancel(self) -> Step:
         session, _, ids, instrument = self.target()
-        return self.asks(session, cancel_order(EPOCH, self.position, *ids, *instrument))
+        return self.request_step(session, cancel_order(SEQ_INDEX, self.position, *ids, *instrument))
 
     def replace(self) -> Step:
         session, order, ids, (symbol, side) = self.target()
@@ -207,43 +207,43 @@ class RandomProgram:
             order_type, time_in_force = self.choice.choice((MARKET, LIMIT, 3)), self.choice.choice((DAY, IOC, FOK, 9))
             new_price = self.choice.choice((None, 0, 100))
             total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
-        return self.asks(
+        return self.request_step(
             session,
             replace_order(
-                EPOCH, self.position, *ids, account, symbol, side, order_type, time_in_force, total, new_price,
+                SEQ_INDEX, self.position, *ids, account, symbol, side, order_type, time_in_force, total, new_price,
             ),
         )  # fmt: skip
 
-    def ask_status(self) -> Step:
+    def request_status(self) -> Step:
         session, _, (_, cl_ord_id, order_position), instrument = self.target()
         request_id = self.choice.choice((None, "Q1"))
-        return self.asks(
-            session, status_request(EPOCH, self.position, request_id, cl_ord_id, order_position, *instrument)
+        return self.request_step(
+            session, status_request(SEQ_INDEX, self.position, request_id, cl_ord_id, order_position, *instrument)
         )
 
-    def ask_in_scope(self) -> Step:
-        """A drop copy that has a part of the participant asks, about orders that it has and others."""
-        _, stream, asked = self.ask_status() if self.one_in(2) else self.ask_about_many()
-        if isinstance(asked, MassCancel):
-            asked = MassStatusRequest(*asked)._replace(kind=Kind.MASS_STATUS_REQUEST)
+    def request_scoped_status(self) -> Step:
+        """Return a scoped status request, for orders inside or outside the scope."""
+        _, stream, inner = self.request_status() if self.one_in(2) else self.send_mass_request()
+        if isinstance(inner, MassCancel):
+            inner = MassStatusRequest(*inner)._replace(kind=Kind.MASS_STATUS_REQUEST)
         accounts, sessions = self.choice.choice(((), ("HOUSE",))), self.choice.choice(((), ("ACME-1",), ("BOLT-1",)))
-        return 0, stream, scoped_status_request(EPOCH, self.position, accounts, sessions, encode(asked))
+        return 0, stream, scoped_status_request(SEQ_INDEX, self.position, accounts, sessions, encode(inner))
 
     def send_invalid(self) -> Step:
-        session, _, (cl_ord_id, named, order_position), _ = self.target()
+        session, _, (cl_ord_id, orig_cl_ord_id, order_position), _ = self.target()
         reject_reason = self.choice.choice(
             (RejectReason.PRICE_OFF_TICK, RejectReason.PRICE_OFF_TICK, RejectReason.THROTTLED)
         )
         rejected = ("?", BUY, reject_reason, "Price(44) 1.005")
         requests = (
-            invalid_order(EPOCH, self.position, cl_ord_id, None, *rejected),
-            invalid_cancel(EPOCH, self.position, cl_ord_id, named, order_position, *rejected),
-            invalid_replace(EPOCH, self.position, cl_ord_id, named, order_position, *rejected),
+            invalid_order(SEQ_INDEX, self.position, cl_ord_id, None, *rejected),
+            invalid_cancel(SEQ_INDEX, self.position, cl_ord_id, orig_cl_ord_id, order_position, *rejected),
+            invalid_replace(SEQ_INDEX, self.position, cl_ord_id, orig_cl_ord_id, order_position, *rejected),
         )
-        return self.asks(session, self.choice.choice(requests))
+        return self.request_step(session, self.choice.choice(requests))
 
-    def send_again(self) -> Step:
-        """An order or a replacement that comes again: a little or much later, or after its session was canceled for."""
+    def resend(self) -> Step:
+        """Return a resent order or replace, timed near the staleness limit or a cancel on disconnect."""
         make = self.choice.choice((self.enter, self.enter, self.replace, self.send_invalid))
         _, stream, request = make()
         if request.kind == Kind.INVALID_CANCEL:
@@ -254,11 +254,11 @@ class RandomProgram:
             participant, session, canceled_at = self.choice.choice(self.slow.canceled_at[-3:])
             stream = order_stream(participant, session)
             ages = [min(sent_at, self.now) - canceled_at + more for more in (-1, 0, 1)]
-        first_sent = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
-        may_be_known, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
-        return 0, stream, sent_again(None, "ALFA", first_sent, sent_at, stale_after, may_be_known, request)
+        orig_sending_time = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
+        poss_resend, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
+        return 0, stream, poss_dup_request(None, "ALFA", orig_sending_time, sent_at, stale_after, poss_resend, request)
 
-    def ask_about_many(self) -> Step:
+    def send_mass_request(self) -> Step:
         session = self.choice.choice(SESSIONS)
         make = self.choice.choice((mass_cancel, mass_status_request))
         symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
@@ -269,16 +269,16 @@ class RandomProgram:
             RejectReason.NOT_ENTITLED,
         )
         rejected = (self.choice.choice(rejections), "why") if self.one_in(6) else (None, "")
-        return self.asks(
+        return self.request_step(
             session,
             make(
-                EPOCH, self.position, self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
+                SEQ_INDEX, self.position, self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
                 self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *rejected,
             ),
         )  # fmt: skip
 
     def connect_or_disconnect(self) -> Step:
-        """Sessions come and go in any order, at gateways that fall silent or begin another life."""
+        """Return a connection record, gateway heartbeat, gateway restart or new epoch, in any order."""
         session = self.choice.choice(SESSIONS)
         gateway = self.choice.choice(("gateway-1", "gateway-1", "gateway-2"))
         near = max(1, self.fencing_token - self.choice.choice((0, 0, 0, 1, 3, 30)))
@@ -288,18 +288,18 @@ class RandomProgram:
         if draw < 2:
             return 0, "epochs", epoch_began("sym-1", 2, 0, ())
         if draw < 5:
-            self.life += self.one_in(4)
-            return 0, gateway_stream(gateway), gateway_alive(max(1, self.life - self.one_in(6)))
+            self.instance_id += self.one_in(4)
+            return 0, gateway_stream(gateway), gateway_alive(max(1, self.instance_id - self.one_in(6)))
         if draw < 8:
-            return self.asks(session, session_disconnected(EPOCH, self.position, own, not self.one_in(4)))
+            return self.request_step(session, session_disconnected(SEQ_INDEX, self.position, own, not self.one_in(4)))
         if draw < 10:
-            return self.asks(session, disconnect_completed(EPOCH, self.position, near, self.one_in(2)))
+            return self.request_step(session, disconnect_completed(SEQ_INDEX, self.position, near, self.one_in(2)))
         self.fencing_token += not self.one_in(10)
-        present = session_connected(
-            EPOCH, self.position, self.fencing_token, gateway, max(1, self.life - self.one_in(8)), not self.one_in(5),
-            self.choice.choice((0, 1, 4)), self.one_in(3),
+        connected = session_connected(
+            SEQ_INDEX, self.position, self.fencing_token, gateway, max(1, self.instance_id - self.one_in(8)),
+            not self.one_in(5), self.choice.choice((0, 1, 4)), self.one_in(3),
         )  # fmt: skip
-        return self.asks(session, present)
+        return self.request_step(session, connected)
 
     # The venue
 
@@ -317,7 +317,7 @@ class RandomProgram:
         return 0, "operator", self.choice.choices(commands, (6, 4, 1, 1))[0]
 
     def tick(self) -> Step:
-        """A tick, often within a nanosecond of a day's end."""
+        """Return a clock tick, often within a nanosecond of the end of day."""
         if self.slow.day_end is None or self.one_in(3):
             return self.choice.choice((0, 0, SECOND, A_DAY, 5 * A_DAY)), "clock", None
         until_day_end = (self.slow.day_end * SECOND - self.now) % A_DAY
@@ -336,7 +336,7 @@ class RandomProgram:
             limit_set("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
             day_end_set(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
         )
-        passing = 0
+        delay = 0
         if self.slow.day_end is not None and self.one_in(3):
-            passing = (self.slow.day_end * SECOND - self.now) % A_DAY + self.choice.choice((0, 1))
-        return passing, "refdata", self.choice.choice(records)
+            delay = (self.slow.day_end * SECOND - self.now) % A_DAY + self.choice.choice((0, 1))
+        return delay, "refdata", self.choice.choice(records)

@@ -1,4 +1,4 @@
-"""What a participant's ids remember, and for how long."""
+"""ClOrdID history: lookup, eviction and snapshot pages."""
 
 import pytest
 
@@ -9,92 +9,92 @@ from exchange.symbol_partition.matching import cl_ord_ids
 from exchange.symbol_partition.matching.cl_ord_ids import PAGE, ClOrdIds, Generation
 
 
-def ended(position: int) -> bytes:
+def terminal_record(position: int) -> bytes:
     return b"the record that ended %d" % position
 
 
-def test_n_to_2n_ids_are_remembered_the_latest_ones() -> None:
+def test_latest_n_to_2n_ids_are_remembered() -> None:
     ids = ClOrdIds()
     limit = 5
     for number in range(50):
-        ids.remember(f"A{number}", number, ended(number), limit)
-        known = [older for older in range(50) if ids.knows(f"A{older}")]
+        ids.remember(f"A{number}", number, terminal_record(number), limit)
+        known = [older for older in range(50) if ids.is_used(f"A{older}")]
         assert known == list(range(number + 1))[-len(known) :]
         assert min(limit, number + 1) <= len(known) < 2 * limit
-        assert [older for older in range(50) if ids.ended_order(older)] == known
+        assert [older for older in range(50) if ids.find_terminal_record(older)] == known
         assert [older for older in range(50) if ids.position_of(f"A{older}") == older] == known
 
 
-def test_a_smaller_limit_holds_from_the_next_id_on() -> None:
+def test_lower_limit_applies_from_the_next_id() -> None:
     ids = ClOrdIds()
     for number in range(10):
-        ids.remember(f"A{number}", number, ended(number), 100)
-    ids.remember("B", 10, ended(10), 2)
-    ids.remember("C", 11, ended(11), 2)
-    ids.remember("D", 12, ended(12), 2)
-    assert [name for name in ("A9", "B", "C", "D") if ids.knows(name)] == ["C", "D"]
+        ids.remember(f"A{number}", number, terminal_record(number), 100)
+    ids.remember("B", 10, terminal_record(10), 2)
+    ids.remember("C", 11, terminal_record(11), 2)
+    ids.remember("D", 12, terminal_record(12), 2)
+    assert [name for name in ("A9", "B", "C", "D") if ids.is_used(name)] == ["C", "D"]
 
 
-def test_an_order_is_found_by_either_name_while_it_lives_and_after() -> None:
+def test_live_and_terminal_orders_are_found_by_id_and_position() -> None:
     ids = ClOrdIds()
     order = Order(990, 10)
-    ids.rest("A1", 7, order)
+    ids.add_live("A1", 7, order)
     assert ids.live == {"A1": order}
     assert ids.live_positions == {7: order}
-    assert (ids.position_of("A1"), ids.ended_order(7)) == (NO_ORDER, None)
-    ids.end("A1", 7, ended(7), 10)
+    assert (ids.position_of("A1"), ids.find_terminal_record(7)) == (NO_ORDER, None)
+    ids.retire("A1", 7, terminal_record(7), 10)
     assert ids.live == ids.live_positions == {}
     assert ids.position_of("A1") == 7
-    assert ids.ended_order(7) == ended(7)
-    assert ids.ended_order(8) is None
+    assert ids.find_terminal_record(7) == terminal_record(7)
+    assert ids.find_terminal_record(8) is None
 
 
-def test_an_id_that_named_no_order_is_known_but_names_none() -> None:
+def test_id_without_an_order_is_used_but_has_no_position() -> None:
     ids = ClOrdIds()
     ids.remember("F1", NO_ORDER, None, 10)
-    assert ids.knows("F1")
+    assert ids.is_used("F1")
     assert ids.position_of("F1") == NO_ORDER
-    assert ids.ended_order(NO_ORDER) is None
+    assert ids.find_terminal_record(NO_ORDER) is None
 
 
-def test_a_superseded_id_is_known_and_leads_to_the_order_before_and_after_its_end() -> None:
+def test_superseded_id_resolves_to_live_or_terminal_order() -> None:
     ids = ClOrdIds()
     order = Order(990, 10)
-    ids.rest("A1", 7, order)
+    ids.add_live("A1", 7, order)
     ids.supersede("A1", "A2", 7, order, 10)
     assert ids.live == {"A2": order}
     assert ids.live_positions == {7: order}
-    assert (ids.knows("A1"), ids.position_of("A1")) == (True, 7)
-    ids.end("A2", 7, ended(7), 10)
-    assert (ids.position_of("A1"), ids.position_of("A2"), ids.ended_order(7)) == (7, 7, ended(7))
+    assert (ids.is_used("A1"), ids.position_of("A1")) == (True, 7)
+    ids.retire("A2", 7, terminal_record(7), 10)
+    assert (ids.position_of("A1"), ids.position_of("A2"), ids.find_terminal_record(7)) == (7, 7, terminal_record(7))
 
 
 def test_superseded_ids_do_not_outgrow_the_limit() -> None:
-    """A live order may be replaced without end: what it was called is remembered like anything else, N to 2N."""
+    """An order can be replaced indefinitely, so its superseded ClOrdIDs count toward the same limit."""
     ids = ClOrdIds()
     order = Order(990, 10)
-    ids.rest("A0", 7, order)
+    ids.add_live("A0", 7, order)
     for number in range(50):
         ids.supersede(f"A{number}", f"A{number + 1}", 7, order, 5)
-    assert [number for number in range(51) if ids.knows(f"A{number}")] == [45, 46, 47, 48, 49, 50]
+    assert [number for number in range(51) if ids.is_used(f"A{number}")] == [45, 46, 47, 48, 49, 50]
 
 
-def test_remembered_ids_are_the_same_in_another_process() -> None:
+def test_history_survives_a_snapshot() -> None:
     ids = ClOrdIds()
     for number in range(4 * PAGE):
-        ids.remember(f"A{number}", number, ended(number) if number % 3 else None, 3 * PAGE - 10)
+        ids.remember(f"A{number}", number, terminal_record(number) if number % 3 else None, 3 * PAGE - 10)
     for generation, number in ((ids.older, 1), (ids.younger, 2)):
         parts = {part.name: part.encode() for part in generation.parts("ACME")}
-        copy = Generation(0)
-        copy.restore("ACME", decode(encode(generation.state())), parts)
-        assert copy.number == number
-        assert list(copy.positions.items()) == list(generation.positions.items())
-        assert list(copy.ended.items()) == list(generation.ended.items())
-        assert copy.state() == generation.state()
-        assert {part.name: part.encode() for part in copy.parts("ACME")} == parts
+        restored = Generation(0)
+        restored.restore("ACME", decode(encode(generation.state())), parts)
+        assert restored.number == number
+        assert list(restored.positions.items()) == list(generation.positions.items())
+        assert list(restored.terminal_records.items()) == list(generation.terminal_records.items())
+        assert restored.state() == generation.state()
+        assert {part.name: part.encode() for part in restored.parts("ACME")} == parts
 
 
-def test_a_page_holds_what_was_remembered_since_the_one_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_page_holds_the_ids_added_since_the_previous_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cl_ord_ids, "PAGE", 2)
     ids = ClOrdIds()
     for number, end in enumerate((b"a", None, b"c", b"d", b"e", b"f", b"g", None)):
@@ -102,7 +102,7 @@ def test_a_page_holds_what_was_remembered_since_the_one_before(monkeypatch: pyte
     first = encode((["A0", "A1"], [0, NO_ORDER], [b"a", None]))
     second = encode((["A2", "A3"], [2, 3], [b"c", b"d"]))
     last = encode((["A4"], [4], [b"e"]))
-    assert [(part.name, part.lasting, part.encode()) for part in ids.older.parts("ACME")] == [
+    assert [(part.name, part.immutable, part.encode()) for part in ids.older.parts("ACME")] == [
         ("ACME/1/0", True, first),
         ("ACME/1/1", True, second),
         ("ACME/1/2", True, last),
@@ -113,10 +113,10 @@ def test_a_page_holds_what_was_remembered_since_the_one_before(monkeypatch: pyte
     assert ids.younger.state() == (2, 1, (["A7"], [NO_ORDER], [None]))
 
 
-def test_a_snapshot_without_one_of_its_pages_is_rejected() -> None:
+def test_snapshot_with_a_missing_page_is_rejected() -> None:
     ids = ClOrdIds()
     for number in range(PAGE):
-        ids.remember(f"A{number}", number, ended(number), 2 * PAGE)
+        ids.remember(f"A{number}", number, terminal_record(number), 2 * PAGE)
     parts = {part.name: part.encode() for part in ids.younger.parts("ACME")}
     del parts["ACME/1/0"]
     with pytest.raises(KeyError, match="ACME/1/0"):

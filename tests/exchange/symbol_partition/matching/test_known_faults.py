@@ -1,4 +1,4 @@
-"""Faults that order books and matching engines are known for, each as the law that it breaks, over its whole kind."""
+"""Common order book and matching engine bugs, each tested as a general rule over many cases."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,20 +12,20 @@ from tests.exchange.symbol_partition.tape import BUY, FOK, GTC, IOC, MARKET, SEL
 
 AN_HOUR = 3_600_000_000_000
 
-Act = Callable[[SymbolPartition], Any]
+Action = Callable[[SymbolPartition], Any]
 
 
-def put(request: Any) -> Act:
+def put(request: Any) -> Action:
     return lambda partition: partition.put("orders/ACME/ACME-1", request)
 
 
 def expire(partition: SymbolPartition) -> None:
     partition.put("refdata", day_end_set(55_800))
-    partition.passed += AN_HOUR
+    partition.time_offset += AN_HOUR
     assert "OrderExpired" in outcomes(partition.tick())
 
 
-# Ids and terms move only with Canceled or Replaced
+# ClOrdID and attributes change only with a Canceled or Replaced report
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def expire(partition: SymbolPartition) -> None:
         put(invalid_replace(1, 2, "G1", "A1", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, "")),
     ],
 )
-def test_a_request_that_changes_nothing_leaves_the_order_its_id_and_terms(request_: Act) -> None:
+def test_rejected_or_status_request_leaves_the_order_unchanged(request_: Action) -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     request_(partition)
@@ -61,7 +61,7 @@ def test_a_request_that_changes_nothing_leaves_the_order_its_id_and_terms(reques
         (expire, 12),
     ],
 )
-def test_a_request_that_comes_too_late_learns_how_the_order_ended(end: Act, state: int) -> None:
+def test_too_late_reject_reports_the_terminal_status(end: Action, state: int) -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     end(partition)
@@ -70,15 +70,15 @@ def test_a_request_that_comes_too_late_learns_how_the_order_ended(end: Act, stat
         (late_cancel,) = partition.cancel("ACME-1", f"C{position}", "A1", BUY, order_position=position)
         (late_replace,) = partition.replace("ACME-1", f"G{position}", "A1", BUY, 9, 990, order_position=position)
         for rejected in (late_cancel, late_replace):
-            answer = (rejected.reject_reason, rejected.order_position, rejected.ord_status, rejected.orig_cl_ord_id)
-            assert answer == (RejectReason.ORDER_ENDED, 5, state, "A1")
+            response = (rejected.reject_reason, rejected.order_position, rejected.ord_status, rejected.orig_cl_ord_id)
+            assert response == (RejectReason.ORDER_ENDED, 5, state, "A1")
     assert partition.cancel_on_behalf(5).reject_reason == RejectReason.ORDER_ENDED
 
 
-# An id works once, whatever it was used for, and is judged before anything else happens
+# A ClOrdID can be used once, for any request, and is checked before the request has any effect
 
 
-def replace_away(partition: SymbolPartition) -> None:
+def supersede_id(partition: SymbolPartition) -> None:
     partition.order("ACME-1", "X1", BUY, 10, 990)
     partition.replace("ACME-1", "X2", "X1", BUY, 10, 991)
 
@@ -89,18 +89,18 @@ def reject_while_halted(partition: SymbolPartition) -> None:
     partition.resume()
 
 
-FIRST_USES: dict[str, Act] = {
+FIRST_USES: dict[str, Action] = {
     "a live order": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 990),
     "a filled order": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 1000),
     "an order killed": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 990, time_in_force=FOK),
     "a market order": lambda partition: partition.order("ACME-1", "X1", BUY, 30, None, order_type=MARKET),
     "a rejected order": lambda partition: partition.order("ACME-1", "X1", BUY, 10, 0),
-    "an order rejected for a reason that has passed": reject_while_halted,
+    "an order rejected during a halt": reject_while_halted,
     "a cancel": lambda partition: partition.cancel("ACME-1", "X1", "OLD", BUY),
     "a rejected cancel": lambda partition: partition.cancel("ACME-1", "X1", "ELSE", BUY),
     "a replacement": lambda partition: partition.replace("ACME-1", "X1", "OLD", BUY, 5, 980),
     "a rejected replacement": lambda partition: partition.replace("ACME-1", "X1", "ELSE", BUY, 5, 980),
-    "an id replaced since": replace_away,
+    "a superseded ClOrdID": supersede_id,
     "an invalid order": put(invalid_order(1, 2, "X1", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
     "an invalid cancel": put(invalid_cancel(1, 2, "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
     "an invalid replacement": put(invalid_replace(1, 2, "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
@@ -108,7 +108,7 @@ FIRST_USES: dict[str, Act] = {
 
 
 @pytest.mark.parametrize("first_use", FIRST_USES)
-def test_an_id_works_once_and_its_second_use_touches_nothing(first_use: str) -> None:
+def test_duplicate_cl_ord_id_is_rejected_without_side_effects(first_use: str) -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "OLD", BUY, 5, 980)
     partition.order("BOLT-1", "S1", SELL, 20, 1000)
@@ -116,18 +116,18 @@ def test_an_id_works_once_and_its_second_use_touches_nothing(first_use: str) -> 
     before = partition.book()
     for _ in range(2):
         for session in ("ACME-1", "ACME-2"):
-            answers = [
+            responses = [
                 *partition.order(session, "X1", BUY, 10, 1000),
                 *partition.cancel(session, "X1", "X1", BUY),
                 *partition.cancel(session, "X1", "OLD", BUY),
                 *partition.replace(session, "X1", "X1", BUY, 10, 1000),
                 *partition.replace(session, "X1", "OLD", BUY, 10, 1000),
             ]
-            assert [answer.reject_reason for answer in answers] == [RejectReason.DUPLICATE_CL_ORD_ID] * 5
+            assert [response.reject_reason for response in responses] == [RejectReason.DUPLICATE_CL_ORD_ID] * 5
         assert partition.book() == before
         partition.restart()
     accepted = partition.order("BOLT-1", "X1", BUY, 10, 900)
-    assert outcomes(accepted) == ["OrderAccepted"], "ids are a participant's own"
+    assert outcomes(accepted) == ["OrderAccepted"], "ClOrdIDs are unique per participant"
 
 
 # The quantity of a replacement is the new total
@@ -135,7 +135,7 @@ def test_an_id_works_once_and_its_second_use_touches_nothing(first_use: str) -> 
 
 @pytest.mark.parametrize("total", range(1, 14))
 @pytest.mark.parametrize("price", [1000, 1001])
-def test_a_replacements_quantity_counts_what_has_traded(total: int, price: int) -> None:
+def test_replace_quantity_includes_fills(total: int, price: int) -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", SELL, 10, 1000)
     partition.order("BOLT-1", "B1", BUY, 4, 1000)
@@ -151,11 +151,11 @@ def test_a_replacements_quantity_counts_what_has_traded(total: int, price: int) 
     assert status.notional == 4000 + price * leaves
 
 
-# A fill never changes priority, nor does less quantity; more of it, or another price, does
+# A fill or a lower quantity keeps time priority; a higher quantity or a new price loses it
 
 
 @pytest.mark.parametrize("side", [BUY, SELL])
-def test_a_partly_filled_order_keeps_its_place(side: int) -> None:
+def test_partial_fill_keeps_time_priority(side: int) -> None:
     partition = SymbolPartition()
     other = SELL if side == BUY else BUY
     partition.order("ACME-1", "P1", side, 10, 500)
@@ -177,7 +177,7 @@ def test_a_partly_filled_order_keeps_its_place(side: int) -> None:
         ([(10, 501)], ["P2", "P1", "P3"]),
     ],
 )
-def test_less_keeps_the_place_and_more_or_another_price_loses_it(
+def test_replace_loses_priority_on_higher_quantity_or_new_price(
     replacements: list[tuple[int, int]], queue: list[str]
 ) -> None:
     partition = SymbolPartition()
@@ -193,35 +193,35 @@ def test_less_keeps_the_place_and_more_or_another_price_loses_it(
     assert [positions[trade.maker.order_position] for trade in swept] == queue
 
 
-# What is replaced so that it crosses, trades
+# A replace that crosses the book trades
 
 
 @pytest.mark.parametrize("side", [BUY, SELL])
 @pytest.mark.parametrize("time_in_force", [None, 0, GTC])
 @pytest.mark.parametrize("maker", ["BOLT-1", "ACME-2"])
 @pytest.mark.parametrize(("quantity", "left"), [(3, 0), (5, 0), (7, 2)])
-def test_a_replacement_that_crosses_trades_and_the_book_never_locks(
+def test_crossing_replace_trades_and_never_locks_the_book(
     side: int, time_in_force: int | None, maker: str, quantity: int, left: int
 ) -> None:
     partition = SymbolPartition()
     sign = 1 if side == BUY else -1
     partition.order(maker, "M1", SELL if side == BUY else BUY, 5, 1000)
     partition.order("ACME-1", "A1", side, quantity, 1000 - 10 * sign)
-    caused = partition.replace("ACME-1", "A2", "A1", side, quantity, 1000 + sign, time_in_force=time_in_force)
-    assert outcomes(caused) == ["OrderReplaced", "Trade"]
-    assert trades(caused) == [("M1", "A2", 1000, min(quantity, 5))]
-    assert caused[1].taker.leaves == left
+    outputs = partition.replace("ACME-1", "A2", "A1", side, quantity, 1000 + sign, time_in_force=time_in_force)
+    assert outcomes(outputs) == ["OrderReplaced", "Trade"]
+    assert trades(outputs) == [("M1", "A2", 1000, min(quantity, 5))]
+    assert outputs[1].taker.leaves == left
     own, other = partition.book() if side == BUY else partition.book()[::-1]
     assert own == ([("A2", 1000 + sign, left)] if left else [])
     assert other == ([("M1", 1000, 5 - quantity)] if quantity < 5 else [])
 
 
-# No trade of nothing, and no dust
+# No zero-quantity trades and no residual quantities
 
 
 @pytest.mark.parametrize("quantity", range(1, 14))
 @pytest.mark.parametrize("side", [BUY, SELL])
-def test_trading_stops_when_nothing_is_left(quantity: int, side: int) -> None:
+def test_matching_stops_when_either_side_is_exhausted(quantity: int, side: int) -> None:
     partition = SymbolPartition()
     other = SELL if side == BUY else BUY
     sign = 1 if side == BUY else -1
@@ -240,7 +240,7 @@ def test_trading_stops_when_nothing_is_left(quantity: int, side: int) -> None:
     assert partition.book() == (([], rest) if side == BUY else (rest, []))
 
 
-def test_parts_add_up_to_the_whole_and_leave_no_level_behind() -> None:
+def test_partial_fills_sum_to_the_total_and_leave_no_empty_level() -> None:
     partition = SymbolPartition()
     partition.order("BOLT-1", "B2", BUY, 3, 900)
     assert [partition.order("CRUX-1", f"C{n}", SELL, 1, 900)[1].maker.leaves for n in range(3)] == [2, 1, 0]

@@ -1,4 +1,4 @@
-"""Requests on many orders, and the whole tape that answers them."""
+"""Mass cancel and mass status requests, and their tape records."""
 
 from typing import Any
 
@@ -16,10 +16,10 @@ from exchange.records.trading.trade_tape import (
 from tests.exchange.symbol_partition.tape import (
     BUY,
     DAY,
-    EPOCH,
     GTC,
     LIMIT,
     SELL,
+    SEQ_INDEX,
     UNITS,
     SymbolPartition,
     outcomes,
@@ -29,16 +29,16 @@ from tests.exchange.symbol_partition.tape import (
 TARGETS = ("sym-1", "sym-2")
 
 
-class Many(SymbolPartition):
-    """A partition that is asked about many orders."""
+class MassRequestPartition(SymbolPartition):
+    """A partition with helpers for mass requests."""
 
-    def ask(
+    def send(
         self, make: Any, session: str, request_id: str, symbol: str | None = None, side: int | None = None,
         whole_participant: bool = False, reject_reason: RejectReason | None = None, detail: str = "",
     ) -> list[Any]:  # fmt: skip
         scope = 7 if symbol is None else 1
         request = make(
-            EPOCH,
+            SEQ_INDEX,
             self.next_position,
             request_id,
             scope,
@@ -51,17 +51,17 @@ class Many(SymbolPartition):
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
-    def canceled(self, session: str, request_id: str, **narrowed: Any) -> list[str]:
-        """The ids of the orders that a mass cancel ends, whose number it tells."""
-        *orders, answer = self.ask(mass_cancel, session, request_id, **narrowed)
-        assert answer.reject_reason is None
-        assert answer.orders == len(orders)
+    def canceled(self, session: str, request_id: str, **filters: Any) -> list[str]:
+        """Send a mass cancel, check the reported count and return the canceled ClOrdIDs."""
+        *orders, response = self.send(mass_cancel, session, request_id, **filters)
+        assert response.reject_reason is None
+        assert response.orders == len(orders)
         return [order.order_cl_ord_id for order in orders]
 
 
-def with_orders() -> Many:
-    """Positions 5 to 11; A1 has been replaced, and has lost its place at 990 to B1 and A3."""
-    partition = Many()
+def with_orders() -> MassRequestPartition:
+    """Enter orders at positions 5 to 11. A1 is replaced by A6, which queues after B1 and A3 at 990."""
+    partition = MassRequestPartition()
     partition.order("ACME-1", "A1", BUY, 10, 980)
     partition.order("BOLT-1", "B1", BUY, 3, 990)
     partition.order("ACME-1", "A2", SELL, 5, 1000, symbol="BETA", time_in_force=GTC)
@@ -72,27 +72,27 @@ def with_orders() -> Many:
     return partition
 
 
-def test_each_order_has_its_own_end_and_then_their_number_is_told() -> None:
+def test_mass_cancel_reports_each_order_then_the_count() -> None:
     partition = with_orders()
-    asked = ("ACME-1", EPOCH, 12, "M1")
-    assert partition.ask(mass_cancel, "ACME-1", "M1", symbol="ALFA", side=BUY) == [
+    requester = ("ACME-1", SEQ_INDEX, 12, "M1")
+    assert partition.send(mass_cancel, "ACME-1", "M1", symbol="ALFA", side=BUY) == [
         OrderCanceled(
-            Kind.ORDER_CANCELED, 12, 0, time_of(12), "ACME", "ACME-1", *asked, 5, "A6", None, "ALFA", UNITS, BUY, LIMIT,
-            DAY, 10, 990, 0, 0, CancelReason.MASS_CANCEL,
+            Kind.ORDER_CANCELED, 12, 0, time_of(12), "ACME", "ACME-1", *requester, 5, "A6", None, "ALFA", UNITS, BUY,
+            LIMIT, DAY, 10, 990, 0, 0, CancelReason.MASS_CANCEL,
         ),
         OrderCanceled(
-            Kind.ORDER_CANCELED, 12, 1, time_of(12), "ACME", "ACME-1", *asked, 8, "A3", None, "ALFA", UNITS, BUY, LIMIT,
-            GTC, 5, 990, 0, 0, CancelReason.MASS_CANCEL,
+            Kind.ORDER_CANCELED, 12, 1, time_of(12), "ACME", "ACME-1", *requester, 8, "A3", None, "ALFA", UNITS, BUY,
+            LIMIT, GTC, 5, 990, 0, 0, CancelReason.MASS_CANCEL,
         ),
         MassCanceled(
-            Kind.MASS_CANCELED, 12, 2, time_of(12), "ACME", "ACME-1", EPOCH, 12, "M1", 1, "ALFA", BUY, False, TARGETS,
-            2, None, "",
+            Kind.MASS_CANCELED, 12, 2, time_of(12), "ACME", "ACME-1", SEQ_INDEX, 12, "M1", 1, "ALFA", BUY, False,
+            TARGETS, 2, None, "",
         ),
     ]  # fmt: skip
     assert partition.book() == ([("B1", 990, 3)], [("A5", 1005, 5), ("A4", 1010, 5)])
 
 
-def test_all_that_the_session_entered_goes_or_all_that_its_participant_has() -> None:
+def test_mass_cancel_covers_the_session_or_the_participant() -> None:
     assert with_orders().canceled("ACME-1", "M1") == ["A6", "A3", "A5", "A2"]
     assert with_orders().canceled("ACME-2", "M1") == ["A4"]
     assert with_orders().canceled("ACME-2", "M1", whole_participant=True) == ["A6", "A3", "A5", "A4", "A2"]
@@ -102,61 +102,61 @@ def test_all_that_the_session_entered_goes_or_all_that_its_participant_has() -> 
     assert partition.canceled("ACME-1", "M2", symbol="ALFA", side=SELL) == []
 
 
-def test_a_mass_cancel_uses_its_id_and_is_rejected_under_a_used_one() -> None:
+def test_mass_cancel_consumes_its_cl_ord_id() -> None:
     partition = with_orders()
     partition.canceled("ACME-2", "M1")
     rejected = MassCanceled(
-        Kind.MASS_CANCELED, 13, 0, time_of(13), "ACME", "ACME-1", EPOCH, 13, "M1", 7, None, None, False, TARGETS, 0,
+        Kind.MASS_CANCELED, 13, 0, time_of(13), "ACME", "ACME-1", SEQ_INDEX, 13, "M1", 7, None, None, False, TARGETS, 0,
         RejectReason.DUPLICATE_CL_ORD_ID, "",
     )  # fmt: skip
-    assert partition.ask(mass_cancel, "ACME-1", "M1") == [rejected]
+    assert partition.send(mass_cancel, "ACME-1", "M1") == [rejected]
     assert partition.order("ACME-1", "M1", BUY, 1, 900)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
 
 
-def test_rejections_come_in_their_order() -> None:
+def test_reject_reasons_follow_precedence() -> None:
     partition = with_orders()
-    scope, gate = RejectReason.UNSUPPORTED_SCOPE, RejectReason.NOT_ENTITLED
-    for session, request_id, reject_reason, told in (
-        ("NOBODY-1", "A3", gate, gate),
+    scope, admission = RejectReason.UNSUPPORTED_SCOPE, RejectReason.NOT_ENTITLED
+    for session, request_id, reject_reason, expected in (
+        ("NOBODY-1", "A3", admission, admission),
         ("NOBODY-1", "A3", scope, RejectReason.UNKNOWN_PARTICIPANT),
         ("ACME-1", "A3", scope, RejectReason.DUPLICATE_CL_ORD_ID),
         ("ACME-1", "M1", scope, scope),
         ("ACME-1", "M2", None, RejectReason.UNKNOWN_SYMBOL),
         ("ACME-1", "M2", None, RejectReason.DUPLICATE_CL_ORD_ID),
     ):
-        (answer,) = partition.ask(mass_cancel, session, request_id, symbol="NONE", reject_reason=reject_reason)
-        assert (answer.reject_reason, answer.orders) == (told, 0)
+        (response,) = partition.send(mass_cancel, session, request_id, symbol="NONE", reject_reason=reject_reason)
+        assert (response.reject_reason, response.orders) == (expected, 0)
 
 
-def test_a_mass_status_request_tells_of_live_orders_and_changes_nothing() -> None:
+def test_mass_status_lists_live_orders() -> None:
     partition = with_orders()
     partition.order("CRUX-1", "C1", SELL, 4, 990)
-    listed, *others, answer = partition.ask(mass_status_request, "ACME-1", "A3", symbol="ALFA")
+    listed, *others, response = partition.send(mass_status_request, "ACME-1", "A3", symbol="ALFA")
     assert listed == OrderListed(
-        Kind.ORDER_LISTED, 13, 0, time_of(13), "ACME", "ACME-1", EPOCH, 13, "A3", 5, "A6", None, "ALFA", UNITS, BUY,
+        Kind.ORDER_LISTED, 13, 0, time_of(13), "ACME", "ACME-1", SEQ_INDEX, 13, "A3", 5, "A6", None, "ALFA", UNITS, BUY,
         LIMIT, DAY, 10, 990, 0, 10, 0, 0,
     )  # fmt: skip
     assert [(order.cl_ord_id, order.cumulative, order.leaves, order.ord_status) for order in others] == [
         ("A3", 1, 4, 1),
         ("A5", 0, 5, 0),
     ]
-    assert answer == MassStatusReported(
-        Kind.MASS_STATUS_REPORTED, 13, 3, time_of(13), "ACME", "ACME-1", EPOCH, 13, "A3", 1, "ALFA", None, False, TARGETS,
-        3, None, "",
+    assert response == MassStatusReported(
+        Kind.MASS_STATUS_REPORTED, 13, 3, time_of(13), "ACME", "ACME-1", SEQ_INDEX, 13, "A3", 1, "ALFA", None, False,
+        TARGETS, 3, None, "",
     )  # fmt: skip
-    assert outcomes(partition.ask(mass_status_request, "CRUX-2", "Q")) == ["MassStatusReported"]
+    assert outcomes(partition.send(mass_status_request, "CRUX-2", "Q")) == ["MassStatusReported"]
 
 
-def test_what_a_gateway_does_not_let_through_is_rejected_first_and_uses_no_id() -> None:
+def test_admission_reject_takes_precedence_and_consumes_no_cl_ord_id() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 980)
     for cl_ord_id in ("A1", "A2"):
         position = partition.next_position
-        held = invalid_order(EPOCH, position, cl_ord_id, None, "ALFA", BUY, RejectReason.THROTTLED, "")
-        assert partition.put("orders/ACME/ACME-1", held) == [
+        throttled = invalid_order(SEQ_INDEX, position, cl_ord_id, None, "ALFA", BUY, RejectReason.THROTTLED, "")
+        assert partition.put("orders/ACME/ACME-1", throttled) == [
             OrderRejected(
-                Kind.ORDER_REJECTED, position, 0, time_of(position), "ACME", "ACME-1", EPOCH, position, cl_ord_id, None,
-                "ALFA", None, BUY, None, None, None, None, RejectReason.THROTTLED, "",
+                Kind.ORDER_REJECTED, position, 0, time_of(position), "ACME", "ACME-1", SEQ_INDEX, position, cl_ord_id,
+                None, "ALFA", None, BUY, None, None, None, None, RejectReason.THROTTLED, "",
             )
         ]  # fmt: skip
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]

@@ -1,8 +1,8 @@
-"""Requests in, the whole tape out, literally. Each test is named after the law it defends."""
+"""Matching rules, checked against literal tape records."""
 
 import pytest
 
-from exchange.decoding.snapshot import whole
+from exchange.decoding.snapshot import encode_snapshot
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
@@ -37,13 +37,13 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from tests.exchange.symbol_partition.tape import (
     BUY,
     DAY,
-    EPOCH,
     FOK,
     GTC,
     IOC,
     LIMIT,
     MARKET,
     SELL,
+    SEQ_INDEX,
     UNITS,
     SymbolPartition,
     outcomes,
@@ -53,18 +53,18 @@ from tests.exchange.symbol_partition.tape import (
 )
 
 
-def test_a_resting_order_is_accepted_and_nothing_else() -> None:
+def test_resting_order_produces_only_an_acceptance() -> None:
     partition = SymbolPartition()
     assert partition.order("ACME-1", "A1", BUY, 10, 990, time_in_force=GTC, account="HOUSE") == [
         OrderAccepted(
-            Kind.ORDER_ACCEPTED, 5, 0, time_of(5), "ACME", "ACME-1", EPOCH, 5, 5, "A1", "HOUSE", "ALFA", UNITS, BUY,
+            Kind.ORDER_ACCEPTED, 5, 0, time_of(5), "ACME", "ACME-1", SEQ_INDEX, 5, 5, "A1", "HOUSE", "ALFA", UNITS, BUY,
             LIMIT, GTC, 10, 990,
         )
     ]  # fmt: skip
     assert partition.book() == ([("A1", 990, 10)], [])
 
 
-def test_acceptance_then_trades_at_the_makers_prices_then_the_remainders_cancel() -> None:
+def test_ioc_is_accepted_then_trades_at_maker_prices_then_is_canceled() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
     partition.order("BOLT-1", "B1", SELL, 3, 1002, time_in_force=GTC)
@@ -73,8 +73,8 @@ def test_acceptance_then_trades_at_the_makers_prices_then_the_remainders_cancel(
     c1 = TradeHalf("CRUX", "CRUX-2", 7, "C1", None, BUY, LIMIT, IOC, 10, 1005, 4, 6, 4000)
     assert partition.order("CRUX-2", "C1", BUY, 10, 1005, time_in_force=IOC) == [
         OrderAccepted(
-            Kind.ORDER_ACCEPTED, 7, 0, time_of(7), "CRUX", "CRUX-2", EPOCH, 7, 7, "C1", None, "ALFA", UNITS, BUY, LIMIT,
-            IOC, 10, 1005,
+            Kind.ORDER_ACCEPTED, 7, 0, time_of(7), "CRUX", "CRUX-2", SEQ_INDEX, 7, 7, "C1", None, "ALFA", UNITS, BUY,
+            LIMIT, IOC, 10, 1005,
         ),
         Trade(Kind.TRADE, 7, 1, time_of(7), 1, "ALFA", UNITS, 1000, 4, a1, c1),
         Trade(
@@ -95,11 +95,11 @@ def test_a_market_order_has_no_price_and_never_rests() -> None:
     for time_in_force in (DAY, GTC, IOC):
         name = f"M{time_in_force}"
         position = partition.next_position
-        caused = partition.order("BOLT-1", name, SELL, 6, 5000, order_type=MARKET, time_in_force=time_in_force)
-        assert caused[0].price is None
+        outputs = partition.order("BOLT-1", name, SELL, 6, 5000, order_type=MARKET, time_in_force=time_in_force)
+        assert outputs[0].price is None
         traded = 4 if time_in_force == DAY else 0
-        assert trades(caused) == ([("A1", name, 1, 4)] if traded else [])
-        assert caused[-1] == OrderCanceled(
+        assert trades(outputs) == ([("A1", name, 1, 4)] if traded else [])
+        assert outputs[-1] == OrderCanceled(
             Kind.ORDER_CANCELED, position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", None, None, None,
             None, position, name, None, "ALFA", UNITS, SELL, MARKET, time_in_force, 6, None, traded, traded,
             CancelReason.MARKET_REMAINDER,
@@ -107,23 +107,23 @@ def test_a_market_order_has_no_price_and_never_rests() -> None:
     assert partition.book() == ([], [])
 
 
-def test_a_filled_immediate_or_market_order_is_not_canceled() -> None:
+def test_filled_ioc_or_market_order_is_not_canceled() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", SELL, 10, 1000)
     for name, order_type, price in (("I1", LIMIT, 1000), ("M1", MARKET, None)):
-        caused = partition.order("BOLT-1", name, BUY, 5, price, order_type=order_type, time_in_force=IOC)
-        assert outcomes(caused) == ["OrderAccepted", "Trade"]
+        outputs = partition.order("BOLT-1", name, BUY, 5, price, order_type=order_type, time_in_force=IOC)
+        assert outcomes(outputs) == ["OrderAccepted", "Trade"]
 
 
 @pytest.mark.parametrize(("side", "worst"), [(BUY, 2001), (SELL, 1001)])
-def test_a_fill_or_kill_order_trades_at_a_thousand_prices_at_most(side: int, worst: int) -> None:
+def test_fok_order_sweeps_at_most_1000_levels(side: int, worst: int) -> None:
     partition = SymbolPartition()
     for price in range(1001, 2002):
         partition.order("ACME-1", f"A{price}", BUY + SELL - side, 1, price)
     assert partition.order("BOLT-1", "B1", side, 1001, worst, time_in_force=FOK) == [
         OrderAccepted(
-            Kind.ORDER_ACCEPTED, 1006, 0, time_of(1006), "BOLT", "BOLT-1", EPOCH, 1006, 1006, "B1", None, "ALFA", UNITS,
-            side, LIMIT, FOK, 1001, worst,
+            Kind.ORDER_ACCEPTED, 1006, 0, time_of(1006), "BOLT", "BOLT-1", SEQ_INDEX, 1006, 1006, "B1", None, "ALFA",
+            UNITS, side, LIMIT, FOK, 1001, worst,
         ),
         OrderCanceled(
             Kind.ORDER_CANCELED, 1006, 1, time_of(1006), "BOLT", "BOLT-1", None, None, None, None, 1006, "B1", None,
@@ -136,43 +136,43 @@ def test_a_fill_or_kill_order_trades_at_a_thousand_prices_at_most(side: int, wor
     assert partition.book() == (([], left) if side == BUY else (left, []))
 
 
-def test_the_remainder_of_a_resting_order_stands_first_at_its_own_price() -> None:
+def test_remainder_rests_at_its_limit_price() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", SELL, 4, 1000)
-    caused = partition.order("BOLT-1", "B1", BUY, 10, 1001)
-    assert outcomes(caused) == ["OrderAccepted", "Trade"]
+    outputs = partition.order("BOLT-1", "B1", BUY, 10, 1001)
+    assert outcomes(outputs) == ["OrderAccepted", "Trade"]
     assert partition.book() == ([("B1", 1001, 6)], [])
     half = partition.order("CRUX-1", "C1", SELL, 1, 900)[1].maker
     assert (half.cumulative, half.leaves, half.notional) == (5, 5, 4 * 1000 + 1001)
 
 
-def test_instruments_do_not_meet() -> None:
+def test_orders_for_different_instruments_do_not_match() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", SELL, 4, 1000)
     assert outcomes(partition.order("BOLT-1", "B1", BUY, 4, 1000, symbol="BETA")) == ["OrderAccepted"]
 
 
-def test_a_cancel_ends_its_order_and_names_its_request() -> None:
+def test_cancel_report_identifies_order_and_request() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     assert partition.cancel("ACME-2", "K1", "A1", BUY) == [
         OrderCanceled(
-            Kind.ORDER_CANCELED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", EPOCH, 7, "K1", 5, "A1", "HOUSE", "ALFA",
-            UNITS, BUY, LIMIT, DAY, 10, 990, 4, 3960, CancelReason.REQUESTED,
+            Kind.ORDER_CANCELED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", SEQ_INDEX, 7, "K1", 5, "A1", "HOUSE",
+            "ALFA", UNITS, BUY, LIMIT, DAY, 10, 990, 4, 3960, CancelReason.REQUESTED,
         )
     ]  # fmt: skip
     assert partition.book() == ([], [])
 
 
-def test_a_replacement_says_the_new_terms_who_asked_and_whether_the_place_was_kept() -> None:
+def test_replace_report_has_new_attributes_requester_and_priority() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 8, 990, time_in_force=GTC, account="HOUSE") == [
         OrderReplaced(
-            Kind.ORDER_REPLACED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", EPOCH, 7, "A2", "A1", 5, "HOUSE", "ALFA",
-            UNITS, BUY, LIMIT, GTC, 8, 990, 4, 4, 3960, True,
+            Kind.ORDER_REPLACED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", SEQ_INDEX, 7, "A2", "A1", 5, "HOUSE",
+            "ALFA", UNITS, BUY, LIMIT, GTC, 8, 990, 4, 4, 3960, True,
         )
     ]  # fmt: skip
     partition.order("BOLT-1", "B2", SELL, 3, 1000)
@@ -180,26 +180,26 @@ def test_a_replacement_says_the_new_terms_who_asked_and_whether_the_place_was_ke
     a3 = TradeHalf("ACME", "ACME-1", 5, "A3", "HOUSE", BUY, LIMIT, GTC, 9, 1001, 7, 2, 6960)
     assert partition.replace("ACME-1", "A3", "wrong", BUY, 9, 1001, order_position=5) == [
         OrderReplaced(
-            Kind.ORDER_REPLACED, 9, 0, time_of(9), "ACME", "ACME-1", "ACME-1", EPOCH, 9, "A3", "A2", 5, "HOUSE", "ALFA",
-            UNITS, BUY, LIMIT, GTC, 9, 1001, 4, 5, 3960, False,
+            Kind.ORDER_REPLACED, 9, 0, time_of(9), "ACME", "ACME-1", "ACME-1", SEQ_INDEX, 9, "A3", "A2", 5, "HOUSE",
+            "ALFA", UNITS, BUY, LIMIT, GTC, 9, 1001, 4, 5, 3960, False,
         ),
         Trade(Kind.TRADE, 9, 1, time_of(9), 1, "ALFA", UNITS, 1000, 3, b2, a3),
     ]  # fmt: skip
     assert partition.book() == ([("A3", 1001, 2)], [])
 
 
-def test_a_rejected_replacement_says_which_order_it_named_and_its_state() -> None:
+def test_replace_reject_identifies_the_order_and_its_status() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
         ReplaceRejected(
-            Kind.REPLACE_REJECTED, 6, 0, time_of(6), "ACME", "ACME-2", EPOCH, 6, "A2", "A1", 5, 0, None,
+            Kind.REPLACE_REJECTED, 6, 0, time_of(6), "ACME", "ACME-2", SEQ_INDEX, 6, "A2", "A1", 5, 0, None,
             RejectReason.PRICE_MALFORMED, "",
         )
     ]  # fmt: skip
 
 
-def test_a_status_gives_the_whole_order_to_whoever_asked() -> None:
+def test_status_reports_the_full_order_to_the_requester() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
     partition.order("BOLT-1", "B1", SELL, 4, 990)
@@ -207,8 +207,8 @@ def test_a_status_gives_the_whole_order_to_whoever_asked() -> None:
     for name in ("A1", "A2"):
         position = partition.next_position
         assert partition.status("ACME-2", name, BUY) == OrderStatus(
-            Kind.ORDER_STATUS, position, 0, time_of(position), "ACME", "ACME-2", EPOCH, position, "Q", 5, "A2", "HOUSE",
-            "ALFA", UNITS, BUY, LIMIT, DAY, 8, 990, 4, 4, 3960, 1,
+            Kind.ORDER_STATUS, position, 0, time_of(position), "ACME", "ACME-2", SEQ_INDEX, position, "Q", 5, "A2",
+            "HOUSE", "ALFA", UNITS, BUY, LIMIT, DAY, 8, 990, 4, 4, 3960, 1,
         )  # fmt: skip
     for name, side, reject_reason in (
         ("A1", SELL, RejectReason.ORDER_MISMATCH),
@@ -216,12 +216,12 @@ def test_a_status_gives_the_whole_order_to_whoever_asked() -> None:
     ):
         position = partition.next_position
         assert partition.status("ACME-2", name, side) == StatusUnknown(
-            Kind.STATUS_UNKNOWN, position, 0, time_of(position), "ACME", "ACME-2", EPOCH, position, "Q", name, "ALFA",
-            side, reject_reason,
+            Kind.STATUS_UNKNOWN, position, 0, time_of(position), "ACME", "ACME-2", SEQ_INDEX, position, "Q", name,
+            "ALFA", side, reject_reason,
         )  # fmt: skip
 
 
-def test_a_days_end_comes_with_the_first_tick_at_or_after_it_and_ends_orders_in_their_priority() -> None:
+def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() -> None:
     partition = SymbolPartition()
     until = 55_800 * 1_000_000_000 - time_of(0) % 86_400_000_000_000
     partition.put("refdata", day_end_set(55_800))
@@ -231,9 +231,9 @@ def test_a_days_end_comes_with_the_first_tick_at_or_after_it_and_ends_orders_in_
     ):  # fmt: skip
         partition.order("ACME-1", name, side, 10, price, symbol=symbol, time_in_force=time_in_force, account="HOUSE")
     partition.order("BOLT-1", "S", SELL, 4, 991)
-    partition.passed = until - 1_000 * partition.next_position - 1
+    partition.time_offset = until - 1_000 * partition.next_position - 1
     assert partition.tick() == []
-    partition.passed = until - 1_000 * partition.next_position
+    partition.time_offset = until - 1_000 * partition.next_position
     now, position = time_of(0) + until, partition.next_position
     expired = partition.tick()
     assert [record.cl_ord_id for record in expired] == ["A", "B", "C", "D", "E"]
@@ -244,14 +244,14 @@ def test_a_days_end_comes_with_the_first_tick_at_or_after_it_and_ends_orders_in_
     assert [record.ordinal for record in expired] == [0, 1, 2, 3, 4]
     partition.order("ACME-1", "NEXT", BUY, 1, 990)
     assert partition.tick() == []
-    partition.passed += 5 * 86_400 * 1_000_000_000
+    partition.time_offset += 5 * 86_400 * 1_000_000_000
     assert [record.cl_ord_id for record in partition.tick()] == ["NEXT"]
     partition.order("ACME-1", "LATER", BUY, 1, 980)
-    assert partition.tick() == [], "the days missed have ended with one tick"
+    assert partition.tick() == [], "one tick covers all missed days"
     assert partition.book() == ([("LATER", 980, 1)], [])
 
 
-def test_orders_that_outlive_a_day_are_restated_as_they_are_behind_all_that_ended_with_it() -> None:
+def test_gtc_orders_are_restated_after_expiries() -> None:
     partition = SymbolPartition()
     partition.put("refdata", day_end_set(55_800))
     for symbol, name, side, price, time_in_force in (
@@ -261,7 +261,7 @@ def test_orders_that_outlive_a_day_are_restated_as_they_are_behind_all_that_ende
         partition.order("ACME-1", name, side, 10, price, symbol=symbol, time_in_force=time_in_force, account="HOUSE")
     partition.order("BOLT-1", "S", SELL, 4, 991)
     partition.replace("ACME-2", "A2", "A", BUY, 9, 991)
-    partition.passed += 3_600 * 1_000_000_000
+    partition.time_offset += 3_600 * 1_000_000_000
     now, position, book = partition.now, partition.next_position, partition.book()
     expired, *restated = partition.tick()
     assert (expired.cl_ord_id, expired.ordinal) == ("DAY", 0)
@@ -274,21 +274,21 @@ def test_orders_that_outlive_a_day_are_restated_as_they_are_behind_all_that_ende
     )  # fmt: skip
     assert partition.book() == book
     assert partition.tick() == []
-    partition.passed += 86_400 * 1_000_000_000
+    partition.time_offset += 86_400 * 1_000_000_000
     assert outcomes(partition.tick()) == ["OrderRestated"] * 5, "every day"
 
 
-def test_a_days_end_that_waits_for_its_tick_is_not_taken_back_by_another_time_of_day() -> None:
+def test_changing_day_end_keeps_a_pending_expiry() -> None:
     partition = SymbolPartition()
     partition.put("refdata", day_end_set(55_800))
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    partition.passed += 3_600 * 1_000_000_000
+    partition.time_offset += 3_600 * 1_000_000_000
     partition.put("refdata", day_end_set(86_399))
     partition.restart()
     assert outcomes(partition.tick()) == ["OrderExpired"]
 
 
-def test_the_operators_commands_are_answered_on_the_tape() -> None:
+def test_operator_command_outcomes_are_written_to_the_tape() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     state = InstrumentStateChanged(Kind.INSTRUMENT_STATE_CHANGED, 6, 0, time_of(6), "ALFA", True)
@@ -306,7 +306,7 @@ def test_the_operators_commands_are_answered_on_the_tape() -> None:
     assert partition.cancel_on_behalf(5) == rejected._replace(
         cause=9, transact_time=time_of(9), reject_reason=RejectReason.ORDER_ENDED, detail="5"
     )
-    assert partition.cancel_on_behalf(6).reject_reason == RejectReason.UNKNOWN_ORDER, "a position that is no order's"
+    assert partition.cancel_on_behalf(6).reject_reason == RejectReason.UNKNOWN_ORDER, "no order at this position"
     assert partition.resume() == state._replace(cause=11, transact_time=time_of(11), halted=False)
     assert partition.resume()[-2:] == (RejectReason.NOTHING_TO_DO, "ALFA is not halted")
     assert partition.halt("NONE").reject_reason == RejectReason.UNKNOWN_SYMBOL
@@ -314,7 +314,7 @@ def test_the_operators_commands_are_answered_on_the_tape() -> None:
     assert outcomes(partition.put("operator", (99, "x"))) == ["InputRejected"]
 
 
-def test_a_limit_price_may_differ_from_the_last_trades_by_the_bands_share_rounded_down() -> None:
+def test_price_band_follows_the_last_trade_and_rounds_down() -> None:
     """1.5 % of 1,050 ticks is 15.75: 15 ticks."""
     partition = SymbolPartition(price_band=150)
     partition.order("ACME-1", "FAR", BUY, 1, 5)
@@ -332,7 +332,7 @@ def test_a_limit_price_may_differ_from_the_last_trades_by_the_bands_share_rounde
     assert outcomes(partition.order("BOLT-1", "M", SELL, 3, None, order_type=MARKET)) == [
         "OrderAccepted", "Trade", "Trade",
     ]  # fmt: skip
-    # The last trade was at 5 ticks, and one tick is always inside; what rests far away is not judged where it stands.
+    # The last trade was at 5 ticks, and the band is at least one tick wide. In-place amendments are exempt.
     for price in (3, 7):
         assert (
             partition.order("ACME-1", f"FAR{price}", BUY, 1, price)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
@@ -371,7 +371,7 @@ def test_a_resumed_instrument_has_no_band_until_its_next_trade() -> None:
         (10, ("C1", "A1", 5, "ALFA", BUY), RejectReason.ORDER_ENDED, 5, 2),
     ],
 )
-def test_a_cancel_is_rejected_for_the_first_reason_that_holds(
+def test_cancel_reject_reasons_follow_precedence(
     filled: int,
     request_: tuple[str, str, int | None, str, int],
     reject_reason: RejectReason,
@@ -383,9 +383,9 @@ def test_a_cancel_is_rejected_for_the_first_reason_that_holds(
     if filled:
         partition.order("BOLT-1", "B1", SELL, filled, 990)
     cl_ord_id, orig_cl_ord_id, position, symbol, side = request_
-    caused = partition.cancel("ACME-1", cl_ord_id, orig_cl_ord_id, side, order_position=position, symbol=symbol)
-    assert outcomes(caused) == ["CancelRejected"]
-    assert (caused[0].reject_reason, caused[0].order_position, caused[0].ord_status) == (
+    outputs = partition.cancel("ACME-1", cl_ord_id, orig_cl_ord_id, side, order_position=position, symbol=symbol)
+    assert outcomes(outputs) == ["CancelRejected"]
+    assert (outputs[0].reject_reason, outputs[0].order_position, outputs[0].ord_status) == (
         reject_reason,
         order_position,
         ord_status,
@@ -393,24 +393,24 @@ def test_a_cancel_is_rejected_for_the_first_reason_that_holds(
     assert partition.book()[0] == ([("A1", 990, 10 - filled)] if filled < 10 else [])
 
 
-def test_an_order_names_an_account_of_its_participant_or_any_while_there_is_none() -> None:
+def test_account_must_be_permitted_for_the_participant() -> None:
     partition = SymbolPartition()
     partition.put("refdata", account_added("HOUSE", "ACME"))
-    partition.put("refdata", account_added("HOUSE", "BOLT"))  # too late: it is ACME's
+    partition.put("refdata", account_added("HOUSE", "BOLT"))  # ignored: ACME already owns it
     partition.restart()
     rejected = []
     for session in ("ACME-1", "BOLT-1"):
         for account in (None, "HOUSE", "DESK"):
-            (told,) = partition.order(session, f"{session}-{account}", BUY, 1, 990, account=account)
-            if isinstance(told, OrderRejected):
-                rejected.append((session, account, told.reject_reason))
+            (report,) = partition.order(session, f"{session}-{account}", BUY, 1, 990, account=account)
+            if isinstance(report, OrderRejected):
+                rejected.append((session, account, report.reject_reason))
     assert rejected == [
         ("ACME-1", "DESK", RejectReason.UNKNOWN_ACCOUNT),
         ("BOLT-1", "HOUSE", RejectReason.UNKNOWN_ACCOUNT),
     ]
 
 
-def test_a_cancel_finds_its_order_by_position_whatever_orig_cl_ord_id_says() -> None:
+def test_order_id_takes_precedence_over_orig_cl_ord_id() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.order("ACME-1", "A2", BUY, 10, 990)
@@ -419,7 +419,7 @@ def test_a_cancel_finds_its_order_by_position_whatever_orig_cl_ord_id_says() -> 
     assert partition.book() == ([("A2", 990, 10)], [])
 
 
-def test_nobody_cancels_for_another_participant() -> None:
+def test_order_of_another_participant_cannot_be_canceled() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
     for name, position in (("C1", None), ("C2", 5)):
@@ -435,10 +435,10 @@ def test_a_duplicate_does_not_disturb_the_original() -> None:
     (canceled,) = partition.cancel("ACME-1", "C1", "A1", BUY)
     assert (canceled.order_position, canceled.quantity) == (5, 10)
     (rejected,) = partition.cancel("ACME-1", "C2", "A1", BUY, order_position=6)
-    assert rejected.reject_reason == RejectReason.UNKNOWN_ORDER, "a rejected duplicate is no order"
+    assert rejected.reject_reason == RejectReason.UNKNOWN_ORDER, "a rejected duplicate is not an order"
 
 
-def test_ids_of_rejected_orders_and_of_all_cancels_are_used_up() -> None:
+def test_rejected_orders_and_cancels_consume_their_cl_ord_ids() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "R1", BUY, 10, None)
     partition.order("ACME-1", "A1", BUY, 10, 990)
@@ -454,7 +454,7 @@ def test_ids_of_rejected_orders_and_of_all_cancels_are_used_up() -> None:
     assert partition.cancel("ACME-1", "F4", "F1", BUY)[0].reject_reason == RejectReason.UNKNOWN_ORDER
 
 
-def test_what_a_gateway_could_not_convert_is_rejected_with_its_reason_after_the_id_is_judged() -> None:
+def test_invalid_request_keeps_the_gateway_reason_unless_it_is_a_duplicate() -> None:
     partition = SymbolPartition()
     stream = "orders/ACME/ACME-1"
     order = invalid_order(3, 8, "U1", "HOUSE", "alfa", 0, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005")
@@ -469,17 +469,17 @@ def test_what_a_gateway_could_not_convert_is_rejected_with_its_reason_after_the_
     cancel = invalid_cancel(3, 9, "U2", "", 7, "alfa", SELL, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa")
     assert partition.put(stream, cancel) == [
         CancelRejected(
-            Kind.CANCEL_REJECTED, 8, 0, time_of(8), "ACME", "ACME-1", 3, 9, "U2", "", 7, 0, None, RejectReason.UNKNOWN_SYMBOL,
-            "Symbol(55) alfa",
+            Kind.CANCEL_REJECTED, 8, 0, time_of(8), "ACME", "ACME-1", 3, 9, "U2", "", 7, 0, None,
+            RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa",
         )
     ]  # fmt: skip
     assert partition.put(stream, cancel)[0][-2:] == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     assert partition.book()[0] == [("A1", 990, 10)]
 
 
-def test_an_unknown_participant_is_rejected_first_and_leaves_no_trace() -> None:
+def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
     partition = SymbolPartition()
-    state = whole(partition.matcher.snapshot())
+    state = encode_snapshot(partition.matcher.snapshot())
     stream = "orders/NOBODY/N-1"
     requests = [
         new_order(1, 2, "N1", None, "ZZ", BUY, 9, 9, 0, None),
@@ -489,27 +489,27 @@ def test_an_unknown_participant_is_rejected_first_and_leaves_no_trace() -> None:
     ]
     for request in requests:
         assert partition.put(stream, request)[0][-2:] == (RejectReason.UNKNOWN_PARTICIPANT, "")
-    assert whole(partition.matcher.snapshot()) == state
+    assert encode_snapshot(partition.matcher.snapshot()) == state
     partition.put("refdata", participant_added("NOBODY", "user-2"))
     assert outcomes(partition.put(stream, new_order(1, 2, "N1", None, "ALFA", BUY, LIMIT, DAY, 1, 5))) == [
         "OrderAccepted"
     ]
 
 
-def test_at_least_the_limit_and_at_most_twice_as_many_ids_are_remembered() -> None:
+def test_history_holds_between_n_and_2n_ids() -> None:
     partition = SymbolPartition(remembered_orders=4)
     for number in range(12):
         name = f"A{number}"
         partition.order("ACME-1", name, BUY, 1, None)
         used = [f"A{older}" for older in range(number + 1)]
         ids = partition.matcher._participants["ACME"]
-        remembered = [older for older in used if ids.knows(older)]
+        remembered = [older for older in used if ids.is_used(older)]
         assert remembered == used[-len(remembered) :], "the latest are remembered"
         assert min(4, number + 1) <= len(remembered) < 8
     assert outcomes(partition.order("ACME-1", "A0", BUY, 1, 990)) == ["OrderAccepted"]
 
 
-def test_a_live_order_is_never_forgotten() -> None:
+def test_live_order_is_never_evicted() -> None:
     partition = SymbolPartition(remembered_orders=1)
     partition.order("ACME-1", "LIVE", BUY, 1, 990)
     for number in range(20):
@@ -518,7 +518,7 @@ def test_a_live_order_is_never_forgotten() -> None:
     assert outcomes(partition.cancel("ACME-1", "C1", "LIVE", BUY)) == ["OrderCanceled"]
 
 
-def test_a_rejected_duplicate_pushes_no_id_out_of_memory() -> None:
+def test_rejected_duplicate_evicts_no_id() -> None:
     partition = SymbolPartition(remembered_orders=2)
     live = [f"LIVE{number}" for number in range(6)]
     for name in live:
@@ -527,7 +527,7 @@ def test_a_rejected_duplicate_pushes_no_id_out_of_memory() -> None:
     assert rejections == [RejectReason.PRICE_MISSING] + [RejectReason.DUPLICATE_CL_ORD_ID] * 7
 
 
-def test_the_limit_is_what_was_set_last_and_100_000_before() -> None:
+def test_remembered_orders_defaults_to_100_000_and_can_be_set() -> None:
     partition = SymbolPartition()
     assert partition.matcher._remembered_orders == 100_000
     partition.put("refdata", limit_set("remembered_orders", 7))
@@ -552,7 +552,7 @@ def test_the_limit_is_what_was_set_last_and_100_000_before() -> None:
         ("orders/ACME/ACME-1/2", b""),
     ],
 )
-def test_what_no_gateway_writes_is_rejected_as_input(stream: str, payload: bytes) -> None:
+def test_malformed_input_is_rejected(stream: str, payload: bytes) -> None:
     partition = SymbolPartition()
     (draft,) = partition.put_bytes(stream, payload)
     assert draft.partition == "sym-1"
@@ -561,22 +561,22 @@ def test_what_no_gateway_writes_is_rejected_as_input(stream: str, payload: bytes
     )
 
 
-def test_reference_data_and_ticks_and_foreign_streams_cause_nothing() -> None:
+def test_reference_data_idle_ticks_and_unknown_streams_write_no_tape() -> None:
     partition = SymbolPartition()
     assert partition.tick() == []
-    state = whole(partition.matcher.snapshot())
+    state = encode_snapshot(partition.matcher.snapshot())
     for stream, payload in (("refdata", b"\xc1"), ("something", b"\x92\x0a\x01"), ("ordersX", b"")):
         assert list(partition.put_bytes(stream, payload)) == []
-    assert whole(partition.matcher.snapshot()) == state
+    assert encode_snapshot(partition.matcher.snapshot()) == state
 
 
-def test_what_exists_is_not_added_again() -> None:
+def test_duplicate_reference_data_is_ignored() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 1, 990)
-    state = whole(partition.matcher.snapshot())
+    state = encode_snapshot(partition.matcher.snapshot())
     partition.put("refdata", instrument_added("ALFA", (5, 0, 1, 0), 1))
     partition.put("refdata", participant_added("ACME", "user-9"))
-    assert whole(partition.matcher.snapshot()) == state
+    assert encode_snapshot(partition.matcher.snapshot()) == state
 
 
 @pytest.mark.parametrize(
@@ -597,19 +597,19 @@ def test_notional_is_exact_beyond_64_bits_and_across_snapshots(lots: int, price:
     assert trade.maker.notional == str(2 * int(notional))
 
 
-def test_the_matcher_reads_all_but_its_tape_the_stream_names_and_projections() -> None:
+def test_matcher_skips_tape_bindings_and_projections() -> None:
     matcher = Matcher("sym-1")
     streams = ("orders/ACME/ACME-1", "refdata", "clock", "tape", "streams", "new", "projection/sym-1/alfa")
     assert [stream for stream in streams if not matcher.reads(stream)] == ["tape", "streams", "projection/sym-1/alfa"]
 
 
-def test_a_snapshot_of_another_format_is_rejected() -> None:
+def test_unsupported_snapshot_format_is_rejected() -> None:
     with pytest.raises(ValueError, match="format 99"):
         Matcher("sym-1").restore({"state": b"\x91\x63"})
 
 
-def test_each_shape_of_a_snapshot_has_a_format() -> None:
-    presences = (
+def test_snapshot_layout_matches_its_format_number() -> None:
+    connections = (
         0, 0, (("gateway-1", 1, 0),),
         (("ACME", "ACME-1", (((1, 2),), 0, False, True, 0, "gateway-1", 0, False, 0, 1, 1)),),
     )  # fmt: skip
@@ -620,7 +620,7 @@ def test_each_shape_of_a_snapshot_has_a_format() -> None:
         (("ACME", (0, 0, ((), (), ())), (1, 0, ((), (), ()))),),
     )
     matcher = Matcher("sym-1")
-    expected = (8, 100_000, None, None, (*presences, ()), *rest, (), 3_000_000_000)
+    expected = (8, 100_000, None, None, (*connections, ()), *rest, (), 3_000_000_000)
     matcher.restore({"state": encode(expected)})
     (state,) = matcher.snapshot()
     assert decode(state.encode()) == expected

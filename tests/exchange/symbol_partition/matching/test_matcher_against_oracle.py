@@ -1,6 +1,6 @@
-"""Random programs: the matcher says what the slow matcher says, after every record, and keeps every invariant.
+"""Differential tests: after every random input, the matcher agrees with the oracle and satisfies the invariants.
 
-`make oracle STEPS=N SEED=S` runs as many long programs as make N steps, from seed S on, and N / 100 that shrink.
+`make oracle STEPS=N SEED=S` runs long programs totaling N steps, starting at seed S, plus N / 100 shrinkable ones.
 """
 
 import os
@@ -17,7 +17,7 @@ from exchange.records.trading.trade_tape import OrderCanceled
 from exchange.symbol_partition.book import order_book
 from exchange.symbol_partition.matching import connection_tracker
 from tests.exchange.symbol_partition.matching import oracle
-from tests.exchange.symbol_partition.matching.invariants import Reports, check_book
+from tests.exchange.symbol_partition.matching.invariants import ReportChecker, check_book
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.symbol_partition.matching.random_programs import RandomProgram, Step
 from tests.exchange.symbol_partition.tape import BUY, SELL, EmptyPartition
@@ -25,72 +25,69 @@ from tests.laws.programs import small_pages
 
 STEPS = int(os.environ.get("ORACLE_STEPS", "4000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
-PROGRAM = 400
+PROGRAM_STEPS = 400
 
 
 class Comparison:
-    """A matcher and its slow replica on one sequence."""
+    """Runs the matcher and the oracle on the same inputs."""
 
     def __init__(self, choice: random.Random) -> None:
         self.choice = choice
         self.partition = EmptyPartition()
         self.slow = SlowMatcher()
-        self.reports = Reports()
+        self.reports = ReportChecker()
         self.kinds: set[Kind] = set()
         self.reasons: set[int] = set()
 
     def run(self, steps: int) -> None:
-        """A whole program, with a restart from a snapshot now and then."""
+        """Run one program, with occasional restarts from a snapshot."""
         program = RandomProgram(self.choice, self.slow)
-        for step in program.beginning():
-            self.take(step)
+        for step in program.initial_steps():
+            self.apply(step)
         for _ in range(steps):
-            self.take(program.step(self.partition.next_position, self.partition.now))
+            self.apply(program.step(self.partition.next_position, self.partition.now))
             if self.choice.randrange(40) == 0:
                 self.partition.restart()
 
-    def take(self, step: Step) -> None:
-        """One input through both: the same tape, the same book."""
-        passing, stream, request = step
-        self.partition.passed += passing
+    def apply(self, step: Step) -> None:
+        """Apply one input to both, and compare their tapes and books."""
+        elapsed, stream, request = step
+        self.partition.time_offset += elapsed
         self.partition.delay = self.choice.choice((0, 0, SECOND, -1))
         now = self.partition.now
-        expected = self.slow.take(self.partition.next_position, now - self.partition.delay, now, stream, request)
+        expected = self.slow.apply(self.partition.next_position, now - self.partition.delay, now, stream, request)
         tape = self.partition.put(stream, request)
         assert tape == expected, request
         self.kinds.update(Kind(record.kind) for record in tape)
         self.reasons.update(record.reason for record in tape if isinstance(record, OrderCanceled))
-        self.reports.follow(tape)
+        self.reports.apply(tape)
         check_book(self.partition.matcher, self.reports)
         for symbol, instrument in self.partition.matcher.instruments.items():
             for side, resting in ((BUY, instrument.book.bids), (SELL, instrument.book.asks)):
                 queue = [order.position for order in self.slow.queue(symbol, side)]
-                assert [order.terms[2] for order in resting.orders()] == queue, "priority"
+                assert [order.attributes[2] for order in resting.orders()] == queue, "priority"
 
 
 @pytest.fixture(autouse=True, scope="module")
-def pages_fill() -> Iterator[None]:
-    """What a restarted matcher knows of ended orders comes from pages."""
+def use_small_pages() -> Iterator[None]:
+    """Use small pages, so that a restarted matcher restores terminal orders from them."""
     with small_pages():
         yield
 
 
-def test_long_programs_say_what_the_oracle_says(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Deep queues and long histories, which strategies that shrink seldom build."""
+def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cover deep queues and long histories, which Hypothesis rarely generates."""
     kinds: set[Kind] = set()
     reasons: set[int] = set()
-    for seed in range(SEED, SEED + max(1, STEPS // PROGRAM)):
-        for module in (order_book, oracle):  # no program fills a thousand prices
+    for seed in range(SEED, SEED + max(1, STEPS // PROGRAM_STEPS)):
+        for module in (order_book, oracle):  # random programs never reach the default limits
             monkeypatch.setattr(module, "FILL_OR_KILL_LEVELS", 2 if seed % 2 else 1_000)
-        for module in (
-            connection_tracker,
-            oracle,
-        ):  # nor falls a gateway silent for long, or a session come back so often
-            monkeypatch.setattr(module, "GATEWAY_LAPSE_TICKS", 5)
-            monkeypatch.setattr(module, "PRESENCES_REMEMBERED", 2 if seed % 2 else 16)
+        for module in (connection_tracker, oracle):
+            monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
+            monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
         comparison = Comparison(random.Random(seed))
         try:
-            comparison.run(PROGRAM)
+            comparison.run(PROGRAM_STEPS)
         except AssertionError as error:
             error.add_note(f"ORACLE_SEED={seed}, position {comparison.partition.next_position - 1}")
             raise
@@ -103,5 +100,5 @@ def test_long_programs_say_what_the_oracle_says(monkeypatch: pytest.MonkeyPatch)
 
 @given(st.randoms(use_true_random=False), st.integers(0, 50))
 @settings(max_examples=max(100, STEPS // 100), deadline=None)
-def test_the_matcher_says_what_the_oracle_says(choice: random.Random, steps: int) -> None:
+def test_short_programs_match_the_oracle(choice: random.Random, steps: int) -> None:
     Comparison(choice).run(steps)

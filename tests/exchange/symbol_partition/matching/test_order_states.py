@@ -1,9 +1,9 @@
-"""What a member is told, as FIX's order state change matrices put it: an input, then the reports that it brings.
+"""Scenarios in the style of the FIX order state change matrices: each input, then the reports that it produces.
 
-The member is ACME, who buys; BOLT sells. Inputs: D (new), F (cancel), G (replace) and H (status) with the ClOrdID, then
-the one it names; quantities; prices behind @. Reports: ExecType(150), OrdStatus(39), ClOrdID(11), OrigClOrdID(41),
-OrderQty(38), CumQty(14), LeavesQty(151), and for a trade LastQty(32) and LastPx(31). A rejection has the 39, 11 and 41 of
-its answer and the reason.
+The member is ACME, which buys; BOLT sells. Inputs are D (new), F (cancel), G (replace) and H (status), followed by
+ClOrdID, OrigClOrdID, quantity and @price. Report columns are ExecType(150), OrdStatus(39), ClOrdID(11),
+OrigClOrdID(41), OrderQty(38), CumQty(14), LeavesQty(151), and for a trade LastQty(32) and LastPx(31). A cancel reject
+shows tags 39, 11 and 41 and the reason. `kept` and `lost` refer to time priority.
 """
 
 from typing import Any
@@ -34,7 +34,7 @@ MATRICES = {
         sell 6 @99            | F 2 A1 - 10 10 0 6@100
         H A1                  | I 2 A1 - 10 10 0
     """,
-    "filled at once, one report for each order met": """
+    "filled at once, one report for each maker": """
         sell 3 @98            |
         sell 3 @99            |
         D A1 10 @100          | 0 0 A1 - 10 0 10
@@ -48,7 +48,7 @@ MATRICES = {
         sell 1 @100           |
         H A1                  | I 4 A1 - 10 0 0
     """,
-    "canceled after a part": """
+    "canceled after a partial fill": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         F C1 A1               | 4 4 C1 A1 10 4 0
@@ -59,42 +59,42 @@ MATRICES = {
         sell 10 @100          | F 2 A1 - 10 10 0 10@100
         F C1 A1               | rejected 2 C1 A1 ORDER_ENDED
     """,
-    "a cancel of what never was": """
+    "a cancel of an unknown order": """
         F C1 A1               | rejected - C1 A1 UNKNOWN_ORDER
         D C1 10 @100          | 8 C1 DUPLICATE_CL_ORD_ID
         F C2 C1               | rejected - C2 C1 UNKNOWN_ORDER
     """,
-    "more, before any fill": """
+    "quantity increase before any fill": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         G A2 A1 11 @100       | 5 0 A2 A1 11 0 11 lost
         sell 11 @100          | F 2 A2 - 11 11 0 11@100
     """,
-    "more, after a part": """
+    "quantity increase after a partial fill": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         G A2 A1 12 @100       | 5 1 A2 A1 12 4 8 lost
         sell 8 @100           | F 2 A2 - 12 12 0 8@100
     """,
-    "more, after the last fill: an order is not opened again": """
+    "quantity increase after the last fill: the order is not reopened": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 10 @100          | F 2 A1 - 10 10 0 10@100
         G A2 A1 12 @100       | rejected 2 A2 A1 ORDER_ENDED
         H A1                  | I 2 A1 - 10 10 0
     """,
-    "less, after a part": """
+    "quantity decrease after a partial fill": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         G A2 A1 7 @100        | 5 1 A2 A1 7 4 3 kept
         sell 9 @100           | F 2 A2 - 7 7 0 3@100
     """,
-    "less, to what has traded": """
+    "quantity decrease to CumQty": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         G A2 A1 4 @100        | 5 2 A2 A1 4 4 0 kept
         F C1 A2               | rejected 2 C1 A2 ORDER_ENDED
         sell 1 @100           |
     """,
-    "less than what has traded, which no fill is taken back for": """
+    "quantity decrease below CumQty": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
         G A2 A1 3 @101        | 5 2 A2 A1 4 4 0 kept
@@ -120,7 +120,7 @@ MATRICES = {
                               | F 2 A2 - 10 10 0 6@101
         F C1 A1               | rejected 2 C1 A1 ORDER_ENDED
     """,
-    "two replacements under way: the second names an id that is no longer the order's": """
+    "two replaces in flight: the second uses a superseded ClOrdID": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         G A2 A1 12 @100       | 5 0 A2 A1 12 0 12 lost
         G A3 A1 13 @100       | rejected 0 A3 A1 SUPERSEDED_CL_ORD_ID
@@ -129,7 +129,7 @@ MATRICES = {
         H A1                  | I 0 A4 - 13 0 13
         F C2 A4               | 4 4 C2 A4 13 0 0
     """,
-    "a rejected replacement changes neither the terms nor the id": """
+    "a rejected replacement changes neither the attributes nor the ClOrdID": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         G A2 A1 12 @0         | rejected 0 A2 A1 PRICE_MALFORMED
         G A1 A1 12 @100       | rejected 0 A1 A1 DUPLICATE_CL_ORD_ID
@@ -184,7 +184,7 @@ MATRICES = {
         F C1 A1               | rejected C C1 A1 ORDER_ENDED
         H A5                  | I 0 A5 - 10 0 10
     """,
-    "a second use of an id, while the order lives and after": """
+    "duplicate ClOrdID of a live or terminal order": """
         D A1 10 @100          | 0 0 A1 - 10 0 10
         D A1 5 @101           | 8 A1 DUPLICATE_CL_ORD_ID
         sell 4 @100           | F 1 A1 - 10 4 6 4@100
@@ -193,7 +193,7 @@ MATRICES = {
         D A1 5 @101           | 8 A1 DUPLICATE_CL_ORD_ID
         D C1 5 @101           | 8 C1 DUPLICATE_CL_ORD_ID
     """,
-    "halted: nothing enters, everything may leave": """
+    "halted: orders can only be reduced, canceled or expired": """
         sell 4 @102           |
         D A1 10 @100          | 0 0 A1 - 10 0 10
         D A2 10 @99           | 0 0 A2 - 10 0 10
@@ -210,7 +210,7 @@ MATRICES = {
         D A8 1 @102           | 0 0 A8 - 1 0 1
                               | F 2 A8 - 1 1 0 1@102
     """,
-    "status of what is not known": """
+    "status of an unknown order": """
         H A1                  | I 8 A1 UNKNOWN_ORDER
         D A1 10 @0            | 8 A1 PRICE_MALFORMED
         H A1                  | I 8 A1 UNKNOWN_ORDER
@@ -218,11 +218,11 @@ MATRICES = {
 }
 STATES = {0: "0", 1: "1", 2: "2", 4: "4", 12: "C", None: "-"}
 TIMES_IN_FORCE = {"day": DAY, "gtc": GTC, "ioc": IOC, "fok": FOK}
-HALF_PAST_THREE = 55_800
+DAY_END_S = 55_800
 
 
 def send(partition: SymbolPartition, words: list[str]) -> list[Any]:
-    """One input of a matrix, and the tape that it causes."""
+    """Send one input of a matrix and return its tape records."""
     match words:
         case ["D", cl_ord_id, quantity, price, *time_in_force]:
             order_type, limit = (MARKET, None) if price == "market" else (LIMIT, int(price[1:]))
@@ -230,20 +230,20 @@ def send(partition: SymbolPartition, words: list[str]) -> list[Any]:
             return partition.order(
                 "ACME-1", cl_ord_id, BUY, int(quantity), limit, order_type=order_type, time_in_force=tif
             )
-        case ["G", cl_ord_id, named, quantity, price, *time_in_force]:
+        case ["G", cl_ord_id, target_id, quantity, price, *time_in_force]:
             new_tif = TIMES_IN_FORCE[time_in_force[0]] if time_in_force else None
             return partition.replace(
-                "ACME-1", cl_ord_id, named, BUY, int(quantity), int(price[1:]), time_in_force=new_tif
+                "ACME-1", cl_ord_id, target_id, BUY, int(quantity), int(price[1:]), time_in_force=new_tif
             )
-        case ["F", cl_ord_id, named]:
-            return partition.cancel("ACME-1", cl_ord_id, named, BUY)
-        case ["H", named]:
-            return [partition.status("ACME-1", named, BUY)]
+        case ["F", cl_ord_id, target_id]:
+            return partition.cancel("ACME-1", cl_ord_id, target_id, BUY)
+        case ["H", target_id]:
+            return [partition.status("ACME-1", target_id, BUY)]
         case ["sell", quantity, price]:
             name = f"S{partition.next_position}"
             return partition.order("BOLT-1", name, SELL, int(quantity), int(price[1:]), time_in_force=GTC)
         case ["day", "end"]:
-            partition.passed += 3_600_000_000_000
+            partition.time_offset += 3_600_000_000_000
             return partition.tick()
         case ["halt"]:
             return [partition.halt()]
@@ -253,7 +253,7 @@ def send(partition: SymbolPartition, words: list[str]) -> list[Any]:
 
 
 def reports(record: Any) -> list[str]:
-    """The columns of what ACME is told by one record of the tape."""
+    """Format ACME's reports for one tape record as matrix rows."""
     match record:
         case OrderAccepted(participant="ACME", cl_ord_id=name, quantity=quantity):
             return [f"0 0 {name} - {quantity} 0 {quantity}"]
@@ -265,15 +265,15 @@ def reports(record: Any) -> list[str]:
                 if half.participant == "ACME"
             ]
         case OrderCanceled(participant="ACME"):
-            asked = record.cl_ord_id
-            names = f"{record.order_cl_ord_id} -" if asked is None else f"{asked} {record.order_cl_ord_id}"
+            cancel_id = record.cl_ord_id
+            names = f"{record.order_cl_ord_id} -" if cancel_id is None else f"{cancel_id} {record.order_cl_ord_id}"
             return [f"4 4 {names} {record.quantity} {record.cumulative} 0"]
         case OrderReplaced(participant="ACME"):
             state = 2 if not record.leaves else int(record.cumulative > 0)
-            place = "kept" if record.keeps_priority else "lost"
+            priority = "kept" if record.keeps_priority else "lost"
             return [
                 f"5 {state} {record.cl_ord_id} {record.orig_cl_ord_id} {record.quantity} {record.cumulative} "
-                f"{record.leaves} {place}"
+                f"{record.leaves} {priority}"
             ]
         case OrderExpired(participant="ACME"):
             return [f"C C {record.cl_ord_id} - {record.quantity} {record.cumulative} 0"]
@@ -294,14 +294,14 @@ def reports(record: Any) -> list[str]:
 
 
 @pytest.mark.parametrize("name", MATRICES)
-def test_an_order_passes_through_the_states_that_fix_says(name: str) -> None:
+def test_order_follows_the_fix_state_matrix(name: str) -> None:
     partition = SymbolPartition()
-    partition.put("refdata", day_end_set(HALF_PAST_THREE))
+    partition.put("refdata", day_end_set(DAY_END_S))
     rows = [[part.strip() for part in line.split("|")] for line in MATRICES[name].strip().splitlines()]
-    told = []
+    actual = []
     for at, (words, _) in enumerate(rows):
         if words:
-            caused = [report for record in send(partition, words.split()) for report in reports(record)]
+            outputs = [report for record in send(partition, words.split()) for report in reports(record)]
             following = next((later for later in range(at + 1, len(rows)) if rows[later][0]), len(rows))
-            told += [[words if not number else "", report] for number, report in enumerate(caused or [""])]
-            assert told == rows[:following]
+            actual += [[words if not number else "", report] for number, report in enumerate(outputs or [""])]
+            assert actual == rows[:following]

@@ -1,4 +1,4 @@
-"""Fields: what is ambiguous is rejected by its reason, and numbers and times have one grammar."""
+"""Tests the parsing of fields, groups, timestamps and decimal numbers."""
 
 from fractions import Fraction
 
@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 from exchange.records.decimal_text import decimal_text
 from gateway.fix.codec import fields as fields_module
 from gateway.fix.codec.fields import (
-    FieldFault,
     Fields,
+    FieldViolation,
     NotANumberError,
     OffUnitError,
     parse_timestamp,
     parse_units,
+    parse_unsigned,
     split_fields,
     timestamp_text,
-    whole_number,
     whole_seconds,
 )
 from tests.gateway.fix.wire import NINE_O_CLOCK, framed, soh, text
@@ -26,25 +26,25 @@ SECOND = 1_000_000_000
 
 
 def fields(body: str) -> dict[str, str] | tuple[int | None, str, dict[str, str]]:
-    """The fields of a body, or (reason, tag, what was read) of its fault."""
+    """Return a body's fields, or (reason, tag, fields parsed) if it is invalid."""
     parsed = split_fields(soh(body))
-    if isinstance(parsed, FieldFault):
+    if isinstance(parsed, FieldViolation):
         return reason_of(parsed), text(parsed.tag), {text(tag): text(value) for tag, value in parsed.fields.items()}
     return {text(tag): text(value) for tag, value in parsed.items()}
 
 
-def reason_of(fault: FieldFault) -> int | None:
-    return None if fault.reject_reason is None else fault.reject_reason.reason
+def reason_of(violation: FieldViolation) -> int | None:
+    return None if violation.reject_reason is None else violation.reject_reason.reason
 
 
-def test_a_plain_message_is_its_fields_in_order() -> None:
+def test_simple_message_is_split_into_fields() -> None:
     assert fields("35=D|34=2|11=A=1|58==|") == {"35": "D", "34": "2", "11": "A=1", "58": "="}
     assert fields("35=D|34=2|11=A1|55=ABC|") == {"35": "D", "34": "2", "11": "A1", "55": "ABC"}
     assert fields("35=D|9999=x|") == {"35": "D", "9999": "x"}
 
 
 @pytest.mark.parametrize(
-    ("body", "fault"),
+    ("body", "violation"),
     [
         ("35=D|34=2|1=|11=E1|", (4, "1", {"35": "D", "34": "2", "11": "E1"})),
         ("35=|34=2|", (4, "35", {"34": "2"})),
@@ -69,13 +69,13 @@ def test_a_plain_message_is_its_fields_in_order() -> None:
         ("35=D|01234567890=1|34=2|", (0, "", {"35": "D", "34": "2"})),
     ],
 )
-def test_what_is_ambiguous_is_rejected_and_reading_goes_on(
-    body: str, fault: tuple[int | None, str, dict[str, str]]
+def test_invalid_field_is_reported_and_parsing_continues(
+    body: str, violation: tuple[int | None, str, dict[str, str]]
 ) -> None:
-    assert fields(body) == fault
+    assert fields(body) == violation
 
 
-def test_data_fields_are_taken_by_length_and_never_looked_into() -> None:
+def test_data_fields_are_read_by_length() -> None:
     inner = text(framed("35=8|37=1|34=99|"))
     assert fields(f"35=n|34=2|212={len(inner)}|213={inner}|58=x|") == {
         "35": "n",
@@ -92,7 +92,7 @@ def test_data_fields_are_taken_by_length_and_never_looked_into() -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "fault"),
+    ("body", "violation"),
     [
         ("35=A|96=x|95=2|96=ab|34=2|", (13, "96", {"35": "A", "96": "x", "95": "2", "34": "2"})),
         ("35=A|95=5|34=2|", (14, "95", {"35": "A", "95": "5", "34": "2"})),
@@ -103,13 +103,11 @@ def test_data_fields_are_taken_by_length_and_never_looked_into() -> None:
         ("35=A|34=2|95=3|96=ab|35=8|", (6, "95", {"35": "A", "34": "2", "95": "3", "96": "ab"})),
     ],
 )
-def test_a_length_that_does_not_fit_its_data_is_rejected(
-    body: str, fault: tuple[int | None, str, dict[str, str]]
-) -> None:
-    assert fields(body) == fault
+def test_wrong_data_length_is_rejected(body: str, violation: tuple[int | None, str, dict[str, str]]) -> None:
+    assert fields(body) == violation
 
 
-def test_the_entries_of_a_group_are_checked_by_count_and_order_and_stand_behind_their_count() -> None:
+def test_group_entries_are_stored_under_count_tag() -> None:
     parties = "2|448=A|447=D|452=1|448=B|447=D|452=3|802=2|523=x|803=1|523=y|"
     assert fields(f"35=D|34=2|453={parties}38=10|") == {"35": "D", "34": "2", "453": parties, "38": "10"}
     assert fields("35=D|453=1|448=A|447=D|38=10|") == {"35": "D", "453": "1|448=A|447=D|", "38": "10"}
@@ -130,14 +128,14 @@ def test_the_entries_of_a_group_are_checked_by_count_and_order_and_stand_behind_
         ("35=D|453=1|448=A|802=1|38=10|", 16, "802"),
     ],
 )
-def test_a_group_that_differs_from_its_count_is_rejected(body: str, reason: int, tag: str) -> None:
+def test_malformed_group_is_rejected(body: str, reason: int, tag: str) -> None:
     parsed = split_fields(soh(body))
-    assert isinstance(parsed, FieldFault)
+    assert isinstance(parsed, FieldViolation)
     assert (reason_of(parsed), text(parsed.tag)) == (reason, tag)
     assert parsed.fields[b"35"] == b"D"
 
 
-def test_a_data_field_in_a_group_is_taken_by_length() -> None:
+def test_data_field_in_group_is_read_by_length() -> None:
     assert fields("35=D|711=1|311=U|362=5|363=a|b=c|38=1|") == {"35": "D", "711": "1|311=U|362=5|363=a|b=c|", "38": "1"}
 
 
@@ -149,11 +147,11 @@ def test_a_data_field_in_a_group_is_taken_by_length() -> None:
         "2|60=20260105-09:00:00|75=20260106|",
     ],
 )
-def test_the_dates_of_a_trade_request_are_kept_behind_their_count(dates: str) -> None:
+def test_date_entries_may_start_with_either_tag(dates: str) -> None:
     assert fields(f"35=AD|580={dates}55=ABC|") == {"35": "AD", "580": dates, "55": "ABC"}
 
 
-def test_bytes_are_kept_as_they_came() -> None:
+def test_values_keep_their_raw_bytes() -> None:
     assert split_fields(b"35=D\x0158=l\x92ordre \xe2\x82\xac\x01") == {b"35": b"D", b"58": b"l\x92ordre \xe2\x82\xac"}
 
 
@@ -170,14 +168,14 @@ _BODY = st.lists(
 @settings(max_examples=500)
 @given(_BODY)
 @example("35=D|58=x=38|100|")
-def test_the_quick_path_agrees_with_the_slow_one_and_neither_raises(body: str) -> None:
-    quick: Fields | FieldFault = split_fields(soh(body))
-    assert quick == fields_module._read_fields(soh(body))
+def test_fast_and_slow_paths_agree(body: str) -> None:
+    fast: Fields | FieldViolation = split_fields(soh(body))
+    assert fast == fields_module._read_fields(soh(body))
 
 
 @given(st.binary(max_size=300))
-def test_no_bytes_make_it_raise(data: bytes) -> None:
-    assert isinstance(split_fields(b"35=" + data + b"\x01"), (dict, FieldFault))
+def test_parser_never_raises(data: bytes) -> None:
+    assert isinstance(split_fields(b"35=" + data + b"\x01"), (dict, FieldViolation))
 
 
 @pytest.mark.parametrize(
@@ -212,18 +210,18 @@ def test_no_bytes_make_it_raise(data: bytes) -> None:
         ("", -1),
     ],
 )
-def test_timestamps_have_no_to_nine_digits(stamp: str, nanoseconds: int) -> None:
-    for _ in range(2):  # once read, once remembered
+def test_timestamps_allow_zero_to_nine_decimals(stamp: str, nanoseconds: int) -> None:
+    for _ in range(2):  # the second pass uses the cache
         assert parse_timestamp(stamp.encode()) == nanoseconds
         assert whole_seconds(stamp.encode()) == (nanoseconds // SECOND if nanoseconds >= 0 else -1)
 
 
 @given(st.integers(0, 4_000_000_000 * SECOND))
-def test_a_timestamp_comes_back_in_microseconds(nanoseconds: int) -> None:
+def test_timestamp_round_trips_to_microseconds(nanoseconds: int) -> None:
     assert parse_timestamp(timestamp_text(nanoseconds)) == nanoseconds // 1_000 * 1_000
 
 
-def test_timestamps_of_many_seconds_cost_bounded_memory() -> None:
+def test_timestamp_caches_are_bounded() -> None:
     for second in range(3_000):
         assert parse_timestamp(timestamp_text(NINE_O_CLOCK + second * SECOND)) == NINE_O_CLOCK + second * SECOND
     assert len(fields_module._seconds_of_text) <= 1_024
@@ -237,7 +235,7 @@ def test_timestamps_of_many_seconds_cost_bounded_memory() -> None:
         ("999999999999.95", 19_999_999_999_999),
     ],
 )  # fmt: skip
-def test_a_number_is_a_whole_count_of_its_unit(number: str, units: int) -> None:
+def test_decimal_converts_to_whole_units(number: str, units: int) -> None:
     assert parse_units(number.encode(), 5, 2) == units
 
 
@@ -249,25 +247,25 @@ def test_a_number_is_a_whole_count_of_its_unit(number: str, units: int) -> None:
         *("1" * 19, "0" * 19, "1" * 5_000, "\u0661", "\xb2"),
     ],
 )
-def test_only_digits_and_one_point_are_a_number(number: str) -> None:
+def test_decimal_allows_only_digits_and_one_point(number: str) -> None:
     with pytest.raises(NotANumberError):
         parse_units(number.encode("utf-8"), 5, 2)
 
 
 @pytest.mark.parametrize("number", ["10.06", "10.051", "0.01", "10.0500001"])
-def test_a_number_between_two_units_is_no_count_of_them(number: str) -> None:
+def test_value_off_unit_is_rejected(number: str) -> None:
     with pytest.raises(OffUnitError):
         parse_units(number.encode(), 5, 2)
 
 
-def test_a_count_that_no_record_carries_is_no_number() -> None:
+def test_value_above_int64_is_rejected() -> None:
     assert parse_units(b"9.22337203685477580", 1, 18) == 9_223_372_036_854_775_800
     with pytest.raises(NotANumberError):
         parse_units(b"9.22337203685477581", 1, 18)
 
 
 @given(st.integers(0, 10**12), st.sampled_from([(1, 0), (1, 2), (5, 2), (25, 4), (10, 0), (1, 8)]))
-def test_decimal_text_comes_back_exactly(units: int, unit: tuple[int, int]) -> None:
+def test_decimal_text_round_trips(units: int, unit: tuple[int, int]) -> None:
     mantissa, decimals = unit
     written = decimal_text(units * mantissa, decimals)
     assert Fraction(written.decode()) == Fraction(units * mantissa, 10**decimals)
@@ -282,7 +280,7 @@ def test_decimal_text_shows_all_decimals() -> None:
     assert decimal_text(7, 0) == b"7"
 
 
-def test_whole_numbers_may_be_padded_and_nothing_else() -> None:
-    assert [whole_number(value, 4) for value in (b"0", b"0007", b"1234", b"12345", b"", b"-1", b"1.0", b" 1")] == [
+def test_unsigned_integer_allows_only_digits() -> None:
+    assert [parse_unsigned(value, 4) for value in (b"0", b"0007", b"1234", b"12345", b"", b"-1", b"1.0", b" 1")] == [
         0, 7, 1234, -1, -1, -1, -1, -1,
     ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""Framing: BodyLength and CheckSum alone decide, and no sound frame is ever lost behind a garbled one."""
+"""Tests that framing relies only on BodyLength and CheckSum, and loses no valid frame after a garbled one."""
 
 import time
 
@@ -10,11 +10,11 @@ from gateway.fix.codec.framing import TRAILERS, Framing, OtherBeginString, check
 from tests.gateway.fix.wire import framed, from_client, soh, text
 
 HEARTBEAT = "8=FIX.4.4|9=50|35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000|10=165|"
-"""Its length counted and its sum taken by other means: the anchor of the helpers that build all other frames."""
+"""A frame with independently computed BodyLength and CheckSum, which validates the test helpers."""
 
 
 def read(data: bytes, piece: int = 0, message_bytes: int = 65_536, garbled: int = 10) -> tuple[list[str], int, str]:
-    """(bodies, garbled count, failure) of bytes fed in pieces."""
+    """Feed `data` in chunks and return (bodies, garbled count, failure)."""
     framing = Framing(b"FIX.4.4", message_bytes, garbled)
     bodies = []
     step = piece or max(1, len(data))
@@ -34,12 +34,12 @@ def piece(request: pytest.FixtureRequest) -> int:
     return int(request.param)
 
 
-def test_the_literal_frame_is_what_the_helpers_build() -> None:
+def test_helpers_build_the_literal_frame() -> None:
     body = "35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000|"
     assert text(framed(body)) == HEARTBEAT
 
 
-def test_a_frame_is_found_whole_in_pieces_and_before_trailing_bytes(piece: int) -> None:
+def test_frame_is_parsed_in_any_chunk_size(piece: int) -> None:
     body = "35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000|"
     assert read(soh(HEARTBEAT), piece) == ([body], 0, "")
     assert read(soh(HEARTBEAT) + b"8=FIX.4.4\x019=5", piece) == ([body], 0, "")
@@ -52,7 +52,7 @@ def test_body_length_may_be_padded(piece: int) -> None:
     assert read(frame, piece) == (["35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000|"], 0, "")
 
 
-def test_another_begin_string_is_a_sound_frame_of_its_own_kind(piece: int) -> None:
+def test_other_begin_string_is_reported_separately(piece: int) -> None:
     assert read(framed("35=0|34=2|", "FIX.4.2"), piece) == (["FIX.4.2:35=0|34=2|"], 0, "")
     framing = Framing(b"FIX.4.4", 65_536, 10)
     framing.receive(framed("35=0|", "FIXT.1.1"))
@@ -65,7 +65,7 @@ def test_frame_end_comes_from_body_length_alone(piece: int) -> None:
     assert read(framed(body) + framed("35=0|34=3|"), piece) == ([body, "35=0|34=3|"], 0, "")
 
 
-def test_garbled_bytes_in_mid_stream_lose_no_sound_frame(piece: int) -> None:
+def test_garbled_bytes_lose_no_valid_frame(piece: int) -> None:
     noise = bytes((17 * n + 3) % 251 for n in range(40))
     good = [from_client("0", number) for number in (2, 3, 4)]
     stream = good[0] + soh("8=FIX.4.4|9=0K2|") + good[1] + soh("8=FIX.4.4|9=|35=0|") + noise + good[2]
@@ -78,8 +78,8 @@ def test_garbled_bytes_in_mid_stream_lose_no_sound_frame(piece: int) -> None:
     ("bad", "garbled"),
     [
         ("8=FIX.4.4|9=5|35=0|49=CL1|56=XCHG|34=2|10=000|", 1),  # too short: cut before its trailer
-        ("8=FIX.4.4|9=99|35=0|34=2|10=000|", 1),  # too long: believes the frames behind it to be its own
-        ("8=FIX.4.4|9=10|35=0|34=2|10=000|", 1),  # sum wrong
+        ("8=FIX.4.4|9=99|35=0|34=2|10=000|", 1),  # too long: extends into the following frames
+        ("8=FIX.4.4|9=10|35=0|34=2|10=000|", 1),  # wrong checksum
         ("8=FIX.4.4|9=10|35=0|34=2|", 1),  # no trailer
         ("8=FIX.4.4|9=10|35=0|34=2|10=81|", 1),  # two digits
         ("8=FIX.4.4|9=10|35=0|34=2|10=0081|", 1),  # four
@@ -94,13 +94,13 @@ def test_garbled_bytes_in_mid_stream_lose_no_sound_frame(piece: int) -> None:
         ("8=FI", 1),
     ],
 )
-def test_a_frame_without_the_right_length_and_sum_is_ignored(bad: str, garbled: int, piece: int) -> None:
+def test_frame_with_wrong_length_or_checksum_is_ignored(bad: str, garbled: int, piece: int) -> None:
     good = [from_client("0", number) for number in range(5, 10)]
     stream = soh(bad) + b"".join(good)
     assert read(stream, piece) == ([body_of(frame) for frame in good], garbled, "")
 
 
-def test_checksums_that_only_look_right_are_summed_over_the_whole_frame() -> None:
+def test_checksum_covers_the_whole_frame() -> None:
     frame = framed("35=0|34=2|58=" + "x" * 400 + "|")
     for position in range(16, len(frame) - 8, 37):
         broken = frame[:position] + bytes([frame[position] ^ 1]) + frame[position + 1 :]
@@ -108,14 +108,14 @@ def test_checksums_that_only_look_right_are_summed_over_the_whole_frame() -> Non
         assert (bodies, garbled) == ([body_of(from_client("0", 3))], 1), position
 
 
-def test_a_true_sum_does_not_excuse_a_body_that_does_not_end_in_soh(piece: int) -> None:
+def test_body_must_end_in_soh(piece: int) -> None:
     begin = soh("8=FIX.4.4|9=9|35=0|34=2")
     frame = begin + soh(f"10={sum(begin) % 256:03d}|")
     good = from_client("0", 3)
     assert read(frame + good, piece) == ([body_of(good)], 1, "")
 
 
-def test_a_message_above_the_limit_fails_by_name_and_one_at_the_limit_passes(piece: int) -> None:
+def test_message_size_limit_is_inclusive(piece: int) -> None:
     frame = framed("35=B|58=" + "x" * 500 + "|")
     assert read(frame, piece, message_bytes=len(frame)) == ([body_of(frame)], 0, "")
     failure = f"MESSAGE_TOO_LONG: a message is longer than {len(frame) - 1} bytes"
@@ -133,7 +133,7 @@ def test_garbled_messages_are_bounded(piece: int) -> None:
     )
 
 
-def test_bytes_after_a_failure_are_not_kept() -> None:
+def test_bytes_after_failure_are_discarded() -> None:
     framing = Framing(b"FIX.4.4", 100, 0)
     framing.receive(b"garbage")
     assert framing.next_frame() is None
@@ -142,7 +142,7 @@ def test_bytes_after_a_failure_are_not_kept() -> None:
     assert framing.unread_bytes < 10
 
 
-def test_cost_does_not_grow_with_the_square_of_the_message() -> None:
+def test_parsing_time_is_not_quadratic() -> None:
     frame = framed("35=B|58=" + "x" * 60_000 + "|")
     began = time.process_time()
     assert len(read(frame * 2, 1)[0]) == 2
@@ -182,35 +182,35 @@ _FRAGMENTS = st.sampled_from(
 
 @settings(max_examples=300)
 @given(st.lists(st.one_of(_FRAGMENTS, st.binary(max_size=12)), max_size=25), st.integers(1, 50))
-def test_any_bytes_in_any_pieces_give_the_same_frames_and_never_an_exception(parts: list[bytes], piece: int) -> None:
+def test_chunking_does_not_change_frames(parts: list[bytes], piece: int) -> None:
     stream = b"".join(parts)
     assert read(stream, piece, garbled=1_000) == read(stream, garbled=1_000)
     assert read(stream, 1, garbled=1_000) == read(stream, garbled=1_000)
 
 
 class _SlowFraming(Framing):
-    """Without the quick path: the obvious replica."""
+    """The reference implementation, without the fast path."""
 
     def next_frame(self) -> bytes | OtherBeginString | None:
-        if self._later_bytes and not self._join():
+        if self._pending_bytes and not self._join():
             return None
         return self._next_frame_slowly()
 
 
 @settings(max_examples=300)
 @given(st.lists(st.one_of(_FRAGMENTS, st.binary(max_size=12)), max_size=25))
-def test_the_quick_path_finds_what_the_slow_one_finds(parts: list[bytes]) -> None:
-    quick, slow = Framing(b"FIX.4.4", 400, 5), _SlowFraming(b"FIX.4.4", 400, 5)
+def test_fast_and_slow_paths_agree(parts: list[bytes]) -> None:
+    fast, slow = Framing(b"FIX.4.4", 400, 5), _SlowFraming(b"FIX.4.4", 400, 5)
     for part in parts:
-        quick.receive(part)
+        fast.receive(part)
         slow.receive(part)
         while True:
-            frame = quick.next_frame()
+            frame = fast.next_frame()
             assert slow.next_frame() == frame
             assert (slow.garbled, slow.failure, slow.unread_bytes) == (
-                quick.garbled,
-                quick.failure,
-                quick.unread_bytes,
+                fast.garbled,
+                fast.failure,
+                fast.unread_bytes,
             )
             if frame is None:
                 break

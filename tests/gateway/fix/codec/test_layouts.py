@@ -1,6 +1,6 @@
-"""Law: a learned layout changes how fast a message is read, never what it says.
+"""Tests that a learned layout affects only parsing speed.
 
-One session learns layouts, its replica never does; both get the same bytes, sound and spoilt.
+One session learns layouts and a reference session does not. Both receive the same valid and corrupted bytes.
 """
 
 import pytest
@@ -66,51 +66,51 @@ def header(msg_type: str, number: str, sender: str = "CL1", target: str = "XCHG"
 
 
 LEARNED = 7
-"""So many of BODIES are read before anything is spoilt; two of them have one layout."""
+"""The number of BODIES used to prime a session. Two of them share a layout."""
 
-ODD_BUT_SOUND = (
+UNUSUAL_BUT_VALID = (
     ("D", "453=1|448=X|447=D|452=1|" + ORDER),
     ("D", "453=0|" + ORDER),
     ("D", "95=1|96=a|" + ORDER),
     ("D", "8013=x|" + ORDER),
 )
-"""Messages whose groups and data are checked as they are read: a layout must not lose those checks."""
+"""Messages with groups and data fields, whose checks a layout must not bypass."""
 
 
 class NeverLearns(Layouts):
-    def seen(self, fields: Fields, timestamp_tag: bytes) -> None:
+    def observe(self, fields: Fields, timestamp_tag: bytes) -> None:
         pass
 
 
 def primed(learning: bool) -> Venue:
-    """A session that has read messages of several layouts often enough to know them, unless it may not learn."""
+    """Return a session that has received enough messages to learn several layouts, if `learning` is set."""
     venue = Venue()
     if not learning:
         venue.session._layouts = NeverLearns(b"FIX.4.4", {})
     venue.log_on()
     number = 2
-    for msg_type, body in (*BODIES[:LEARNED], *ODD_BUT_SOUND) * 5:
+    for msg_type, body in (*BODIES[:LEARNED], *UNUSUAL_BUT_VALID) * 5:
         assert len(venue.feed(from_client(msg_type, number, body))) == 1
         number += 1
     assert len(venue.session._layouts.learned) == (6 if learning else 0)
     return venue
 
 
-def resummed(frame: bytes) -> bytes:
-    """The frame with the CheckSum that its bytes have."""
+def fix_checksum(frame: bytes) -> bytes:
+    """Return the frame with its CheckSum recomputed."""
     return frame[:-7] + b"10=%03d\x01" % (sum(frame[:-7]) % 256)
 
 
 FIRST = 2 + 5 * (LEARNED + 4)
-spoiling = st.sampled_from(
+corruptions = st.sampled_from(
     (
         lambda frame: frame,
         lambda frame: frame,
         lambda frame: frame,
         lambda frame: frame[:-8] + b"\x0110=000\x01",
-        lambda frame: resummed(frame.replace(b"\x019=1", b"\x019=01", 1)),
-        lambda frame: resummed(frame.replace(b"\x019=1", b"\x019=2", 1)),
-        lambda frame: resummed(frame.replace(b"\x019=1", b"\x019=", 1)),
+        lambda frame: fix_checksum(frame.replace(b"\x019=1", b"\x019=01", 1)),
+        lambda frame: fix_checksum(frame.replace(b"\x019=1", b"\x019=2", 1)),
+        lambda frame: fix_checksum(frame.replace(b"\x019=1", b"\x019=", 1)),
         lambda frame: b"noise" + frame,
         lambda frame: frame[: len(frame) // 2],
         lambda frame: frame + frame,
@@ -120,7 +120,7 @@ spoiling = st.sampled_from(
 )
 numbers = st.sampled_from((0, 0, 0, 0, 0, 0, 1, 3, -1, -2))
 odd_headers = st.sampled_from(("", "", "", "", "", "sender", "target", "old", "early", "zeros"))
-messages = st.lists(st.tuples(st.sampled_from(BODIES), numbers, odd_headers, spoiling), min_size=1, max_size=8)
+messages = st.lists(st.tuples(st.sampled_from(BODIES), numbers, odd_headers, corruptions), min_size=1, max_size=8)
 
 
 def odd_frame(msg_type: str, body: str, number: int, odd: str) -> bytes:
@@ -140,29 +140,29 @@ def odd_frame(msg_type: str, body: str, number: int, odd: str) -> bytes:
 
 @settings(max_examples=600, deadline=None)
 @given(messages, st.integers(0, 300))
-def test_a_learned_layout_changes_nothing_but_speed(
+def test_learned_layout_does_not_change_outcome(
     program: list[tuple[tuple[str, str], int, str, object]], piece: int
 ) -> None:
     data, number = b"", FIRST
-    for (msg_type, body), ahead, odd, spoil in program:
-        data += spoil(odd_frame(msg_type, body, max(1, number + ahead), odd))  # type: ignore[operator]
+    for (msg_type, body), ahead, odd, corrupt in program:
+        data += corrupt(odd_frame(msg_type, body, max(1, number + ahead), odd))  # type: ignore[operator]
         number += 1
-    same_outcome(data, piece)
+    assert_same_outcome(data, piece)
 
 
 @pytest.mark.parametrize("body", [body for msg_type, body in BODIES if msg_type == "D"])
-def test_an_odd_message_behind_a_plain_one_is_read_as_it_would_be_alone(body: str) -> None:
-    same_outcome(from_client("D", FIRST, ORDER) + from_client("D", FIRST + 1, body), 0)
+def test_unusual_message_after_fast_path_message_has_same_outcome(body: str) -> None:
+    assert_same_outcome(from_client("D", FIRST, ORDER) + from_client("D", FIRST + 1, body), 0)
 
 
 @pytest.mark.parametrize("length", [b"113", b"0112", b"12", b"1120"])
-def test_a_body_length_that_is_not_the_bodys_makes_no_frame(length: bytes) -> None:
+def test_learned_layout_checks_body_length(length: bytes) -> None:
     frame = from_client("D", FIRST, ORDER)
     assert b"\x019=112\x01" in frame
-    same_outcome(resummed(frame.replace(b"\x019=112\x01", b"\x019=%b\x01" % length)) + frame, 0)
+    assert_same_outcome(fix_checksum(frame.replace(b"\x019=112\x01", b"\x019=%b\x01" % length)) + frame, 0)
 
 
-def same_outcome(data: bytes, piece: int) -> None:
+def assert_same_outcome(data: bytes, piece: int) -> None:
     outcomes = []
     for learning in (True, False):
         venue = primed(learning)
@@ -174,7 +174,7 @@ def same_outcome(data: bytes, piece: int) -> None:
     assert outcomes[0] == outcomes[1]
 
 
-def test_a_message_longer_than_the_limit_ends_the_session_also_when_its_layout_is_known() -> None:
+def test_learned_layout_enforces_message_size_limit() -> None:
     venue = primed(True)
     order = from_client("D", FIRST, ORDER.replace("11=A1", "11=" + "A" * DEFAULT_LIMITS.message_bytes))
     assert venue.feed(order) == []
@@ -183,18 +183,18 @@ def test_a_message_longer_than_the_limit_ends_the_session_also_when_its_layout_i
     )
 
 
-def test_layouts_are_learned_after_a_few_messages_and_only_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(layouts, "_COUNTED", 2)
+def test_layouts_are_learned_after_threshold_up_to_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(layouts, "_MAX_CANDIDATES", 2)
     learning = Layouts(b"FIX.4.4", {b"49": b"CL1", b"56": b"XCHG"})
 
     def see(*tags: str) -> int:
         fields: Fields = {b"35": b"D", b"49": b"CL1", b"34": b"2", b"52": b"now"} | {tag.encode(): b"1" for tag in tags}
-        learning.seen(fields, b"52")
+        learning.observe(fields, b"52")
         return len(learning.learned)
 
     assert [see("60") for _ in range(5)] == [0, 0, 0, 1, 1]
     assert [see("60", "1") for _ in range(3)] == [1, 1, 1]
-    see("60", "2")  # one layout more than are counted: all begin again
+    see("60", "2")  # exceeds the candidate limit, which clears all counts
     assert [see("60", "1") for _ in range(4)] == [1, 1, 1, 2]
     for tag in range(100, 200):
         for _ in range(4):
@@ -209,9 +209,9 @@ def test_layouts_are_learned_after_a_few_messages_and_only_so_many(monkeypatch: 
     assert found.groups() == (b"D", b"CL1", b"17", b"then", b"x")
 
 
-def test_a_message_of_too_many_tags_is_not_learned() -> None:
+def test_message_with_too_many_tags_is_not_learned() -> None:
     learning = Layouts(b"FIX.4.4", {})
     fields: Fields = {b"35": b"D", b"34": b"2", b"52": b"now"} | {b"%d" % tag: b"1" for tag in range(100, 162)}
     for _ in range(10):
-        learning.seen(fields, b"52")
+        learning.observe(fields, b"52")
     assert learning.learned == []

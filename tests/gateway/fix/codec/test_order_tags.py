@@ -1,4 +1,4 @@
-"""Which orders are more than they look: those with terms that the venue lacks, and those that come again."""
+"""Tests that resent orders and orders with unsupported fields use the slow path."""
 
 from importlib.resources import as_file, files
 
@@ -6,7 +6,7 @@ import pytest
 import quickfix
 
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.order_tags import TAG_NAMES, application_message, term_not_offered
+from gateway.fix.codec.order_tags import TAG_NAMES, application_message, describe_unsupported_field
 
 HARMLESS = "1=H|11=A1|15=EUR|18=5 1|21=1|38=10|40=2|43=N|44=9.90|47=A|58=x|60=now|81=0|97=N|100=XX|207=XX|423=2|453=1|"
 
@@ -29,18 +29,18 @@ def fields_of(body: str) -> dict[bytes, bytes]:
         ("957=1\x01958=A\x01|", b"NoStrategyParameters(957)=1; omit it"),
     ],
 )
-def test_an_order_with_a_term_that_is_not_offered_is_told_from_others_by_it(body: str, term: bytes | None) -> None:
+def test_order_with_unsupported_field_uses_slow_path(body: str, term: bytes | None) -> None:
     fields = fields_of(HARMLESS) | fields_of(body)
-    assert term_not_offered(b"D", fields) == term
+    assert describe_unsupported_field(b"D", fields) == term
     for msg_type in (b"D", b"G"):
         expected = ApplicationMessage if term is None else SlowPathRequest
         made = application_message(7, msg_type, fields, 2)
         assert (type(made), made) == (expected, (7, msg_type, fields, 2))
-    assert type(application_message(7, b"F", fields, 2)) is ApplicationMessage, "a cancel is always taken"
+    assert type(application_message(7, b"F", fields, 2)) is ApplicationMessage, "cancels are not checked"
 
 
 @pytest.mark.parametrize("flag", ["43=Y|", "97=Y|"])
-def test_so_is_one_that_comes_again(flag: str) -> None:
+def test_resent_order_uses_slow_path(flag: str) -> None:
     assert type(application_message(7, b"D", fields_of(HARMLESS) | fields_of(flag), 2)) is SlowPathRequest
 
 
@@ -52,7 +52,7 @@ def test_ignored_tags_exempt_neither_instructions_nor_tags_that_the_venue_reads(
     assert (type(order), order.fields) == (SlowPathRequest, fields_of(HARMLESS + "2362=K|"))
 
 
-def test_terms_have_the_names_of_the_standard() -> None:
+def test_tag_names_match_the_standard() -> None:
     with as_file(files("fixcore") / "specs" / "FIX50SP2.xml") as path:
         standard = quickfix.DataDictionary(str(path))
     names = {tag: standard.getFieldName(int(tag), "")[0] for tag in TAG_NAMES}

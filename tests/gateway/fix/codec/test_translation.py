@@ -1,4 +1,4 @@
-"""What the venue says in other versions and dialects: right by the stock dictionary, and as literal bytes."""
+"""Tests translation to other versions and dialects against stock dictionaries and literal bytes."""
 
 from typing import Any
 
@@ -6,11 +6,11 @@ import pytest
 import quickfix
 
 from exchange.records.trading.cancel_reasons import CancelReason
-from gateway.fix.codec.outbound_frames import FrameParts
+from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.fix.codec.translation import translation_to
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
-from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, rendering_of
+from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
 from gateway.messages.execution_report import render
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import soh, text
@@ -26,7 +26,7 @@ from tests.gateway.messages.test_execution_report import (
     RESTATED,
     STATUS,
     TIME,
-    UNASKED,
+    UNSOLICITED,
 )
 
 OTHERS = (Version.FIX_4_2, Version.FIX_5_0_SP2)
@@ -34,18 +34,16 @@ AT = "60=20260105-09:00:00.123|"
 TERMS = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
 
 
-def translated(
-    version: Version, msg_type: bytes, body: bytes, dialect: Dialect = Dialect.STRICT
-) -> tuple[bytes, bytes]:
-    translation = translation_to(rendering_of(version.begin_string, dialect.value, None))
+def translate(version: Version, msg_type: bytes, body: bytes, dialect: Dialect = Dialect.STRICT) -> tuple[bytes, bytes]:
+    translation = translation_to(select_wire_format(version.begin_string, dialect.value, None))
     assert translation is not None
-    return translation.translated(msg_type, body)
+    return translation.translate(msg_type, body)
 
 
 def check(version: Version, msg_type: bytes, body: bytes) -> None:
-    """A stock engine of the version takes the message, and loses nothing of it."""
+    """Assert that QuickFIX accepts the message in this version and drops no field."""
     dictionaries = stock_dictionaries(version)
-    frame = FrameParts(version.begin_string.encode(), b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
+    frame = FrameEncoder(version.begin_string.encode(), b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
     if version is Version.FIX_5_0_SP2:
         message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
         quickfix.DataDictionary.validate(message, *dictionaries)
@@ -55,21 +53,21 @@ def check(version: Version, msg_type: bytes, body: bytes) -> None:
     assert message.toString().count("\x01") == frame.count(b"\x01")
 
 
-def test_the_venue_s_own_messages_need_no_translation() -> None:
+def test_canonical_format_needs_no_translation() -> None:
     assert translation_to(CANONICAL) is None
     assert translation_to(WireFormat("FIX.4.4", "strict", 3)) is not None
 
 
 @pytest.mark.parametrize("version", OTHERS)
-def test_a_stock_dictionary_of_each_version_takes_each_report(version: Version) -> None:
+def test_reports_pass_quickfix_validation_in_each_version(version: Version) -> None:
     for record in REPORTS:
-        check(version, *translated(version, *render(record, b"sym-1", "CL1")))
+        check(version, *translate(version, *render(record, b"sym-1", "CL1")))
 
 
 @pytest.mark.parametrize("version", OTHERS)
-def test_a_stock_dictionary_of_each_version_takes_each_answer_of_many(version: Version) -> None:
+def test_mass_replies_pass_quickfix_validation_in_each_version(version: Version) -> None:
     for msg_type, body in ANSWERS:
-        check(version, *translated(version, msg_type.encode(), soh(body)))
+        check(version, *translate(version, msg_type.encode(), soh(body)))
 
 
 OF_4_2 = [
@@ -80,7 +78,7 @@ OF_4_2 = [
     (REPLACED, f"17=sym-1-60-0|150=5|39=1|11=C1|41=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=0|"),
     (REJECTED, f"17=sym-1-41-0|150=8|39=8|103=0|11=A1|55=ABC|54=1|151=0|14=0|6=0|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|20=0|"),
-    (UNASKED._replace(reason=CancelReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
+    (UNSOLICITED._replace(reason=CancelReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
      "58=OPERATOR: canceled by the operator of the venue|20=0|"),
     (RESTATED, f"17=sym-1-60-4|150=D|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}378=1|20=0|"),
     (STATUS, f"17=0|150=1|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=3|"),
@@ -91,31 +89,31 @@ OF_4_2 = [
 def test_fix_4_2_has_exec_trans_type_its_own_exec_types_and_milliseconds(
     record: tuple[Any, ...], expected: str
 ) -> None:
-    msg_type, body = translated(Version.FIX_4_2, *render(record, b"sym-1", "CL1"))
+    msg_type, body = translate(Version.FIX_4_2, *render(record, b"sym-1", "CL1"))
     assert f"35={text(msg_type)}|{text(body)}" == f"35=8|37=sym-1-41|{expected}"
 
 
-def test_the_extended_dialect_says_who_took_and_names_the_trade_as_fix_5_does() -> None:
-    msg_type, body = translated(Version.FIX_4_4, *render(FILL, b"sym-1", "CL1"), Dialect.EXTENDED)
+def test_extended_dialect_adds_aggressor_and_trade_ids() -> None:
+    msg_type, body = translate(Version.FIX_4_4, *render(FILL, b"sym-1", "CL1"), Dialect.EXTENDED)
     assert text(body).endswith(f"|{AT[:-1]}456|880=sym-1-57-T2|1003=sym-1-57-T2|1057=N|")
-    check(Version.FIX_5_0_SP2, msg_type, body.replace(b"1003=sym-1-57-T2\x01", b""))  # it knows TradeID elsewhere
+    check(Version.FIX_5_0_SP2, msg_type, body.replace(b"1003=sym-1-57-T2\x01", b""))  # 35=8 has no TradeID
 
 
-def test_only_an_unsupported_type_is_answered_with_the_application_version() -> None:
-    """As the public acceptance cases of FIX 5.0 SP2 want it."""
+def test_business_reject_is_unchanged_in_fix_5() -> None:
+    """The public FIX 5.0 SP2 acceptance cases require this."""
     rejected = soh("45=2|372=8|380=3|58=x|")
-    assert translated(Version.FIX_5_0_SP2, b"j", rejected) == (b"j", rejected)
+    assert translate(Version.FIX_5_0_SP2, b"j", rejected) == (b"j", rejected)
     throttled = soh("45=2|372=D|379=A1|380=0|58=x|")
-    assert translated(Version.FIX_5_0_SP2, b"j", throttled) == (b"j", throttled)
+    assert translate(Version.FIX_5_0_SP2, b"j", throttled) == (b"j", throttled)
 
 
-def test_what_a_version_has_no_message_for_is_told_as_news() -> None:
-    said = translated(Version.FIX_4_2, b"r", soh("37=sym-1-9|11=MC1|530=7|531=7|533=2|"))
-    told = "148=MsgType r, which this version of FIX has not|33=1|58=37=sym-1-9 11=MC1 530=7 531=7 533=2|"
-    assert said == (b"B", soh(told))
-    check(Version.FIX_4_2, *said)
+def test_message_undefined_in_version_becomes_news() -> None:
+    actual = translate(Version.FIX_4_2, b"r", soh("37=sym-1-9|11=MC1|530=7|531=7|533=2|"))
+    news = "148=MsgType r, which this version of FIX has not|33=1|58=37=sym-1-9 11=MC1 530=7 531=7 533=2|"
+    assert actual == (b"B", soh(news))
+    check(Version.FIX_4_2, *actual)
     header = soh("97=Y|57=DESK|")
-    assert translated(Version.FIX_4_2, b"r", header + soh("37=sym-1-9|11=MC1|530=7|531=7|533=2|")) == (
+    assert translate(Version.FIX_4_2, b"r", header + soh("37=sym-1-9|11=MC1|530=7|531=7|533=2|")) == (
         b"B",
-        header + soh(told),
+        header + soh(news),
     )

@@ -1,4 +1,4 @@
-"""References of what was sent: the newest are kept, in little memory, and numbers never shift."""
+"""Tests that the latest outbound references are found by MsgSeqNum and use bounded memory."""
 
 import pytest
 from hypothesis import given
@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gateway.fix.session.outbound_references import ADMINISTRATIVE, OutboundReference, OutboundReferences
 
 
-def test_each_number_finds_what_it_carried() -> None:
+def test_reference_is_found_by_seq_num() -> None:
     references = OutboundReferences(10)
     assert (references.oldest, references.last) == (1, 0)
     references.add(ADMINISTRATIVE, 0, 100)
@@ -29,13 +29,13 @@ def test_each_number_finds_what_it_carried() -> None:
 
 
 @given(st.integers(1, 8), st.lists(st.booleans(), max_size=60))
-def test_the_newest_are_kept_and_memory_is_bounded(kept: int, kinds: list[bool]) -> None:
-    references = OutboundReferences(kept)
+def test_latest_references_are_kept_in_bounded_memory(capacity: int, kinds: list[bool]) -> None:
+    references = OutboundReferences(capacity)
     for number, application in enumerate(kinds, 1):
         references.add(7 if application else ADMINISTRATIVE, number * 10, number)
         assert references.last == number
-        assert references.oldest == max(1, number - kept + 1)
-        assert len(references._streams) <= 2 * kept
+        assert references.oldest == max(1, number - capacity + 1)
+        assert len(references._streams) <= 2 * capacity
     for number in range(references.oldest, references.last + 1):
         expected = OutboundReference(number, 7, number * 10, number) if kinds[number - 1] else None
         assert references.at(number) == expected
@@ -43,7 +43,7 @@ def test_the_newest_are_kept_and_memory_is_bounded(kept: int, kinds: list[bool])
     assert references.last_application(references.oldest, references.last) == (applications[-1] if applications else 0)
 
 
-def test_the_last_application_of_any_range_is_known_without_looking_at_the_range() -> None:
+def test_last_application_is_correct_for_every_range() -> None:
     references = OutboundReferences(100)
     applications = {3, 4, 9}
     for number in range(1, 13):
@@ -54,16 +54,16 @@ def test_the_last_application_of_any_range_is_known_without_looking_at_the_range
             assert references.last_application(begin, end) == expected
 
 
-@pytest.mark.parametrize("kept", [1, 3, 100])
-def test_a_batch_is_remembered_as_its_messages_one_by_one_would_be(kept: int) -> None:
-    one_by_one, batched = OutboundReferences(kept), OutboundReferences(kept)
+@pytest.mark.parametrize("capacity", [1, 3, 100])
+def test_batch_add_equals_single_adds(capacity: int) -> None:
+    one_by_one, batched = OutboundReferences(capacity), OutboundReferences(capacity)
     for round_, positions in enumerate(([4], [5, 6, 7, 9], [10, 11])):
         one_by_one.add(ADMINISTRATIVE, 0, round_)
         batched.add(ADMINISTRATIVE, 0, round_)
         for position in positions:
             one_by_one.add(round_, position, 100 + round_)
         batched.add_applications(round_, positions, 100 + round_)
-    assert (batched.oldest, batched.last) == (one_by_one.oldest, one_by_one.last) == (max(1, 11 - kept), 10)
+    assert (batched.oldest, batched.last) == (one_by_one.oldest, one_by_one.last) == (max(1, 11 - capacity), 10)
     numbers = range(batched.oldest, 11)
     assert [batched.at(number) for number in numbers] == [one_by_one.at(number) for number in numbers]
     for end in numbers:

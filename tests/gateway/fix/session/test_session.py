@@ -1,4 +1,4 @@
-"""The acceptor's end of a session against literal bytes: logon, order of numbers, rejects, liveness, logout."""
+"""Tests the acceptor against literal bytes: Logon, sequence numbers, rejects, heartbeats and Logout."""
 
 import pytest
 import quickfix
@@ -9,7 +9,7 @@ from gateway.fix.dictionary.version import Version
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import (
-    ExpectedNumberMoved,
+    ExpectedSeqNumAdvanced,
     LoggedOn,
     LoggedOut,
     MessageRejected,
@@ -18,7 +18,7 @@ from gateway.fix.session.events import (
     ResetReceived,
 )
 from gateway.fix.session.memory_session import Reference
-from gateway.fix.session.session import Numbers, Session, UnidentifiedConnection
+from gateway.fix.session.session import SequenceState, Session, UnidentifiedConnection
 from gateway.fix.session.transitions import IllegalTriggerError
 from tests.gateway.fix.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text
 
@@ -27,13 +27,13 @@ REPORT = soh("37=sym-1-7|17=sym-1-7-0|150=0|39=0|")
 
 @pytest.fixture(params=[0, 1, 50], ids=["whole", "byte by byte", "in pieces"])
 def venue(request: pytest.FixtureRequest) -> Venue:
-    return Venue(piece=int(request.param), epoch=6)
+    return Venue(piece=int(request.param), sequence_index=6)
 
 
-def order(number: int, body: str = ORDER, epoch: int = 7) -> ApplicationMessage:
-    """The event of a D that `from_client` builds."""
+def order(number: int, body: str = ORDER, sequence_index: int = 7) -> ApplicationMessage:
+    """Return the event for a NewOrderSingle built by `from_client`."""
     fields = dict(field.split(b"=", 1) for field in from_client("D", number, body)[:-7].split(b"\x01")[2:] if field)
-    return ApplicationMessage(number, b"D", fields, epoch)
+    return ApplicationMessage(number, b"D", fields, sequence_index)
 
 
 def sent(msg_type: str, number: int, body: str = "", seconds: float = 0) -> str:
@@ -43,7 +43,7 @@ def sent(msg_type: str, number: int, body: str = "", seconds: float = 0) -> str:
 # --- Logon
 
 
-def test_a_logon_with_literal_bytes() -> None:
+def test_logon_reply_matches_literal_bytes() -> None:
     venue = Venue()
     venue.connect(soh("8=FIX.4.4|9=71|35=A|49=CL1|56=XCHG|34=1|52=20260105-09:00:00.000000|98=0|108=30|141=Y|10=142|"))
     assert venue.take() == [
@@ -68,14 +68,14 @@ def test_logon_order_report_logout(venue: Venue) -> None:
     assert venue.numbers() == (5, 4)
 
 
-def test_a_session_without_a_history_begins_at_1_with_or_without_a_reset() -> None:
-    for body, epoch in (("98=0|108=30|", 0), ("98=0|108=30|141=N|", 0), ("98=0|108=30|141=Y|", 1)):
+def test_new_session_starts_at_1_with_or_without_reset() -> None:
+    for body, sequence_index in (("98=0|108=30|", 0), ("98=0|108=30|141=N|", 0), ("98=0|108=30|141=Y|", 1)):
         venue = Venue()
-        assert venue.connect(from_client("A", 1, body)) == [LoggedOn(epoch, epoch == 1, 30, 0)]
+        assert venue.connect(from_client("A", 1, body)) == [LoggedOn(sequence_index, sequence_index == 1, 30, 0)]
         assert venue.numbers() == (2, 2)
 
 
-def test_a_logon_rejected_for_its_password_changes_nothing_and_says_nothing_to_who_lacks_reports(venue: Venue) -> None:
+def test_wrong_password_closes_silently_when_reports_are_unacked(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in (2, 3, 4)))
     for position in range(8):
@@ -88,7 +88,7 @@ def test_a_logon_rejected_for_its_password_changes_nothing_and_says_nothing_to_w
     assert venue.take() == []
     assert venue.session.close_expected
     venue.session.disconnected()
-    assert (venue.numbers(), venue.session.epoch) == ((5, 10), 7)
+    assert (venue.numbers(), venue.session.sequence_index) == ((5, 10), 7)
 
     assert venue.connect(from_client("A", 5, "98=0|108=30|553=u1|554=right|")) == [LoggedOn(7, False, 30, 0)]
     assert venue.take() == [sent("A", 10, "98=0|108=30|")]
@@ -99,7 +99,7 @@ def test_a_logon_rejected_for_its_password_changes_nothing_and_says_nothing_to_w
     ]
 
 
-def test_a_rejected_logon_takes_one_number_of_ours_and_none_of_the_member(venue: Venue) -> None:
+def test_rejected_logon_consumes_only_an_outbound_seq_num(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     for number in (2, 3):
@@ -110,7 +110,7 @@ def test_a_rejected_logon_takes_one_number_of_ours_and_none_of_the_member(venue:
     assert venue.take() == [sent("A", 4, "98=0|108=30|")]
 
 
-def test_a_logon_too_low_gets_the_same_answer_each_time_and_moves_nothing(venue: Venue) -> None:
+def test_logon_with_low_seq_num_leaves_expected_seq_num_unchanged(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in range(2, 40)))
     venue.session.disconnected()
@@ -156,25 +156,23 @@ def test_a_logon_too_low_gets_the_same_answer_each_time_and_moves_nothing(venue:
         (2, "98=0|108=30|141=Y|", "RESET_NEEDS_34_1: ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1"),
     ],
 )
-def test_a_logon_whose_terms_are_wrong_is_told_why_and_resets_nothing(
-    venue: Venue, number: int, body: str, text: str
-) -> None:
+def test_invalid_logon_option_is_rejected_without_reset(venue: Venue, number: int, body: str, text: str) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.connect(from_client("A", number, body)) == []
     assert venue.take() == [sent("5", 2, f"58={text}|")]
     assert venue.session.close_reason == text
     venue.session.disconnected()
-    assert (venue.numbers(), venue.session.epoch) == ((2, 3), 7)
+    assert (venue.numbers(), venue.session.sequence_index) == ((2, 3), 7)
 
 
 @pytest.mark.parametrize("heart_bt_int", [1, 300])
-def test_the_asked_heart_bt_int_is_echoed(venue: Venue, heart_bt_int: int) -> None:
+def test_heart_bt_int_is_echoed(venue: Venue, heart_bt_int: int) -> None:
     venue.log_on(heart_bt_int)
     assert venue.session.heart_bt_int == heart_bt_int
 
 
-def test_until_the_logon_is_answered_nothing_else_takes_a_number(venue: Venue) -> None:
+def test_no_message_precedes_the_logon_reply(venue: Venue) -> None:
     venue.log_on(1)
     venue.session.disconnected()
     connection = UnidentifiedConnection(venue.limits, at(0))
@@ -191,7 +189,7 @@ def test_until_the_logon_is_answered_nothing_else_takes_a_number(venue: Venue) -
     assert venue.take() == [sent("A", 1, "98=0|108=1|141=Y|", 4), sent("0", 2, "112=x|", 4)]
 
 
-def test_a_logon_that_is_not_accepted_in_time_is_closed(venue: Venue) -> None:
+def test_logon_times_out_if_not_accepted(venue: Venue) -> None:
     connection = UnidentifiedConnection(venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=1|141=Y|"), at(1))
     assert logon is not None
@@ -203,14 +201,14 @@ def test_a_logon_that_is_not_accepted_in_time_is_closed(venue: Venue) -> None:
     assert venue.take() == []
 
 
-def test_what_came_behind_a_logon_is_read_after_its_answer(venue: Venue) -> None:
+def test_input_after_logon_is_processed_after_the_reply(venue: Venue) -> None:
     logon = from_client("A", 1, "98=0|108=30|141=Y|")
     events = venue.connect(logon + from_client("D", 2, ORDER) + from_client("1", 3, "112=x|"))
     assert events == [LoggedOn(7, True, 30, 0), order(2)]
     assert venue.take() == [sent("A", 1, "98=0|108=30|141=Y|"), sent("0", 2, "112=x|")]
 
 
-def test_bytes_behind_a_logon_are_bounded() -> None:
+def test_input_buffered_after_logon_is_bounded() -> None:
     venue = Venue(Limits(held_bytes=100))
     connection = UnidentifiedConnection(venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
@@ -219,7 +217,7 @@ def test_bytes_behind_a_logon_are_bounded() -> None:
     venue.session.receive(b"x" * 100, at(0))
     assert not venue.session.close_expected
     venue.session.receive(b"x", at(0))
-    assert venue.session.close_reason == "more than 100 bytes behind a Logon"
+    assert venue.session.close_reason == "more than 100 bytes received before the Logon reply"
     assert venue.session.accept_logon(at(0)) == []
 
 
@@ -231,7 +229,7 @@ def test_a_session_has_one_connection_at_a_time(venue: Venue) -> None:
     assert venue.session.established
 
 
-def test_a_logon_too_high_is_answered_first_and_then_the_gap_is_asked_for(venue: Venue) -> None:
+def test_logon_with_high_seq_num_is_answered_before_resend_request(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.connect(from_client("A", 5, "98=0|108=30|")) == [LoggedOn(7, False, 30, 0)]
@@ -241,17 +239,17 @@ def test_a_logon_too_high_is_answered_first_and_then_the_gap_is_asked_for(venue:
     assert (venue.take(), venue.numbers()) == ([], (6, 4))
 
 
-def test_a_reset_in_session_starts_both_numberings_again(venue: Venue) -> None:
+def test_mid_session_reset_restarts_both_seq_nums(venue: Venue) -> None:
     venue.log_on()
     first = venue.feed(
         from_client("D", 2, ORDER) + from_client("A", 1, "98=0|108=20|141=Y|") + from_client("D", 2, ORDER)
     )
-    assert first == [order(2), LoggedOn(8, True, 20, 0), order(2, epoch=8)]
+    assert first == [order(2), LoggedOn(8, True, 20, 0), order(2, sequence_index=8)]
     assert venue.take() == [sent("A", 1, "98=0|108=20|141=Y|")]
     assert venue.numbers() == (3, 2)
 
 
-def test_a_venue_settles_what_came_before_a_reset_in_session_and_reads_nothing_behind_it_until_it_is_accepted() -> None:
+def test_mid_session_reset_pauses_input_until_accepted() -> None:
     session = Session(b"XCHG", b"CL1", ORDER_ENTRY)
     connection = UnidentifiedConnection(Limits(), at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|"), at(0))
@@ -260,70 +258,70 @@ def test_a_venue_settles_what_came_before_a_reset_in_session_and_reads_nothing_b
     session.accept_logon(at(0))
     session.data_to_send()
     read = from_client("D", 2, ORDER) + from_client("A", 1, "98=0|108=20|141=Y|") + from_client("D", 2, ORDER)
-    assert session.receive(read, at(0)) == [order(2, epoch=0), ResetReceived()]
+    assert session.receive(read, at(0)) == [order(2, sequence_index=0), ResetReceived()]
     assert (session.next_in, session.next_out, session.data_to_send()) == (3, 2, b"")
     assert session.next_deadline == at(Limits().logon_timeout_s).monotonic
     assert session.accept_logon(at(0)) == [LoggedOn(1, True, 20, 0)]
     assert text(session.data_to_send()) == text(from_venue("A", 1, "98=0|108=20|141=Y|"))
-    assert session.receive(b"", at(0)) == [order(2, epoch=1)]
+    assert session.receive(b"", at(0)) == [order(2, sequence_index=1)]
 
 
 RESET_TO_1 = "98=0|108=30|141=Y|"
 
 
-def begun_again() -> Venue:
-    """The numbers have begun again, and the client goes on with 57: its Logon is answered."""
+def venue_after_reset() -> Venue:
+    """Return a venue that reset its sequence numbers and then answered a Logon with the old MsgSeqNum 57."""
     venue = Venue()
-    venue.session = Session(b"XCHG", b"CL1", ORDER_ENTRY, Numbers(epoch=2))  # type: ignore[assignment]
+    venue.session = Session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index=2))  # type: ignore[assignment]
     assert venue.connect(from_client("A", 57, "98=0|108=30|")) == [LoggedOn(3, True, 30, 0)]
     assert venue.take() == [sent("A", 1, RESET_TO_1)]
     assert venue.numbers() == (1, 2)
     return venue
 
 
-def test_a_client_that_knows_nothing_of_a_reset_is_told_and_its_logon_in_return_is_not_answered() -> None:
-    venue = begun_again()
-    assert venue.feed(from_client("A", 1, RESET_TO_1) + from_client("D", 2, ORDER)) == [order(2, epoch=3)]
+def test_logon_confirming_a_venue_reset_gets_no_reply() -> None:
+    venue = venue_after_reset()
+    assert venue.feed(from_client("A", 1, RESET_TO_1) + from_client("D", 2, ORDER)) == [order(2, sequence_index=3)]
     assert (venue.take(), venue.numbers()) == ([], (3, 2))
-    # From here on such a Logon is a reset of the client's own.
+    # After the confirmation, the same Logon is a client-initiated reset.
     assert venue.feed(from_client("A", 1, RESET_TO_1)) == [ResetReceived()]
 
 
-def test_a_client_that_was_told_of_a_reset_and_did_not_confirm_it_is_told_again() -> None:
-    venue = begun_again()
+def test_unconfirmed_reset_is_announced_again() -> None:
+    venue = venue_after_reset()
     venue.session.disconnected()
     assert venue.connect(from_client("A", 58, "98=0|108=30|")) == [LoggedOn(4, True, 30, 0)]
     assert venue.take() == [sent("A", 1, RESET_TO_1)]
 
 
-def test_a_client_that_begins_again_without_a_logon_is_in_step_too() -> None:
-    venue = begun_again()
-    assert venue.feed(from_client("D", 1, ORDER)) == [order(1, epoch=3)]
+def test_seq_num_1_confirms_a_reset_without_logon() -> None:
+    venue = venue_after_reset()
+    assert venue.feed(from_client("D", 1, ORDER)) == [order(1, sequence_index=3)]
     assert (venue.take(), venue.numbers()) == ([], (2, 2))
 
 
-def test_a_client_that_counts_its_own_logon_as_the_first_message_is_asked_for_it() -> None:
-    venue = begun_again()
+def test_seq_num_2_after_reset_triggers_resend_request() -> None:
+    venue = venue_after_reset()
     assert venue.feed(from_client("D", 2, ORDER) + from_client("D", 3, ORDER)) == []
     assert venue.take() == [sent("2", 2, "7=1|16=0|")]
-    filled = from_client("4", 1, "43=Y|122=20260105-09:00:00|123=Y|36=2|")
-    assert venue.feed(filled) == [order(2, epoch=3), order(3, epoch=3)]
+    gap_fill = from_client("4", 1, "43=Y|122=20260105-09:00:00|123=Y|36=2|")
+    assert venue.feed(gap_fill) == [order(2, sequence_index=3), order(3, sequence_index=3)]
 
 
-def test_a_client_that_goes_on_with_old_numbers_in_spite_of_a_reset_is_not_asked_for_old_orders() -> None:
-    venue = begun_again()
+def test_old_seq_num_after_reset_causes_logout_instead_of_resend_request() -> None:
+    venue = venue_after_reset()
     assert venue.feed(from_client("D", 58, ORDER)) == []
     assert venue.take() == [sent("5", 2, "58=SESSION_RESET: log on again with MsgSeqNum(34)=1|")]
     assert venue.session.close_expected
 
 
-def test_a_client_that_does_not_want_a_reset_may_log_out() -> None:
-    venue = begun_again()
+def test_client_may_log_out_instead_of_confirming_reset() -> None:
+    venue = venue_after_reset()
     assert venue.feed(from_client("5", 58)) == [LoggedOut(b"")]
     assert venue.take() == [sent("5", 2)]
 
 
-def test_a_reset_in_session_with_wrong_terms_ends_the_session(venue: Venue) -> None:
+def test_mid_session_reset_with_invalid_option_ends_session(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("A", 1, "98=0|108=0|141=Y|")) == []
     assert venue.take() == [
@@ -334,7 +332,7 @@ def test_a_reset_in_session_with_wrong_terms_ends_the_session(venue: Venue) -> N
 
 def test_a_logon_on_a_live_session_is_rejected(venue: Venue) -> None:
     venue.log_on()
-    reason = "LOGON_IN_SESSION: the session is logged on already"
+    reason = "LOGON_IN_SESSION: the session is already logged on"
     assert venue.feed(from_client("A", 2, "98=0|108=20|")) == [MessageRejected(2, b"A", 99, None, reason)]
     assert venue.feed(from_client("A", 3, "98=0|108=20|141=Y|")) == [MessageRejected(3, b"A", 99, None, reason)]
     assert venue.take() == [sent("3", number, f"45={number}|372=A|373=99|58={reason}|") for number in (2, 3)]
@@ -346,10 +344,10 @@ def test_a_logon_on_a_live_session_is_rejected(venue: Venue) -> None:
 
 
 @pytest.mark.parametrize("header", ["49=CL2|56=XCHG|", "49=CL1|56=OTHER|"], ids=["sender", "target"])
-def test_wrong_comp_ids_in_mid_session_are_rejected_and_end_it(venue: Venue, header: str) -> None:
+def test_wrong_comp_id_is_rejected_and_ends_session(venue: Venue, header: str) -> None:
     venue.log_on()
     bad = framed(f"35=0|{header}34=2|52=20260105-09:00:00|")
-    reason = "COMP_ID_PROBLEM: SenderCompID(49) or TargetCompID(56) is not the session's"
+    reason = "COMP_ID_PROBLEM: SenderCompID(49) or TargetCompID(56) differs from the Logon"
     assert venue.feed(bad + from_client("D", 3, ORDER)) == [MessageRejected(2, b"0", 9, None, reason)]
     assert venue.take() == [
         sent("3", 2, f"45=2|372=0|373=9|58={reason}|"),
@@ -358,10 +356,10 @@ def test_wrong_comp_ids_in_mid_session_are_rejected_and_end_it(venue: Venue, hea
     assert (venue.session.close_expected, venue.session.close_reason, venue.numbers()) == (True, reason, (3, 4))
 
 
-def test_another_begin_string_in_mid_session_ends_it(venue: Venue) -> None:
+def test_changed_begin_string_ends_session(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(framed("35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00|", "FIX.4.2")) == []
-    assert venue.take() == [sent("5", 2, "58=INCORRECT_BEGIN_STRING: BeginString(8) is not the session's|")]
+    assert venue.take() == [sent("5", 2, "58=INCORRECT_BEGIN_STRING: BeginString(8) differs from the Logon|")]
     assert (venue.session.close_expected, venue.numbers()) == (True, (2, 3))
 
 
@@ -369,7 +367,7 @@ def test_another_begin_string_in_mid_session_ends_it(venue: Venue) -> None:
     "stamp",
     ["09:00:00", "09:00:00.123", "09:00:00.123456", "09:00:00.123456789", "08:58:00", "09:02:00", "09:01:60"],
 )
-def test_times_of_any_usual_precision_within_two_minutes_are_taken(venue: Venue, stamp: str) -> None:
+def test_sending_time_within_skew_is_accepted_at_any_precision(venue: Venue, stamp: str) -> None:
     venue.log_on()
     venue.feed(framed(f"35=1|49=CL1|56=XCHG|34=2|52=20260105-{stamp}|112=x|"))
     assert venue.take() == [sent("0", 2, "112=x|")]
@@ -379,9 +377,7 @@ def test_times_of_any_usual_precision_within_two_minutes_are_taken(venue: Venue,
 
 @pytest.mark.parametrize("stamp", ["20260105-08:57:59.999999", "20260105-09:02:00.000001", "20260106-09:00:00"])
 @pytest.mark.parametrize("msg_type", ["0", "D"])
-def test_a_time_too_far_from_our_clock_is_rejected_and_ends_the_session(
-    venue: Venue, stamp: str, msg_type: str
-) -> None:
+def test_sending_time_outside_skew_is_rejected_and_ends_session(venue: Venue, stamp: str, msg_type: str) -> None:
     venue.log_on()
     reason = "SENDING_TIME_ACCURACY: SendingTime(52) is too far from the venue's clock, or before OrigSendingTime(122)"
     body = ORDER if msg_type == "D" else ""
@@ -398,9 +394,9 @@ def test_a_time_too_far_from_our_clock_is_rejected_and_ends_the_session(
 @pytest.mark.parametrize(
     "stamp", ["20260105-09:00:00.", "20260105-25:00:00", "20260230-09:00:00", "2026-01-05T09:00:00Z"]
 )
-def test_a_malformed_time_costs_the_message_not_the_session(venue: Venue, stamp: str) -> None:
+def test_malformed_timestamp_is_rejected_without_logout(venue: Venue, stamp: str) -> None:
     venue.log_on()
-    reason = "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag %d is %s; expected %s)"
+    reason = "INCORRECT_DATA_FORMAT: incorrect data format for value (tag %d is %s; expected %s)"
     detail = stamp, "YYYYMMDD-HH:MM:SS[.sss]"
     assert venue.feed(framed(f"35=D|49=CL1|56=XCHG|34=2|52={stamp}|{ORDER}")) == [
         MessageRejected(2, b"D", 6, b"52", reason % (52, *detail))
@@ -424,7 +420,7 @@ def test_a_malformed_time_costs_the_message_not_the_session(venue: Venue, stamp:
     + [("H", "11=A1|55=ABC|54=1|", tag) for tag in ("11", "55", "54")]
     + [("1", "112=x|", "112"), ("2", "7=1|16=0|", "7"), ("2", "7=1|16=0|", "16"), ("3", "45=1|", "45")],
 )
-def test_a_required_tag_that_is_missing_is_named(venue: Venue, msg_type: str, body: str, tag: str) -> None:
+def test_reject_names_missing_required_tag(venue: Venue, msg_type: str, body: str, tag: str) -> None:
     venue.log_on()
     body = "".join(field + "|" for field in body.split("|")[:-1] if not field.startswith(tag + "="))
     reason = "REQUIRED_TAG_MISSING: a required tag is missing"
@@ -436,7 +432,7 @@ def test_a_required_tag_that_is_missing_is_named(venue: Venue, msg_type: str, bo
 
 
 @pytest.mark.parametrize("tag", ["49", "56", "52"])
-def test_a_required_tag_of_the_header_that_is_missing_is_named(venue: Venue, tag: str) -> None:
+def test_reject_names_missing_header_tag(venue: Venue, tag: str) -> None:
     venue.log_on()
     header = "35=D|49=CL1|56=XCHG|34=2|52=20260105-09:00:00|"
     header = "".join(field + "|" for field in header.split("|")[:-1] if not field.startswith(tag + "="))
@@ -447,10 +443,10 @@ def test_a_required_tag_of_the_header_that_is_missing_is_named(venue: Venue, tag
 
 
 @pytest.mark.parametrize("header", ["", "34=x|", "34=-2|", "34=1234567890123456789|"])
-def test_a_message_without_a_number_ends_the_session(venue: Venue, header: str) -> None:
+def test_missing_seq_num_ends_session(venue: Venue, header: str) -> None:
     venue.log_on()
     assert venue.feed(framed(f"35=D|49=CL1|56=XCHG|{header}52=20260105-09:00:00|{ORDER}")) == []
-    assert venue.take() == [sent("5", 2, "58=MSG_SEQ_NUM_MISSING: MsgSeqNum(34) is missing or no number|")]
+    assert venue.take() == [sent("5", 2, "58=MSG_SEQ_NUM_MISSING: MsgSeqNum(34) is missing or invalid|")]
     assert (venue.session.close_expected, venue.numbers()) == (True, (2, 3))
 
 
@@ -460,14 +456,14 @@ def test_a_message_without_a_number_ends_the_session(venue: Venue, header: str) 
         ("1=|" + ORDER, 4, "1", "TAG_WITHOUT_VALUE: a tag has no value"),
         (ORDER + "38=1000|", 13, "38", "TAG_REPEATED: a tag appears more than once"),
         (ORDER + "34=3|", 13, "34", "TAG_REPEATED: a tag appears more than once"),
-        (ORDER + "10=000|", 14, "10", "TAG_OUT_OF_ORDER: a tag stands in the wrong place"),
-        (ORDER + "369=1|", 14, "369", "TAG_OUT_OF_ORDER: a tag stands in the wrong place"),
-        (ORDER + "038=1|", 0, "038", "INVALID_TAG_NUMBER: the version has no such tag"),
+        (ORDER + "10=000|", 14, "10", "TAG_OUT_OF_ORDER: tag is out of the required order"),
+        (ORDER + "369=1|", 14, "369", "TAG_OUT_OF_ORDER: tag is out of the required order"),
+        (ORDER + "038=1|", 0, "038", "INVALID_TAG_NUMBER: no such tag in this FIX version"),
         (
             ORDER + "453=2|448=A|",
             16,
             "453",
-            "GROUP_COUNT_MISMATCH: a repeating group has not as many entries as it says",
+            "GROUP_COUNT_MISMATCH: incorrect NumInGroup count for repeating group",
         ),
         (
             ORDER + "453=1|447=D|448=A|",
@@ -479,11 +475,13 @@ def test_a_message_without_a_number_ends_the_session(venue: Venue, header: str) 
             ORDER + "354=9|355=abc|",
             6,
             "354",
-            "INCORRECT_DATA_FORMAT: the value has not the format of its tag (not the length of the data)",
+            "INCORRECT_DATA_FORMAT: incorrect data format for value (not the length of the data)",
         ),
     ],
 )
-def test_one_reject_no_order_and_the_number_is_used(venue: Venue, body: str, reason: int, tag: str, text: str) -> None:
+def test_invalid_order_gets_one_reject_and_consumes_its_seq_num(
+    venue: Venue, body: str, reason: int, tag: str, text: str
+) -> None:
     venue.log_on()
     assert venue.feed(from_client("D", 2, body) + from_client("D", 3, ORDER)) == [
         MessageRejected(2, b"D", reason, tag.encode(), text),
@@ -493,14 +491,14 @@ def test_one_reject_no_order_and_the_number_is_used(venue: Venue, body: str, rea
     assert venue.numbers() == (4, 3)
 
 
-def test_an_order_with_data_that_holds_fields_is_one_order(venue: Venue) -> None:
+def test_data_field_content_is_not_parsed_as_fields(venue: Venue) -> None:
     venue.log_on()
     (event,) = venue.feed(from_client("D", 2, ORDER + "354=8|355=a|38=999|58=x|"))
     assert isinstance(event, ApplicationMessage)
     assert (event.fields[b"38"], event.fields[b"355"], event.fields[b"58"]) == (b"10", soh("a|38=999"), b"x")
 
 
-def test_bytes_that_are_no_ascii_break_nothing_and_come_through(venue: Venue) -> None:
+def test_non_ascii_bytes_pass_through(venue: Venue) -> None:
     venue.log_on()
     for number, value in ((2, b"l\x92ordre"), (3, "10 \u20ac".encode())):
         body = f"35=D|49=CL1|56=XCHG|34={number}|52=20260105-09:00:00|{ORDER}58={value.decode('latin-1')}|"
@@ -517,7 +515,7 @@ def test_a_second_msg_type_is_garbled_ignored_and_counted(venue: Venue) -> None:
     assert (venue.take(), venue.session.garbled, venue.numbers()) == ([], 1, (3, 2))
 
 
-def test_too_many_garbled_messages_end_the_connection_and_the_peer_is_told(venue: Venue) -> None:
+def test_too_many_garbled_messages_cause_logout(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(b"8=FIX.4.4\x019=x\x01" * 10 + from_client("D", 2, ORDER)) == [order(2)]
     assert venue.feed(from_client("D", 3, ORDER + "35=F|") + from_client("D", 3, ORDER)) == []
@@ -525,7 +523,7 @@ def test_too_many_garbled_messages_end_the_connection_and_the_peer_is_told(venue
     assert (venue.session.close_expected, venue.numbers()) == (True, (3, 3))
 
 
-def test_a_message_above_the_limit_ends_the_connection_and_the_peer_is_told(venue: Venue) -> None:
+def test_oversized_message_causes_logout(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("B", 2, "95=1048576|96=" + "x" * 1_048_576 + "|")) == []
     assert venue.take() == [sent("5", 2, "58=MESSAGE_TOO_LONG: a message is longer than 65536 bytes|")]
@@ -537,12 +535,12 @@ def test_known_types_get_a_business_reject_and_unknown_ones_a_reject(venue: Venu
     unsupported = sorted(APPLICATION_MSG_TYPES[Version.FIX_4_4] - ORDER_ENTRY - {b"j"})
     for number, msg_type in enumerate(unsupported, 2):
         assert venue.feed(from_client(msg_type.decode(), number, "262=M1|269=0|269=1|")) == []
-    reason = "UNSUPPORTED_MESSAGE_TYPE: this session does not take this MsgType(35)"
+    reason = "UNSUPPORTED_MESSAGE_TYPE: MsgType(35) is not supported on this session"
     assert venue.take() == [
         sent("j", number, f"45={number}|372={msg_type.decode()}|380=3|58={reason}|")
         for number, msg_type in enumerate(unsupported, 2)
     ]
-    following, invalid = len(unsupported) + 2, "INVALID_MSG_TYPE: the version has no such MsgType(35)"
+    following, invalid = len(unsupported) + 2, "INVALID_MSG_TYPE: no such MsgType(35) in this FIX version"
     for number, msg_type in enumerate(["Z9", "x1", "ZZZZZZZZZ", "\xe9"], following):
         assert venue.feed(from_client(msg_type, number)) == [
             MessageRejected(number, msg_type.encode("latin-1"), 11, None, invalid)
@@ -563,7 +561,7 @@ def test_an_empty_msg_type_is_a_tag_without_value(venue: Venue) -> None:
     assert venue.take() == [sent("3", 2, "45=2|371=35|373=4|58=TAG_WITHOUT_VALUE: a tag has no value|")]
 
 
-def test_answers_are_not_answered(venue: Venue) -> None:
+def test_inbound_rejects_get_no_reply(venue: Venue) -> None:
     venue.log_on()
     for number, msg_type in ((2, "3"), (3, "j")):
         (event,) = venue.feed(from_client(msg_type, number, "45=1|58=why|"))
@@ -572,17 +570,17 @@ def test_answers_are_not_answered(venue: Venue) -> None:
     assert (venue.take(), venue.numbers()) == ([], (4, 2))
 
 
-def test_a_driver_may_reject(venue: Venue) -> None:
+def test_driver_can_send_reject(venue: Venue) -> None:
     venue.log_on()
     venue.session.reject(2, {b"35": b"D"}, SessionRejectReason.VALUE_INCORRECT, b"54", "a\x01b", at(0))
-    wrong = "VALUE_INCORRECT: the tag does not take this value (a b)"
+    wrong = "VALUE_INCORRECT: value is incorrect for this tag (a b)"
     assert venue.take() == [sent("3", 2, f"45=2|371=54|372=D|373=5|58={wrong}|")]
 
 
-# --- numbers
+# --- sequence numbers
 
 
-def test_a_number_too_low_ends_the_session_with_both_numbers(venue: Venue) -> None:
+def test_low_seq_num_logout_names_expected_and_received(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in range(2, 20)))
     assert venue.feed(from_client("D", 12, ORDER) + from_client("D", 20, ORDER)) == []
@@ -590,7 +588,7 @@ def test_a_number_too_low_ends_the_session_with_both_numbers(venue: Venue) -> No
     assert (venue.session.close_expected, venue.numbers()) == (True, (20, 3))
 
 
-def test_a_duplicate_that_says_so_is_ignored(venue: Venue) -> None:
+def test_poss_dup_with_low_seq_num_is_ignored(venue: Venue) -> None:
     venue.log_on()
     venue.feed(from_client("D", 2, ORDER))
     assert venue.feed(from_client("D", 2, "43=Y|122=20260105-09:00:00|" + ORDER)) == []
@@ -598,11 +596,11 @@ def test_a_duplicate_that_says_so_is_ignored(venue: Venue) -> None:
     assert (venue.take(), venue.numbers(), venue.session.close_expected) == ([], (3, 2), False)
 
 
-def test_a_duplicate_needs_its_first_sending_time(venue: Venue) -> None:
+def test_poss_dup_requires_valid_orig_sending_time(venue: Venue) -> None:
     venue.log_on()
     venue.feed(from_client("D", 2, ORDER))
     missing = "REQUIRED_TAG_MISSING: a required tag is missing"
-    malformed = "INCORRECT_DATA_FORMAT: the value has not the format of its tag"
+    malformed = "INCORRECT_DATA_FORMAT: incorrect data format for value"
     malformed += " (tag 122 is x; expected YYYYMMDD-HH:MM:SS[.sss])"
     later = "SENDING_TIME_ACCURACY: SendingTime(52) is too far from the venue's clock, or before OrigSendingTime(122)"
     assert venue.feed(from_client("D", 2, "43=Y|" + ORDER)) == [MessageRejected(2, b"D", 1, b"122", missing)]
@@ -622,33 +620,33 @@ def test_a_duplicate_needs_its_first_sending_time(venue: Venue) -> None:
     assert (venue.session.close_expected, venue.numbers()) == (True, (3, 6))
 
 
-def test_poss_dup_with_an_unseen_number_is_a_message(venue: Venue) -> None:
+def test_poss_dup_with_new_seq_num_is_processed(venue: Venue) -> None:
     venue.log_on()
     body = "43=Y|122=20260105-08:59:00|" + ORDER
     assert venue.feed(from_client("D", 2, body)) == [order(2, body)]
     assert venue.feed(from_client("D", 3, "43=N|" + ORDER)) == [order(3, "43=N|" + ORDER)]
-    wrong = "VALUE_INCORRECT: the tag does not take this value (neither Y nor N)"
+    wrong = "VALUE_INCORRECT: value is incorrect for this tag (neither Y nor N)"
     assert venue.feed(from_client("D", 4, "43=X|" + ORDER)) == [MessageRejected(4, b"D", 5, b"43", wrong)]
 
 
-def test_what_says_that_a_message_is_sent_again_may_stand_behind_its_body(venue: Venue) -> None:
+def test_resend_header_tags_may_follow_the_body(venue: Venue) -> None:
     venue.log_on()
     body = ORDER + "43=Y|122=20260105-08:59:00|97=Y|"
     assert venue.feed(from_client("D", 2, body) + from_client("D", 2, body)) == [order(2, body)]
     assert (venue.take(), venue.numbers()) == ([], (3, 2))
 
 
-def test_late_gap_fills_and_resets(venue: Venue) -> None:
+def test_sequence_resets_with_low_seq_nums(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in range(2, 20)))
     assert venue.numbers() == (20, 2)
     assert venue.feed(from_client("4", 12, "43=Y|122=20260105-09:00:00|123=Y|36=18|")) == []
     assert venue.feed(from_client("4", 12, "43=Y|123=Y|36=18|")) == []
     assert (venue.take(), venue.numbers()) == ([], (20, 2))
-    assert venue.feed(from_client("4", 1, "36=50|")) == [ExpectedNumberMoved(20, 50)]
+    assert venue.feed(from_client("4", 1, "36=50|")) == [ExpectedSeqNumAdvanced(20, 50)]
     assert venue.feed(from_client("4", 1, "123=N|36=50|")) == []
     assert (venue.take(), venue.numbers()) == ([], (50, 2))
-    lower = "VALUE_INCORRECT: the tag does not take this value (30 is below the expected 50)"
+    lower = "VALUE_INCORRECT: value is incorrect for this tag (30 is below the expected 50)"
     assert venue.feed(from_client("4", 50, "36=30|")) == [MessageRejected(50, b"4", 5, None, lower)]
     assert venue.take() == [sent("3", 2, f"45=50|372=4|373=5|58={lower}|")]
     assert venue.numbers() == (50, 3)
@@ -660,29 +658,29 @@ def test_late_gap_fills_and_resets(venue: Venue) -> None:
 @pytest.mark.parametrize(
     ("body", "reason", "tag", "text", "next_in"),
     [
-        ("123=Y|36=2|", 5, "36", "VALUE_INCORRECT: the tag does not take this value (2 is not above MsgSeqNum 2)", 3),
-        ("123=Y|36=1|", 5, "36", "VALUE_INCORRECT: the tag does not take this value (1 is not above MsgSeqNum 2)", 3),
+        ("123=Y|36=2|", 5, "36", "VALUE_INCORRECT: value is incorrect for this tag (2 is not above MsgSeqNum 2)", 3),
+        ("123=Y|36=1|", 5, "36", "VALUE_INCORRECT: value is incorrect for this tag (1 is not above MsgSeqNum 2)", 3),
         (
             "123=Y|36=x|",
             6,
             "36",
-            "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 36 is x; expected SEQNUM)",
+            "INCORRECT_DATA_FORMAT: incorrect data format for value (tag 36 is x; expected SEQNUM)",
             3,
         ),
         ("123=Y|", 1, "36", "REQUIRED_TAG_MISSING: a required tag is missing", 3),
-        ("123=X|36=9|", 5, "123", "VALUE_INCORRECT: the tag does not take this value (neither Y nor N)", 3),
+        ("123=X|36=9|", 5, "123", "VALUE_INCORRECT: value is incorrect for this tag (neither Y nor N)", 3),
         (
             "36=x|",
             6,
             "36",
-            "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 36 is x; expected SEQNUM)",
+            "INCORRECT_DATA_FORMAT: incorrect data format for value (tag 36 is x; expected SEQNUM)",
             2,
         ),
         ("123=N|", 1, "36", "REQUIRED_TAG_MISSING: a required tag is missing", 2),
         ("36=|", 4, "36", "TAG_WITHOUT_VALUE: a tag has no value", 2),
     ],
 )
-def test_a_sequence_reset_that_says_nothing_useful_is_rejected(
+def test_invalid_sequence_reset_is_rejected(
     venue: Venue, body: str, reason: int, tag: str, text: str, next_in: int
 ) -> None:
     venue.log_on()
@@ -691,41 +689,41 @@ def test_a_sequence_reset_that_says_nothing_useful_is_rejected(
     assert venue.numbers() == (next_in, 3)
 
 
-def test_numbers_are_set_only_where_that_is_agreed() -> None:
+def test_reset_mode_is_rejected_unless_enabled() -> None:
     venue = Venue()
-    venue.session._may_set_numbers = False
+    venue.session._allow_sequence_reset = False
     venue.log_on()
-    said = "RESET_NOT_ALLOWED: the session may not set its numbers by SequenceReset"
-    assert venue.feed(from_client("4", 2, "36=50|")) == [MessageRejected(2, b"4", 99, None, said)]
-    assert (venue.take(), venue.numbers()) == ([sent("3", 2, f"45=2|372=4|373=99|58={said}|")], (2, 3))
+    content = "RESET_NOT_ALLOWED: SequenceReset-Reset is not enabled for this session"
+    assert venue.feed(from_client("4", 2, "36=50|")) == [MessageRejected(2, b"4", 99, None, content)]
+    assert (venue.take(), venue.numbers()) == ([sent("3", 2, f"45=2|372=4|373=99|58={content}|")], (2, 3))
 
 
-def test_a_message_of_another_application_version_is_rejected(venue: Venue) -> None:
+def test_unsupported_appl_ver_id_is_rejected(venue: Venue) -> None:
     venue.log_on()
-    said = "UNSUPPORTED_APPL_VERSION: ApplVerID(1128) must be 9"
-    assert venue.feed(from_client("D", 2, "1128=8|" + ORDER)) == [MessageRejected(2, b"D", 18, b"1128", said)]
+    content = "UNSUPPORTED_APPL_VERSION: ApplVerID(1128) must be 9"
+    assert venue.feed(from_client("D", 2, "1128=8|" + ORDER)) == [MessageRejected(2, b"D", 18, b"1128", content)]
 
 
-def test_a_logon_with_a_clock_too_far_off_is_told_so(venue: Venue) -> None:
+def test_logon_with_clock_skew_gets_logout(venue: Venue) -> None:
     assert venue.connect(from_client("A", 1, "98=0|108=30|"), 121) == []
-    said = "CLOCK_TOO_FAR_OFF: SendingTime(52) is more than 120 s from the venue's clock"
-    assert venue.take() == [sent("5", 1, f"58={said}|", 121)]
+    content = "CLOCK_TOO_FAR_OFF: SendingTime(52) is more than 120 s from the venue's clock"
+    assert venue.take() == [sent("5", 1, f"58={content}|", 121)]
 
 
-def test_a_reject_goes_back_the_way_that_the_message_came(venue: Venue) -> None:
+def test_reject_reverses_routing_fields(venue: Venue) -> None:
     venue.log_on()
     routed = "50=TRADER|57=MATCHING|115=FIRM|116=DESK|128=POOL|"
     venue.feed(from_client("D", 2, routed + ORDER.replace("40=2", "40=w")))
-    said = "VALUE_INCORRECT: the tag does not take this value"
-    said += " (tag 40 is w; expected one of 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M P Q R S)"
-    back = "57=TRADER|50=MATCHING|128=FIRM|129=DESK|115=POOL|"
-    assert venue.take() == [sent("3", 2, f"{back}45=2|371=40|372=D|373=5|58={said}|")]
+    content = "VALUE_INCORRECT: value is incorrect for this tag"
+    content += " (tag 40 is w; expected one of 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M P Q R S)"
+    reply_routing = "57=TRADER|50=MATCHING|128=FIRM|129=DESK|115=POOL|"
+    assert venue.take() == [sent("3", 2, f"{reply_routing}45=2|371=40|372=D|373=5|58={content}|")]
 
 
 # --- liveness
 
 
-def test_heartbeats_carry_the_time_of_their_writing(venue: Venue) -> None:
+def test_heartbeats_carry_current_sending_time(venue: Venue) -> None:
     venue.log_on(30)
     for number in range(10):
         now = 30 * (number + 1)
@@ -737,7 +735,7 @@ def test_heartbeats_carry_the_time_of_their_writing(venue: Venue) -> None:
         assert venue.take() == [sent("0", number + 2, "", now)]
 
 
-def test_a_silent_peer_is_tested_and_then_given_up(venue: Venue) -> None:
+def test_silent_peer_gets_test_request_then_disconnect(venue: Venue) -> None:
     venue.log_on(10)
     venue.on_time(10)
     assert venue.take() == [sent("0", 2, "", 10)]
@@ -758,9 +756,9 @@ def test_a_silent_peer_is_tested_and_then_given_up(venue: Venue) -> None:
     assert venue.take() == []
 
 
-def test_any_complete_frame_shows_that_the_peer_lives(venue: Venue) -> None:
+def test_any_complete_frame_restarts_inbound_timer(venue: Venue) -> None:
     venue.log_on(10)
-    for number, now in ((50, 11), (60, 22), (2, 33)):  # ahead of its turn, and a duplicate
+    for number, now in ((50, 11), (60, 22), (2, 33)):  # out of sequence, and a duplicate
         poss_dup = "43=Y|122=20260105-09:00:00|" if number == 2 else ""
         venue.feed(from_client("0", number, poss_dup, now), now)
         venue.session.on_time(at(now + 11.999))
@@ -773,10 +771,10 @@ def test_any_complete_frame_shows_that_the_peer_lives(venue: Venue) -> None:
     assert venue.session.close_expected
 
 
-def test_a_peer_that_we_do_not_read_is_not_given_up(venue: Venue) -> None:
+def test_peer_does_not_time_out_while_reading_is_paused(venue: Venue) -> None:
     venue.log_on(10)
     for now in (12, 24, 36, 48, 60):
-        venue.session.excuse_silence(at(now))
+        venue.session.restart_inbound_timer(at(now))
         venue.on_time(now)
         assert "35=1" not in "".join(venue.take()), now
     assert not venue.session.close_expected
@@ -784,7 +782,7 @@ def test_a_peer_that_we_do_not_read_is_not_given_up(venue: Venue) -> None:
     assert "35=1" in "".join(venue.take())
 
 
-def test_an_answered_test_request_starts_a_new_silence(venue: Venue) -> None:
+def test_test_request_reply_restarts_inbound_timer(venue: Venue) -> None:
     venue.log_on(10)
     venue.on_time(12)
     venue.feed(from_client("0", 2, "112=TEST-1|", 13), 13)
@@ -795,7 +793,7 @@ def test_an_answered_test_request_starts_a_new_silence(venue: Venue) -> None:
     assert venue.take() == [sent("1", 4, "112=TEST|", 25)]
 
 
-def test_steps_of_the_wall_clock_end_no_session() -> None:
+def test_wall_clock_step_does_not_affect_timers() -> None:
     venue = Venue()
     venue.log_on(10)
     stepped = at(5)._replace(wall=at(3_605).wall)
@@ -813,7 +811,7 @@ def test_a_test_request_is_answered_with_its_id(venue: Venue) -> None:
 # --- logout
 
 
-def test_our_logout_waits_for_the_answer_and_then_closes(venue: Venue) -> None:
+def test_logout_waits_for_reply_before_closing(venue: Venue) -> None:
     venue.log_on()
     venue.session.logout("VENUE_STOPS", at(1))
     assert venue.take() == [sent("5", 2, "58=VENUE_STOPS|", 1)]
@@ -828,7 +826,7 @@ def test_our_logout_waits_for_the_answer_and_then_closes(venue: Venue) -> None:
     assert venue.numbers() == (5, 3)
 
 
-def test_our_logout_without_an_answer_closes_in_time(venue: Venue) -> None:
+def test_unanswered_logout_times_out(venue: Venue) -> None:
     venue.log_on()
     venue.session.logout("", at(1))
     assert venue.take() == [sent("5", 2, "", 1)]
@@ -836,23 +834,23 @@ def test_our_logout_without_an_answer_closes_in_time(venue: Venue) -> None:
     assert (venue.take(), venue.session.close_reason) == ([], "Logout not completed in time")
 
 
-def test_a_logon_where_the_answer_to_our_logout_is_due_closes_under_a_code(venue: Venue) -> None:
+def test_logon_instead_of_logout_reply_closes_connection(venue: Venue) -> None:
     venue.log_on()
     venue.session.logout("", at(1))
     assert venue.feed(from_client("A", 1, "98=0|108=30|141=Y|", 1), 1) == []
     assert venue.take() == [sent("5", 2, "", 1)]
-    reason = "LOGON_AFTER_LOGOUT: a Logon where the answer to the venue's Logout was due"
+    reason = "LOGON_AFTER_LOGOUT: received a Logon while waiting for the Logout reply"
     assert (venue.session.close_reason, dict(venue.session.rejections)) == (reason, {"LOGON_AFTER_LOGOUT": 1})
 
 
-def test_nothing_is_read_after_the_peers_logout(venue: Venue) -> None:
+def test_input_after_peer_logout_is_ignored(venue: Venue) -> None:
     venue.log_on()
     stream = from_client("5", 2) + from_client("D", 3, ORDER) + framed("35=D|35=F|")
     assert venue.feed(stream) == [LoggedOut(b"")]
     assert (venue.take(), venue.numbers()) == ([sent("5", 2)], (3, 3))
 
 
-def test_a_logout_ahead_of_a_gap_is_answered_and_the_gap_is_found_at_the_next_logon(venue: Venue) -> None:
+def test_logout_with_high_seq_num_defers_gap_to_next_logon(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("5", 4)) == [LoggedOut(b"")]
     assert (venue.take(), venue.numbers()) == ([sent("5", 2)], (2, 3))
@@ -861,7 +859,7 @@ def test_a_logout_ahead_of_a_gap_is_answered_and_the_gap_is_found_at_the_next_lo
     assert venue.take() == [sent("A", 3, "98=0|108=30|"), sent("2", 4, "7=2|16=0|")]
 
 
-def test_a_logout_while_a_logon_waits_just_closes(venue: Venue) -> None:
+def test_logout_during_pending_logon_closes_silently(venue: Venue) -> None:
     connection = UnidentifiedConnection(venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
     assert logon is not None
@@ -870,10 +868,10 @@ def test_a_logout_while_a_logon_waits_just_closes(venue: Venue) -> None:
     assert (venue.take(), venue.session.close_expected) == ([], True)
 
 
-# --- over connections
+# --- reconnects and acknowledgements
 
 
-def test_what_happens_while_the_peer_is_away_takes_numbers_and_is_asked_for(venue: Venue) -> None:
+def test_messages_sent_while_disconnected_can_be_resent(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.session.next_deadline is None
@@ -883,17 +881,17 @@ def test_what_happens_while_the_peer_is_away_takes_numbers_and_is_asked_for(venu
     assert venue.take() == [sent("A", 4, "98=0|108=30|", 9)]
     assert venue.feed(from_client("2", 3, "7=2|16=3|", 9), 9) == [ResendRequested(2, 3)]
     for item in venue.session.next_resend_chunk(9):
-        assert venue.session.resend(item, b"8", REPORT, at(9))
+        assert venue.session.resend_item(item, b"8", REPORT, at(9))
     assert venue.take() == [
         sent("8", number, "43=Y|122=20260105-09:00:00.000000|" + text(REPORT), 9) for number in (2, 3)
     ]
 
 
-def test_a_reset_owes_what_the_peer_has_not_proven_to_have(venue: Venue) -> None:
+def test_reset_reports_sent_messages_as_unacked(venue: Venue) -> None:
     venue.log_on()
     venue.session.send_application(b"8", REPORT, 0, 40, at(0))
     venue.take()
-    venue.session.send_application(b"8", REPORT, 0, 41, at(0))  # rendered, never handed out
+    venue.session.send_application(b"8", REPORT, 0, 41, at(0))  # encoded but never written
     venue.session.disconnected()
     venue.session.send_application(b"8", REPORT, 1, 42, at(0))
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 0)]
@@ -903,7 +901,7 @@ def test_a_reset_owes_what_the_peer_has_not_proven_to_have(venue: Venue) -> None
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(9, True, 30, 0)]
 
 
-def test_a_reset_on_an_established_session_owes_like_any_other(venue: Venue) -> None:
+def test_mid_session_reset_reports_sent_messages_as_unacked(venue: Venue) -> None:
     venue.log_on()
     for position in range(5):
         venue.session.send_application(b"8", REPORT, 0, position, at(0))
@@ -915,7 +913,7 @@ def test_a_reset_on_an_established_session_owes_like_any_other(venue: Venue) -> 
     assert venue.connect(connection_reset) == [LoggedOn(9, True, 30, 0)]
 
 
-def test_receipt_is_asked_for_once_a_heartbeat_interval_and_proven_by_the_answer(venue: Venue) -> None:
+def test_periodic_test_request_obtains_acknowledgement(venue: Venue) -> None:
     venue.log_on(10)
     for second in range(0, 9, 2):
         venue.session.send_application(b"8", REPORT, 0, second, at(second))
@@ -930,17 +928,17 @@ def test_receipt_is_asked_for_once_a_heartbeat_interval_and_proven_by_the_answer
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|", 11), 11) == [LoggedOn(8, True, 30, 7)]
 
 
-@pytest.mark.parametrize("said", ["112=TEST-2|", "112=TEST-0|", "112=TEST-|", "112=mine|", "", "369=4|", "369=x|"])
-def test_a_heartbeat_that_answers_nothing_of_ours_proves_nothing(venue: Venue, said: str) -> None:
+@pytest.mark.parametrize("content", ["112=TEST-2|", "112=TEST-0|", "112=TEST-|", "112=mine|", "", "369=4|", "369=x|"])
+def test_unrelated_heartbeat_is_not_an_acknowledgement(venue: Venue, content: str) -> None:
     venue.log_on()
     venue.session.send_application(b"8", REPORT, 0, 40, at(0))
     venue.on_time(30)
-    venue.feed(from_client("0", 2, said, 30), 30)
+    venue.feed(from_client("0", 2, content, 30), 30)
     venue.session.disconnected()
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 0)]
 
 
-def test_the_last_number_processed_proves_all_up_to_it(venue: Venue) -> None:
+def test_last_msg_seq_num_processed_acknowledges_messages(venue: Venue) -> None:
     venue.log_on()
     for position in (40, 41, 42):
         venue.session.send_application(b"8", REPORT, 0, position, at(0))
@@ -949,18 +947,18 @@ def test_the_last_number_processed_proves_all_up_to_it(venue: Venue) -> None:
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 3)]
 
 
-@pytest.mark.parametrize(("said", "proven"), [("369=3|", 3), ("789=4|", 3), ("789=5|", 4), ("789=1|", 0)])
-def test_a_logon_can_prove_what_was_received(venue: Venue, said: str, proven: int) -> None:
+@pytest.mark.parametrize(("content", "acked_seq_num"), [("369=3|", 3), ("789=4|", 3), ("789=5|", 4), ("789=1|", 0)])
+def test_logon_can_acknowledge_messages(venue: Venue, content: str, acked_seq_num: int) -> None:
     venue.log_on()
     for position in (40, 41, 42):
         venue.session.send_application(b"8", REPORT, 0, position, at(0))
     venue.session.disconnected()
-    assert venue.connect(from_client("A", 2, f"{said}98=0|108=30|"))[0] == LoggedOn(7, False, 30, 0)
+    assert venue.connect(from_client("A", 2, f"{content}98=0|108=30|"))[0] == LoggedOn(7, False, 30, 0)
     venue.session.disconnected()
-    assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, proven)]
+    assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, acked_seq_num)]
 
 
-def test_who_says_what_it_expects_is_sent_that_unasked_and_is_not_asked_itself(venue: Venue) -> None:
+def test_next_expected_seq_num_replaces_resend_requests(venue: Venue) -> None:
     venue.log_on()
     for position in range(3):
         venue.session.send_application(b"8", REPORT, 0, position, at(0))
@@ -971,7 +969,7 @@ def test_who_says_what_it_expects_is_sent_that_unasked_and_is_not_asked_itself(v
     ]  # fmt: skip
     assert venue.take() == [sent("A", 5, "98=0|108=30|789=2|")]
     for item in venue.session.next_resend_chunk(9):
-        venue.session.resend(item, b"8", REPORT, at(0))
+        venue.session.resend_item(item, b"8", REPORT, at(0))
     dup = "43=Y|122=20260105-09:00:00.000000|"
     assert venue.take() == [
         sent("8", 3, dup + text(REPORT)), sent("8", 4, dup + text(REPORT)), sent("4", 5, f"{dup}123=Y|36=6|"),
@@ -980,34 +978,34 @@ def test_who_says_what_it_expects_is_sent_that_unasked_and_is_not_asked_itself(v
     assert (venue.take(), venue.numbers()) == ([], (6, 6))
 
 
-def test_who_was_to_send_unasked_and_does_not_is_asked(venue: Venue) -> None:
+def test_resend_request_is_sent_if_peer_ignores_next_expected_seq_num(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.connect(from_client("A", 5, "98=0|108=30|789=2|")) == [LoggedOn(7, False, 30, 0)]
     venue.take()
     venue.on_time(0.9)
-    assert (venue.take(), venue.session.asked_until) == ([], 0)
+    assert (venue.take(), venue.session.requested_until) == ([], 0)
     venue.on_time(1)
-    assert (venue.take(), venue.session.asked_until) == ([sent("2", 3, "7=2|16=0|", 1)], 4)
+    assert (venue.take(), venue.session.requested_until) == ([sent("2", 3, "7=2|16=0|", 1)], 4)
 
 
-def test_who_expects_more_than_was_ever_sent_is_rejected(venue: Venue) -> None:
+def test_next_expected_seq_num_too_high_is_rejected(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.connect(from_client("A", 2, "98=0|108=30|789=3|")) == []
-    reason = "NEXT_EXPECTED_TOO_HIGH: the next number is 2, and NextExpectedMsgSeqNum(789) is 3"
+    reason = "NEXT_EXPECTED_TOO_HIGH: the next MsgSeqNum is 2, but NextExpectedMsgSeqNum(789) is 3"
     assert venue.take() == [sent("5", 2, f"58={reason}|")]
 
 
-def test_a_logout_can_say_what_was_received(venue: Venue) -> None:
+def test_logout_can_acknowledge_messages(venue: Venue) -> None:
     venue.log_on()
     venue.take()
-    venue.session.logout("", at(1), receipt=True)
+    venue.session.logout("", at(1), acknowledge=True)
     assert venue.take() == [sent("5", 2, "369=1|", 1)]
 
 
-def test_the_first_resend_request_proves_all_before_what_it_asks_for(venue: Venue) -> None:
-    """A peer may ask gap by gap: what it asks for later says nothing of what it asked for first."""
+def test_first_resend_request_acknowledges_earlier_messages(venue: Venue) -> None:
+    """A peer may request each gap separately, so a later request does not acknowledge an earlier range."""
     venue.log_on()
     for position in range(40, 50):
         venue.session.send_application(b"8", REPORT, 0, position, at(0))
@@ -1016,8 +1014,8 @@ def test_the_first_resend_request_proves_all_before_what_it_asks_for(venue: Venu
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 3)]
 
 
-def test_an_answer_given_before_a_resend_has_come_proves_nothing(venue: Venue) -> None:
-    """The request is asked again a heartbeat interval after the resend, and answered in its turn it proves all."""
+def test_test_request_reply_during_resend_is_not_an_acknowledgement(venue: Venue) -> None:
+    """A new TestRequest follows one heartbeat interval after the resend. Its reply acknowledges all messages."""
     venue.log_on(10)
     for position in (40, 41):
         venue.session.send_application(b"8", REPORT, 0, position, at(0))
@@ -1026,17 +1024,17 @@ def test_an_answer_given_before_a_resend_has_come_proves_nothing(venue: Venue) -
     for item in venue.session.next_resend_chunk(9):
         venue.feed(from_client("0", venue.session.next_in, "", 20), 20)
         venue.on_time(20)
-        venue.session.resend(item, b"8", REPORT, at(20))
+        venue.session.resend_item(item, b"8", REPORT, at(20))
     venue.take()
     venue.feed(from_client("0", venue.session.next_in, "", 30), 30)
     venue.on_time(30)
     assert venue.take() == [sent("1", venue.session.next_out - 1, "112=TEST-2|", 30)]
-    assert venue.session._receipt.proven == 1
+    assert venue.session._acks.acked_seq_num == 1
     venue.feed(from_client("0", venue.session.next_in, "112=TEST-2|", 30), 30)
-    assert venue.session._receipt.proven == venue.session.next_out - 1
+    assert venue.session._acks.acked_seq_num == venue.session.next_out - 1
 
 
-def test_an_answer_from_before_a_reset_proves_nothing_of_the_new_numbers(venue: Venue) -> None:
+def test_test_request_from_before_reset_acknowledges_no_new_messages(venue: Venue) -> None:
     venue.log_on()
     venue.session.send_application(b"8", REPORT, 0, 40, at(0))
     venue.on_time(30)
@@ -1048,7 +1046,7 @@ def test_an_answer_from_before_a_reset_proves_nothing_of_the_new_numbers(venue: 
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|", 30), 30) == [LoggedOn(9, True, 30, 0)]
 
 
-def test_nothing_of_a_lost_connection_reaches_the_next_one(venue: Venue) -> None:
+def test_connection_state_does_not_survive_reconnect(venue: Venue) -> None:
     venue.log_on()
     venue.session.send_application(b"8", REPORT, 0, 41, at(0))
     venue.take()
@@ -1059,13 +1057,13 @@ def test_nothing_of_a_lost_connection_reaches_the_next_one(venue: Venue) -> None
     venue.session.disconnected()
     assert venue.connect(from_client("A", 2, "98=0|108=30|")) == [LoggedOn(7, False, 30, 0)]
     assert not venue.session.resending
-    assert not venue.session.resend(item, b"8", REPORT, at(0))
+    assert not venue.session.resend_item(item, b"8", REPORT, at(0))
     assert venue.take() == [sent("A", 5, "98=0|108=30|")]
     assert venue.feed(from_client("D", 3, ORDER)) == [order(3)]
     assert venue.session.next_resend_chunk(1) == []
 
 
-def test_limits_are_those_of_the_session() -> None:
+def test_session_uses_configured_limits() -> None:
     session = Session(b"XCHG", b"CL1", ORDER_ENTRY, limits=Limits(logon_timeout_s=2, sending_time_skew_s=5))
     connection = UnidentifiedConnection(Limits(logon_timeout_s=2), at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
@@ -1077,7 +1075,7 @@ def test_limits_are_those_of_the_session() -> None:
     assert session.close_expected
 
 
-def test_frames_of_a_long_session_all_have_three_digits_and_a_true_length(venue: Venue) -> None:
+def test_all_frames_have_correct_body_length_and_checksum(venue: Venue) -> None:
     venue.log_on()
     for number in range(2, 1_002):
         venue.session.send_application(b"8", b"58=%b\x01" % (b"x" * (number % 600)), 0, number, at(number / 1_000))
@@ -1087,7 +1085,7 @@ def test_frames_of_a_long_session_all_have_three_digits_and_a_true_length(venue:
     ]
 
 
-def test_a_stock_quickfix_dictionary_takes_each_session_message(dictionary: quickfix.DataDictionary) -> None:
+def test_session_messages_pass_quickfix_validation(dictionary: quickfix.DataDictionary) -> None:
     venue = Venue()
     venue.connect(from_client("A", 1, "98=0|108=30|"))
     wrote = venue.take()

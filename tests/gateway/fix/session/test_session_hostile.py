@@ -1,9 +1,9 @@
-"""Hostile peers. The one invariant: no exception, always forward progress; and the quick path changes nothing."""
+"""Tests that hostile input never raises or stalls a session, and that the fast and slow paths agree."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fix.codec.fields import FieldFault, Fields
+from gateway.fix.codec.fields import Fields, FieldViolation
 from gateway.fix.instant import Instant
 from gateway.fix.session.events import Event, LoggedOn, ResendRequested
 from tests.gateway.fix.wire import ORDER, Venue, at, framed, from_client, soh
@@ -66,7 +66,7 @@ _STREAM = st.lists(_FRAME, min_size=1, max_size=20)
 
 
 def run(venue: Venue, stream: list[bytes], wait: int) -> tuple[list[Event], bytes, tuple[int, int], str]:
-    """Feed it all, let time pass, and serve resends; what happened."""
+    """Feed the stream, advance the clock and serve resends. Return the outcome."""
     events: list[Event] = []
     venue.log_on()
     for position in range(3):
@@ -79,7 +79,7 @@ def run(venue: Venue, stream: list[bytes], wait: int) -> tuple[list[Event], byte
         for _ in range(200):
             items = venue.session.next_resend_chunk(2)
             for item in items:
-                venue.session.resend(item, b"8", b"17=E\x01", at(now))
+                venue.session.resend_item(item, b"8", b"17=E\x01", at(now))
             if not items:
                 break
         assert not venue.session.resending
@@ -87,26 +87,26 @@ def run(venue: Venue, stream: list[bytes], wait: int) -> tuple[list[Event], byte
     return events, venue.wrote, venue.numbers(), venue.session.close_reason
 
 
-class _NothingIsPlain(Venue):
-    """The slow, obvious replica: each message takes the general path."""
+class _SlowPathVenue(Venue):
+    """The reference session, in which every message uses the slow path."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.session._is_plain = self._never  # type: ignore[method-assign]
+        self.session._is_fast_path = self._never  # type: ignore[method-assign]
 
-    def _never(self, fields: Fields | FieldFault, now: Instant) -> bool:
+    def _never(self, fields: Fields | FieldViolation, now: Instant) -> bool:
         return False
 
 
 @settings(max_examples=300, deadline=None)
 @given(_STREAM, st.sampled_from([0, 1, 20]))
-def test_no_peer_raises_an_exception_and_the_quick_path_changes_nothing(stream: list[bytes], wait: int) -> None:
-    assert run(Venue(), stream, wait) == run(_NothingIsPlain(), stream, wait)
+def test_fast_and_slow_paths_agree_on_hostile_input(stream: list[bytes], wait: int) -> None:
+    assert run(Venue(), stream, wait) == run(_SlowPathVenue(), stream, wait)
 
 
 @settings(max_examples=150, deadline=None)
 @given(_STREAM, st.integers(1, 60))
-def test_how_the_bytes_are_cut_changes_nothing(stream: list[bytes], piece: int) -> None:
+def test_chunking_does_not_change_outcome(stream: list[bytes], piece: int) -> None:
     whole, pieces = Venue(), Venue(piece=piece)
     events = run(whole, [b"".join(stream)], 0)
     assert run(pieces, [b"".join(stream)], 0) == events
@@ -115,13 +115,13 @@ def test_how_the_bytes_are_cut_changes_nothing(stream: list[bytes], piece: int) 
 
 @settings(max_examples=150, deadline=None)
 @given(_STREAM)
-def test_a_session_survives_whatever_an_earlier_connection_did(stream: list[bytes]) -> None:
+def test_session_accepts_logon_after_hostile_connection(stream: list[bytes]) -> None:
     venue = Venue()
     run(venue, stream, 0)
-    epoch = venue.session.epoch
+    sequence_index = venue.session.sequence_index
     venue.session.disconnected()
     venue.wrote = b""
     (logged_on,) = venue.connect(from_client("A", 1, "98=0|108=30|141=Y|"))
     assert isinstance(logged_on, LoggedOn)
-    assert venue.session.epoch == logged_on.epoch == epoch + 1
+    assert venue.session.sequence_index == logged_on.sequence_index == sequence_index + 1
     assert venue.numbers() == (2, 2)

@@ -1,4 +1,4 @@
-"""Two real sessions back to back: the initiator and the acceptor are one class and obey one table."""
+"""Tests an initiator and an acceptor connected back to back."""
 
 import pytest
 from hypothesis import given, settings
@@ -8,19 +8,19 @@ from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from gateway.fix.session.memory_session import MemorySession, Reference, ResendItem
-from gateway.fix.session.session import Numbers, UnidentifiedConnection
+from gateway.fix.session.session import SequenceState, UnidentifiedConnection
 from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, soh, text
 
 BODY = soh("11=A1|55=ABC|54=1|60=20260105-09:00:00|38=10|40=2|44=9.90|")
 
 
 class Pair:
-    """A member and a venue, and the bytes between them, which a lost connection loses."""
+    """A member session connected to a venue session. A disconnect loses the bytes in flight."""
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         self.limits = limits
-        self.member = MemorySession(b"CL1", b"XCHG", frozenset({b"8", b"9", b"j"}), Numbers(), limits)
-        self.venue = MemorySession(b"XCHG", b"CL1", ORDER_ENTRY, Numbers(), limits)
+        self.member = MemorySession(b"CL1", b"XCHG", frozenset({b"8", b"9", b"j"}), SequenceState(), limits)
+        self.venue = MemorySession(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(), limits)
         self.at_member: list[Event] = []
         self.at_venue: list[Event] = []
         self.wire: list[str] = []
@@ -42,7 +42,7 @@ class Pair:
         return data
 
     def exchange(self, seconds: float = 0) -> None:
-        """Carry bytes until both are silent, serving resends as drivers do."""
+        """Transfer bytes and serve resends until both sessions are idle."""
         for _ in range(50):
             to_venue, to_member = self.log(self.member.data_to_send()), self.log(self.venue.data_to_send())
             if not to_venue and not to_member:
@@ -52,8 +52,8 @@ class Pair:
             for session, msg_type in ((self.venue, b"8"), (self.member, b"D")):
                 while items := session.next_resend_chunk(3):
                     for item in items:
-                        session.resend(item, msg_type, body(item), at(seconds))
-        raise AssertionError("the two never fall silent")
+                        session.resend_item(item, msg_type, body(item), at(seconds))
+        raise AssertionError("the sessions never became idle")
 
     def disconnect(self) -> None:
         self.member.disconnected()
@@ -68,7 +68,7 @@ def numbers(events: list[Event]) -> list[int]:
     return [event.msg_seq_num for event in events if isinstance(event, ApplicationMessage)]
 
 
-def test_logon_with_literal_bytes_messages_and_logout() -> None:
+def test_logon_message_exchange_and_logout() -> None:
     pair = Pair()
     pair.connect(reset=True)
     assert pair.wire == [
@@ -94,7 +94,7 @@ def test_logon_with_literal_bytes_messages_and_logout() -> None:
     assert (pair.member.next_in, pair.venue.next_in) == (pair.venue.next_out, pair.member.next_out) == (5, 5)
 
 
-def test_a_rejected_logon_is_an_event_of_the_member() -> None:
+def test_rejected_logon_produces_logged_out_event() -> None:
     pair = Pair()
     pair.connect(reset=True, password=b"wrong")
     assert (pair.at_member, pair.at_venue) == ([LoggedOut(b"LOGON_REJECTED")], [])
@@ -102,7 +102,7 @@ def test_a_rejected_logon_is_an_event_of_the_member() -> None:
     assert (pair.venue.next_in, pair.venue.next_out) == (1, 2)
 
 
-def test_what_was_lost_with_a_connection_is_recovered_on_the_next_on_both_sides() -> None:
+def test_both_sides_recover_lost_messages_after_reconnect() -> None:
     pair = Pair()
     pair.connect(reset=True)
     for position in range(5):
@@ -131,7 +131,7 @@ def test_two_idle_sessions_keep_each_other_alive() -> None:
     assert {frame.split("|")[2] for frame in pair.wire[2:]} == {"35=0"}
 
 
-def test_rejects_come_back_as_events() -> None:
+def test_rejects_are_delivered_as_events() -> None:
     pair = Pair()
     pair.connect(reset=True)
     pair.member.send_application(b"D", b"11=A1\x01", 0, 0, at(0))
@@ -144,8 +144,8 @@ def test_rejects_come_back_as_events() -> None:
     assert (second.msg_type, second.fields[b"380"]) == (b"j", b"3")
 
 
-def answer(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event], MemorySession]:
-    """What a member that has just sent its Logon makes of these bytes."""
+def feed_logon_reply(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event], MemorySession]:
+    """Feed `data` to an initiator that has just sent its Logon. Return the events and the session."""
     member = MemorySession(b"CL1", b"XCHG", frozenset({b"8"}))
     member.next_in = known
     member.start(at(0), 10, reset=reset)
@@ -157,20 +157,20 @@ def answer(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event
     ("data", "reason"),
     [
         (from_venue("8", 1, "37=1|"), "first message is not a Logon"),
-        (from_venue("A", 1, "98=0|98=0|"), "first message is faulty: TAG_REPEATED: a tag appears more than once"),
-        (from_venue("A", 1, "98=0|108=10|", 121), "first message has a wrong header"),
-        (framed("35=A|49=OTHER|56=CL1|34=1|52=20260105-09:00:00|98=0|108=10|"), "first message has a wrong header"),
-        (framed("35=A|49=XCHG|56=CL1|52=20260105-09:00:00|98=0|108=10|"), "first message has a wrong header"),
-        (framed("35=A|49=XCHG|56=CL1|34=1|98=0|108=10|"), "first message has a wrong header"),
+        (from_venue("A", 1, "98=0|98=0|"), "first message is invalid: TAG_REPEATED: a tag appears more than once"),
+        (from_venue("A", 1, "98=0|108=10|", 121), "first message has an invalid header"),
+        (framed("35=A|49=OTHER|56=CL1|34=1|52=20260105-09:00:00|98=0|108=10|"), "first message has an invalid header"),
+        (framed("35=A|49=XCHG|56=CL1|52=20260105-09:00:00|98=0|108=10|"), "first message has an invalid header"),
+        (framed("35=A|49=XCHG|56=CL1|34=1|98=0|108=10|"), "first message has an invalid header"),
         (
             framed("35=A|49=XCHG|56=CL1|34=1|52=20260105-09:00:00|98=0|108=10|", "FIX.4.2"),
-            "INCORRECT_BEGIN_STRING: BeginString(8) is not the session's",
+            "INCORRECT_BEGIN_STRING: BeginString(8) differs from the Logon",
         ),
         (soh("8=FIX.4.4|9=x|") * 11, "TOO_MANY_GARBLED: more than 10 messages were garbled"),
     ],
 )
-def test_an_initiator_hangs_up_on_anything_but_a_logon_or_a_logout(data: bytes, reason: str) -> None:
-    events, member = answer(data)
+def test_initiator_disconnects_on_invalid_first_message(data: bytes, reason: str) -> None:
+    events, member = feed_logon_reply(data)
     assert (events, member.close_reason, member.data_to_send()) == ([], reason, b"")
 
 
@@ -181,21 +181,21 @@ def test_an_initiator_hangs_up_on_anything_but_a_logon_or_a_logout(data: bytes, 
         ("98=0|108=10|", False, 7, "MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 7 but received 1"),
     ],
 )
-def test_an_initiator_says_why_it_does_not_take_an_answer(body: str, reset: bool, known: int, reason: str) -> None:
-    events, member = answer(from_venue("A", 1, body), reset, known)
+def test_initiator_rejects_invalid_logon_reply_with_logout(body: str, reset: bool, known: int, reason: str) -> None:
+    events, member = feed_logon_reply(from_venue("A", 1, body), reset, known)
     assert (events, member.close_reason) == ([], reason)
     assert frames(member.data_to_send()) == [
         text(framed(f"35=5|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000000|58={reason}|"))
     ]
 
 
-def test_two_sides_are_in_step_again_after_a_reset_that_the_initiator_knows_nothing_of() -> None:
+def test_sessions_resynchronize_after_acceptor_reset() -> None:
     pair = Pair()
     pair.connect(reset=True)
     assert pair.member.send_application(b"D", BODY, 0, 0, at(0)) == 2
     pair.exchange()
     pair.disconnect()
-    pair.venue.epoch, pair.venue.next_in, pair.venue.next_out = 2, 1, 1
+    pair.venue.sequence_index, pair.venue.next_in, pair.venue.next_out = 2, 1, 1
     pair.at_member, pair.wire = [], []
     pair.connect()
     assert pair.at_member == [LoggedOn(2, True, 10, 0)]
@@ -205,8 +205,8 @@ def test_two_sides_are_in_step_again_after_a_reset_that_the_initiator_knows_noth
     assert (pair.member.next_in, pair.member.next_out) == (pair.venue.next_out, pair.venue.next_in) == (2, 2)
 
 
-def test_an_initiator_asks_for_a_gap_before_the_answer() -> None:
-    events, member = answer(from_venue("A", 4, "98=0|108=20|"))
+def test_initiator_requests_gap_before_logon_reply() -> None:
+    events, member = feed_logon_reply(from_venue("A", 4, "98=0|108=20|"))
     assert events == [LoggedOn(0, False, 20, 0)]
     assert frames(member.data_to_send()) == [
         text(framed("35=2|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000000|7=1|16=0|"))
@@ -214,14 +214,14 @@ def test_an_initiator_asks_for_a_gap_before_the_answer() -> None:
     assert member.next_deadline == at(20).monotonic
 
 
-def test_an_initiator_without_an_answer_gives_up_in_time() -> None:
-    _, member = answer(b"")
+def test_initiator_times_out_without_logon_reply() -> None:
+    _, member = feed_logon_reply(b"")
     assert member.next_deadline == at(5).monotonic
     member.on_time(at(5))
     assert member.close_reason == "Logon not completed in time"
 
 
-def test_an_initiator_keeps_what_it_sent_while_away() -> None:
+def test_initiator_can_resend_messages_sent_while_disconnected() -> None:
     member = MemorySession(b"CL1", b"XCHG", frozenset({b"8"}))
     member.start(at(0), 10, reset=True)
     member.disconnected()
@@ -240,7 +240,7 @@ _STEPS = st.lists(
 
 @settings(max_examples=150, deadline=None)
 @given(_STEPS)
-def test_whatever_is_lost_every_message_arrives_once_and_in_order(steps: list[str]) -> None:
+def test_messages_arrive_once_and_in_order_despite_losses(steps: list[str]) -> None:
     pair, now = Pair(), 0
     sent: dict[str, list[int]] = {"order": [], "report": []}
     pair.connect(reset=True)

@@ -1,4 +1,4 @@
-"""Gaps in both directions: full cover of what the peer asks for, one request for what we miss, no waiting circle."""
+"""Tests gap recovery in both directions: complete resends, one ResendRequest per gap, and no deadlock."""
 
 import re
 
@@ -29,17 +29,17 @@ def report(venue: Venue, position: int, seconds: float = 0) -> None:
 
 
 def serve(venue: Venue, chunk: int = 2, seconds: float = 0) -> None:
-    """What a driver does with a ResendRequested."""
+    """Serve the pending resends, as a driver does."""
     while items := venue.session.next_resend_chunk(chunk):
         for item in items:
-            assert venue.session.resend(item, b"8", soh(f"17=E{item.reference.position}|"), at(seconds))
+            assert venue.session.resend_item(item, b"8", soh(f"17=E{item.reference.position}|"), at(seconds))
 
 
 def orders(events: list[object]) -> list[int]:
     return [event.msg_seq_num for event in events if isinstance(event, ApplicationMessage)]
 
 
-def test_two_sides_with_gaps_do_not_wait_for_each_other(venue: Venue) -> None:
+def test_gaps_on_both_sides_do_not_deadlock(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in range(2, 10)))
     for position in range(18):
@@ -62,14 +62,14 @@ def test_two_sides_with_gaps_do_not_wait_for_each_other(venue: Venue) -> None:
 
 
 def too_long(frame: bytes) -> bytes:
-    """With a BodyLength that reaches into the next message."""
+    """Return the frame with a BodyLength that extends into the next message."""
     return re.sub(rb"(?<=\x019=)\d+", lambda length: b"%d" % (int(length[0]) + 14), frame)
 
 
-def test_who_sends_a_garbled_message_again_unasked_with_all_behind_it_is_not_asked_and_has_one_answer(
+def test_unprompted_resend_after_garbled_message_is_processed_once(
     venue: Venue,
 ) -> None:
-    """Public acceptance suites do, and say with no 43=Y that the second is a duplicate."""
+    """Public acceptance suites do this, and omit 43=Y from the repeated second message."""
     venue.log_on()
     first, second = from_client("D", 2, f"{ORDER}58=A|"), from_client("D", 3, f"{ORDER}58=B|", 1)
     garbled = too_long(first)
@@ -82,7 +82,7 @@ def test_who_sends_a_garbled_message_again_unasked_with_all_behind_it_is_not_ask
     assert venue.take() == [sent("5", 2, "58=MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 4 but received 3|")]
 
 
-def test_what_was_garbled_is_asked_for_if_it_does_not_come_again(venue: Venue) -> None:
+def test_garbled_message_is_requested_after_a_delay(venue: Venue) -> None:
     venue.log_on()
     venue.feed(too_long(from_client("D", 2, ORDER)) + from_client("D", 3, ORDER))
     venue.on_time(0.1)
@@ -95,7 +95,7 @@ def test_what_was_garbled_is_asked_for_if_it_does_not_come_again(venue: Venue) -
     assert not venue.session.established
 
 
-def test_a_gap_is_asked_for_at_once_when_what_was_garbled_before_has_come_since(venue: Venue) -> None:
+def test_gap_is_requested_immediately_after_garbled_message_was_recovered(venue: Venue) -> None:
     venue.log_on()
     for number, (msg_type, body) in enumerate((("D", ORDER), ("0", "")), 2):
         again = from_client(msg_type, number, body)
@@ -105,7 +105,7 @@ def test_a_gap_is_asked_for_at_once_when_what_was_garbled_before_has_come_since(
     assert venue.take() == [sent("2", 2, "7=4|16=0|")]
 
 
-def test_a_gap_is_asked_for_at_once_when_an_order_of_a_known_layout_has_come_for_the_garbled_one(venue: Venue) -> None:
+def test_gap_is_requested_immediately_after_recovery_with_learned_layout(venue: Venue) -> None:
     venue.log_on()
     for number in range(2, 8):
         venue.feed(from_client("D", number, ORDER))
@@ -115,7 +115,7 @@ def test_a_gap_is_asked_for_at_once_when_an_order_of_a_known_layout_has_come_for
     assert venue.take() == [sent("2", 2, "7=10|16=0|")]
 
 
-def test_several_garbled_messages_of_a_gap_may_all_come_again_unasked(venue: Venue) -> None:
+def test_several_garbled_messages_may_be_resent_unprompted(venue: Venue) -> None:
     venue.log_on()
     messages = [from_client("D", number, f"{ORDER}58={number}|") for number in range(2, 6)]
     venue.feed(too_long(messages[0]) + messages[1] + too_long(messages[2]) + messages[3])
@@ -123,7 +123,7 @@ def test_several_garbled_messages_of_a_gap_may_all_come_again_unasked(venue: Ven
     assert (venue.take(), venue.numbers()) == ([], (6, 2))
 
 
-def test_a_message_that_a_gap_fill_has_covered_was_never_taken(venue: Venue) -> None:
+def test_queued_message_skipped_by_gap_fill_is_not_processed(venue: Venue) -> None:
     venue.log_on()
     early = from_client("D", 3, ORDER)
     assert orders(venue.feed(early + from_client("4", 2, "43=Y|123=Y|36=4|"))) == []
@@ -132,7 +132,7 @@ def test_a_message_that_a_gap_fill_has_covered_was_never_taken(venue: Venue) -> 
     assert venue.take() == [sent("5", 3, "58=MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 4 but received 3|")]
 
 
-def test_a_request_that_a_gap_fill_has_covered_is_made_again_if_nothing_comes(venue: Venue) -> None:
+def test_gap_filled_resend_request_is_repeated(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     venue.take()
@@ -153,7 +153,7 @@ def test_a_request_that_a_gap_fill_has_covered_is_made_again_if_nothing_comes(ve
     assert (venue.take(), venue.numbers()) == ([], (6, 5))
 
 
-def test_a_request_served_early_is_not_served_again_in_its_turn(venue: Venue) -> None:
+def test_out_of_sequence_resend_request_is_served_once(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     venue.take()
@@ -169,7 +169,7 @@ def test_a_request_served_early_is_not_served_again_in_its_turn(venue: Venue) ->
     assert (venue.take(), venue.numbers()) == ([], (5, 4))
 
 
-def test_a_gap_fill_over_what_was_kept_need_not_say_that_it_is_a_duplicate(venue: Venue) -> None:
+def test_gap_fill_over_queued_messages_may_omit_poss_dup(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     assert orders(venue.feed(from_client("D", 2, ORDER) + from_client("0", 4) + from_client("2", 5, "7=2|16=0|"))) == [
@@ -182,24 +182,24 @@ def test_a_gap_fill_over_what_was_kept_need_not_say_that_it_is_a_duplicate(venue
     assert venue.session.close_reason == "MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 6 but received 2"
 
 
-def test_a_gap_closed_by_a_plain_message_reaches_what_was_kept(venue: Venue) -> None:
+def test_fast_path_message_closing_gap_releases_queue(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("D", 3, ORDER)) == []
     assert orders(venue.feed(from_client("D", 2, ORDER))) == [2, 3]
     assert orders(venue.feed(from_client("D", 4, ORDER))) == [4]
 
 
-def test_a_logout_of_the_peer_ends_its_resend(venue: Venue) -> None:
+def test_peer_logout_aborts_resend(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     venue.feed(from_client("2", 2, "7=1|16=0|"))
     (item,) = venue.session.next_resend_chunk(1)
     venue.feed(from_client("5", 3))
     assert not venue.session.resending
-    assert not venue.session.resend(item, b"8", soh("17=E0|"), at(0))
+    assert not venue.session.resend_item(item, b"8", soh("17=E0|"), at(0))
 
 
-def test_an_item_of_an_earlier_connection_is_not_sent_on_a_later_one(venue: Venue) -> None:
+def test_resend_item_from_previous_connection_is_dropped(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     venue.feed(from_client("2", 2, "7=2|16=2|"))
@@ -209,12 +209,12 @@ def test_an_item_of_an_earlier_connection_is_not_sent_on_a_later_one(venue: Venu
     venue.connect(from_client("A", 3, "98=0|108=30|") + from_client("2", 4, "7=2|16=2|"))
     (new,) = venue.session.next_resend_chunk(1)
     venue.take()
-    assert not venue.session.resend(old, b"8", soh("17=E0|"), at(0))
-    assert venue.session.resend(new, b"8", soh("17=E0|"), at(0))
+    assert not venue.session.resend_item(old, b"8", soh("17=E0|"), at(0))
+    assert venue.session.resend_item(new, b"8", soh("17=E0|"), at(0))
     assert venue.take() == [sent("8", 2, f"{DUP}17=E0|")]
 
 
-def test_every_request_gets_full_and_consecutive_cover(venue: Venue) -> None:
+def test_resend_covers_each_valid_range_in_order(venue: Venue) -> None:
     venue.log_on(10)
     report(venue, 0)
     report(venue, 1)
@@ -242,13 +242,13 @@ def test_every_request_gets_full_and_consecutive_cover(venue: Venue) -> None:
     assert venue.take() == [sent("4", 4, f"{later}123=Y|36=6|", 10)]
     assert not venue.session.resending
 
-    above = "VALUE_INCORRECT: the tag does not take this value (6 is not between 1 and the last number sent, 5)"
+    above = "VALUE_INCORRECT: value is incorrect for this tag (6 is not between 1 and the last MsgSeqNum sent, 5)"
     assert venue.feed(from_client("2", 7, "7=6|16=0|", 10), 10) == [MessageRejected(7, b"2", 5, b"7", above)]
-    below = "VALUE_INCORRECT: the tag does not take this value (below BeginSeqNo(7))"
+    below = "VALUE_INCORRECT: value is incorrect for this tag (below BeginSeqNo(7))"
     assert venue.feed(from_client("2", 8, "7=4|16=2|", 10), 10) == [MessageRejected(8, b"2", 5, b"16", below)]
-    bad_begin = "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 7 is x; expected SEQNUM)"
-    bad_end = "INCORRECT_DATA_FORMAT: the value has not the format of its tag (tag 16 is -1; expected SEQNUM)"
-    zero = "VALUE_INCORRECT: the tag does not take this value (0 is not between 1 and the last number sent, 7)"
+    bad_begin = "INCORRECT_DATA_FORMAT: incorrect data format for value (tag 7 is x; expected SEQNUM)"
+    bad_end = "INCORRECT_DATA_FORMAT: incorrect data format for value (tag 16 is -1; expected SEQNUM)"
+    zero = "VALUE_INCORRECT: value is incorrect for this tag (0 is not between 1 and the last MsgSeqNum sent, 7)"
     assert venue.feed(from_client("2", 9, "7=0|16=0|", 10), 10) == [MessageRejected(9, b"2", 5, b"7", zero)]
     assert venue.feed(from_client("2", 10, "7=x|16=0|", 10), 10) == [MessageRejected(10, b"2", 6, b"7", bad_begin)]
     assert venue.feed(from_client("2", 11, "7=1|16=-1|", 10), 10) == [MessageRejected(11, b"2", 6, b"16", bad_end)]
@@ -268,7 +268,7 @@ def test_every_request_gets_full_and_consecutive_cover(venue: Venue) -> None:
     st.lists(st.tuples(st.integers(1, 31), st.integers(0, 40)), min_size=1, max_size=4),
     st.integers(1, 7),
 )
-def test_walking_the_answers_covers_each_range_without_hole_or_overlap(
+def test_resends_cover_ranges_without_gap_or_overlap(
     kinds: list[bool], ranges: list[tuple[int, int]], chunk: int
 ) -> None:
     venue = Venue()
@@ -305,7 +305,7 @@ def test_walking_the_answers_covers_each_range_without_hole_or_overlap(
     assert not venue.session.resending
 
 
-def test_requests_behind_one_another_are_answered_in_turn(venue: Venue) -> None:
+def test_queued_resend_requests_are_served_in_order(venue: Venue) -> None:
     venue.log_on()
     for position in range(3):
         report(venue, position)
@@ -323,7 +323,7 @@ def test_requests_behind_one_another_are_answered_in_turn(venue: Venue) -> None:
     ]
 
 
-def test_requests_waiting_are_bounded(venue: Venue) -> None:
+def test_resend_request_queue_is_bounded(venue: Venue) -> None:
     venue = Venue(Limits(resend_requests=2))
     venue.log_on()
     report(venue, 0)
@@ -336,8 +336,8 @@ def test_requests_waiting_are_bounded(venue: Venue) -> None:
     assert venue.session.next_resend_chunk(9) == []
 
 
-def test_what_a_member_remembers_no_more_is_covered() -> None:
-    venue = Venue(remembered=5)
+def test_evicted_messages_are_gap_filled() -> None:
+    venue = Venue(capacity=5)
     venue.log_on()
     for position in range(8):
         report(venue, position)
@@ -352,8 +352,8 @@ def test_what_a_member_remembers_no_more_is_covered() -> None:
     assert venue.take() == [sent("4", 4, f"{DUP}123=Y|36=5|")]
 
 
-def test_what_is_forgotten_during_a_resend_is_covered_too() -> None:
-    venue = Venue(remembered=5)
+def test_messages_evicted_during_resend_are_gap_filled() -> None:
+    venue = Venue(capacity=5)
     venue.log_on()
     for position in range(4):
         report(venue, position)
@@ -363,7 +363,7 @@ def test_what_is_forgotten_during_a_resend_is_covered_too() -> None:
     for position in range(4, 12):
         report(venue, position)
     venue.take()
-    assert venue.session.resend(item, b"8", soh("17=E0|"), at(0))
+    assert venue.session.resend_item(item, b"8", soh("17=E0|"), at(0))
     assert venue.session.next_resend_chunk(1) == []
     assert not venue.session.resending
     assert venue.take() == [
@@ -371,7 +371,7 @@ def test_what_is_forgotten_during_a_resend_is_covered_too() -> None:
     ]  # fmt: skip
 
 
-def test_a_resend_waits_for_its_driver_and_carries_the_first_sending_time(venue: Venue) -> None:
+def test_resend_waits_for_driver_and_carries_orig_sending_time(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0, 1)
     report(venue, 1, 2)
@@ -383,31 +383,31 @@ def test_a_resend_waits_for_its_driver_and_carries_the_first_sending_time(venue:
     assert venue.session.next_resend_chunk(5) == []
     assert venue.session.resending
     with pytest.raises(ValueError, match="message 9 is not the next one"):
-        venue.session.resend(first._replace(msg_seq_num=9), b"8", b"", at(4))
-    assert venue.session.resend(first, b"8", soh("17=E0|"), at(4))
+        venue.session.resend_item(first._replace(msg_seq_num=9), b"8", b"", at(4))
+    assert venue.session.resend_item(first, b"8", soh("17=E0|"), at(4))
     with pytest.raises(ValueError, match="message 2 is not the next one"):
-        venue.session.resend(first, b"8", soh("17=E0|"), at(4))
-    assert venue.session.resend(second, b"8", soh("17=E1|"), at(5))
+        venue.session.resend_item(first, b"8", soh("17=E0|"), at(4))
+    assert venue.session.resend_item(second, b"8", soh("17=E1|"), at(5))
     assert not venue.session.resending
     assert venue.take() == [
         sent("8", 2, "43=Y|122=20260105-09:00:01.000000|17=E0|", 4),
         sent("8", 3, "43=Y|122=20260105-09:00:02.000000|17=E1|", 5),
     ]
-    assert not venue.session.resend(second, b"8", soh("17=E1|"), at(5))
+    assert not venue.session.resend_item(second, b"8", soh("17=E1|"), at(5))
 
 
-def test_heartbeats_and_answers_go_out_during_a_resend(venue: Venue) -> None:
+def test_heartbeats_continue_during_resend(venue: Venue) -> None:
     venue.log_on(10)
     report(venue, 0)
     report(venue, 1)
     venue.take()
     venue.feed(from_client("2", 2, "7=1|16=0|"))
     first, second = venue.session.next_resend_chunk(2)
-    venue.session.resend(first, b"8", soh("17=E0|"), at(1))
+    venue.session.resend_item(first, b"8", soh("17=E0|"), at(1))
     venue.take()
     venue.on_time(11)
     venue.feed(from_client("1", 3, "112=x|", 11.5), 11.5)
-    venue.session.resend(second, b"8", soh("17=E1|"), at(12))
+    venue.session.resend_item(second, b"8", soh("17=E1|"), at(12))
     assert venue.take() == [
         sent("0", 4, "", 11),
         sent("0", 5, "112=x|", 11.5),
@@ -416,7 +416,7 @@ def test_heartbeats_and_answers_go_out_during_a_resend(venue: Venue) -> None:
     assert not venue.session.resending
 
 
-def test_a_gap_is_asked_for_once_and_what_came_early_is_kept(venue: Venue) -> None:
+def test_gap_is_requested_once_and_later_messages_are_queued(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("D", 4, ORDER) + from_client("D", 5, ORDER) + from_client("D", 7, ORDER)) == []
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]
@@ -425,7 +425,7 @@ def test_a_gap_is_asked_for_once_and_what_came_early_is_kept(venue: Venue) -> No
     assert venue.take() == []
     assert orders(venue.feed(from_client("D", 3, DUP + ORDER))) == [3, 4, 5]
     assert venue.take() == [sent("2", 3, "7=6|16=0|")]
-    # The answer to the first request runs over what is known, and the answer to the second over nothing new.
+    # The resends overlap messages that were already processed. The duplicates are ignored.
     dup = "43=Y|122=20260105-09:00:00|"
     assert venue.feed(from_client("D", 4, dup + ORDER) + from_client("D", 5, dup + ORDER)) == []
     assert orders(venue.feed(from_client("D", 6, dup + ORDER))) == [6, 7]
@@ -434,7 +434,7 @@ def test_a_gap_is_asked_for_once_and_what_came_early_is_kept(venue: Venue) -> No
     assert orders(venue.feed(from_client("D", 8, ORDER))) == [8]
 
 
-def test_rejects_of_early_messages_come_in_their_turn(venue: Venue) -> None:
+def test_queued_messages_are_rejected_in_sequence(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("D", 3, ORDER + "38=7|") + from_client("1", 4, "112=x|")) == []
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]
@@ -447,7 +447,7 @@ def test_rejects_of_early_messages_come_in_their_turn(venue: Venue) -> None:
     assert venue.numbers() == (5, 5)
 
 
-def test_an_early_request_that_is_faulty_is_rejected_in_its_turn(venue: Venue) -> None:
+def test_invalid_queued_resend_request_is_rejected_in_sequence(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("2", 3, "7=1|")) == []
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]
@@ -456,7 +456,7 @@ def test_an_early_request_that_is_faulty_is_rejected_in_its_turn(venue: Venue) -
     ]
 
 
-def test_messages_kept_are_bounded_and_the_rest_is_asked_for_again() -> None:
+def test_messages_beyond_queue_limit_are_requested_again() -> None:
     venue = Venue(Limits(parked_messages=2))
     venue.log_on()
     venue.feed(b"".join(from_client("D", number, ORDER) for number in (4, 5, 6, 7)))
@@ -472,7 +472,7 @@ def test_messages_kept_are_bounded_and_the_rest_is_asked_for_again() -> None:
     assert (venue.take(), venue.numbers()) == ([], (8, 4))
 
 
-def test_a_gap_fill_that_jumps_over_what_was_kept_covers_it(venue: Venue) -> None:
+def test_gap_fill_discards_skipped_queued_messages(venue: Venue) -> None:
     venue.log_on()
     venue.feed(from_client("D", 4, ORDER) + from_client("D", 9, ORDER))
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]
@@ -484,7 +484,7 @@ def test_a_gap_fill_that_jumps_over_what_was_kept_covers_it(venue: Venue) -> Non
     assert (venue.take(), venue.numbers()) == ([], (11, 4))
 
 
-def test_a_reset_over_a_gap_reaches_what_was_kept(venue: Venue) -> None:
+def test_sequence_reset_over_gap_releases_queue(venue: Venue) -> None:
     venue.log_on()
     venue.feed(from_client("D", 4, ORDER) + from_client("D", 9, ORDER))
     venue.take()
@@ -513,7 +513,7 @@ def test_a_closed_gap_has_no_deadline(venue: Venue) -> None:
     assert venue.session.next_deadline == at(300).monotonic
 
 
-def test_a_logout_among_what_was_kept_ends_the_reading(venue: Venue) -> None:
+def test_logout_with_high_seq_num_is_answered_after_recovery(venue: Venue) -> None:
     venue.log_on()
     venue.feed(from_client("D", 3, ORDER) + from_client("D", 4, ORDER))
     venue.take()

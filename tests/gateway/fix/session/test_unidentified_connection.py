@@ -1,4 +1,4 @@
-"""An accepted connection says whose it is, or is closed without a word."""
+"""Tests that a connection either identifies its session with a Logon or is closed without a reply."""
 
 import pytest
 
@@ -21,8 +21,8 @@ def read(data: bytes, piece: int, limits: Limits = DEFAULT_LIMITS) -> tuple[Logo
     return None, connection.close_reason
 
 
-NO_LOGON = "NO_LOGON: the first message is no sound Logon "
-BAD_TIME = "(SendingTime(52) absent, malformed or of another day)"
+NO_LOGON = "NO_LOGON: the first message is not a valid Logon "
+BAD_TIME = "(SendingTime(52) is missing, malformed or over a day off)"
 
 
 @pytest.fixture(params=[0, 1, 30])
@@ -30,7 +30,7 @@ def piece(request: pytest.FixtureRequest) -> int:
     return int(request.param)
 
 
-def test_a_logon_says_whose_session_it_is(piece: int) -> None:
+def test_logon_identifies_session(piece: int) -> None:
     logon, reason = read(LOGON + from_client("D", 2, ORDER), piece)
     assert logon is not None
     assert logon[:7] == (b"FIX.4.4", b"CL1", b"XCHG", b"u1", b"secret", 1, True)
@@ -43,10 +43,10 @@ def test_a_logon_says_whose_session_it_is(piece: int) -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (from_client("D", 1, ORDER), NO_LOGON + "(another MsgType(35))"),
-        (from_client("5", 1), NO_LOGON + "(another MsgType(35))"),
+        (from_client("D", 1, ORDER), NO_LOGON + "(MsgType(35) is not A)"),
+        (from_client("5", 1), NO_LOGON + "(MsgType(35) is not A)"),
         (framed("35=A|49=CL1|56=XCHG|34=1|52=20260105-09:00:00|98=0|108=30|", "FIX.3.9"),
-         NO_LOGON + "(another BeginString(8))"),
+         NO_LOGON + "(unsupported BeginString(8))"),
         (framed("35=A|49=CL1|56=XCHG|34=1|52=20260105-09:00:00|98=0|108=30|", "FIXT.1.1"),
          NO_LOGON + "(no DefaultApplVerID(1137))"),
         (from_client("A", 1, "98=0|98=0|"), NO_LOGON + "(TAG_REPEATED)"),
@@ -64,7 +64,7 @@ def test_a_logon_says_whose_session_it_is(piece: int) -> None:
         (soh("8=FIX.4.4|9=x|") * 11 + LOGON, "TOO_MANY_GARBLED: more than 10 messages were garbled"),
     ],
 )  # fmt: skip
-def test_anything_else_is_closed_without_a_word(data: bytes, reason: str, piece: int) -> None:
+def test_invalid_first_message_closes_silently(data: bytes, reason: str, piece: int) -> None:
     assert read(data, piece) == (None, reason)
     assert read(data + LOGON, piece) == (None, reason)
 
@@ -74,7 +74,7 @@ def test_garbage_before_a_logon_is_skipped(piece: int) -> None:
     assert logon is not None
 
 
-def test_a_connection_without_a_logon_is_closed_in_time() -> None:
+def test_connection_without_logon_times_out() -> None:
     connection = UnidentifiedConnection(DEFAULT_LIMITS, at(0))
     assert connection.next_deadline == at(5).monotonic
     assert connection.receive(LOGON[:-1], at(4)) is None

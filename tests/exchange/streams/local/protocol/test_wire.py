@@ -9,7 +9,7 @@ EXPECTED = [(FrameType.HELLO, b"\x93\x01\xa9matcher-a\xc0"), (FrameType.PUBLISH,
 
 
 @pytest.mark.parametrize("step", [1, 2, 3, 7, 1000])
-def test_frames_are_the_same_in_whatever_pieces_they_arrive(step: int) -> None:
+def test_framing_is_independent_of_fragmentation(step: int) -> None:
     splitter = FrameSplitter(1000)
     frames = []
     for start in range(0, len(FRAMES), step):

@@ -1,4 +1,4 @@
-"""Extra committers: a level is what so many disks hold, and what enough disks hold survives the loss of any one."""
+"""Extra committers: level k means k disks, and sufficiently replicated records survive the loss of any one disk."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.stream_writer import StreamWriter
 from exchange.streams.log_error import LogError
 from tests.exchange.streams.local.harness import Recorder, client, committer, sequencer, until
-from tests.exchange.streams.local.storage.test_log import FullDisk, LateDisk
+from tests.exchange.streams.local.storage.test_log import DeferredDisk, FullDisk
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk
 
 LIMITS = StreamLimits(segment_bytes=1000, block_bytes=300, record_bytes=200)
@@ -39,7 +39,7 @@ def tape_of(data_dir: Path) -> list[bytes]:
     return [record.payload for record in open_log(data_dir).records("sym-1") if record.stream == "tape"]
 
 
-async def test_a_record_is_settled_when_as_many_committers_hold_it_as_the_config_says(tmp_path: Path) -> None:
+async def test_record_settles_once_settle_level_committers_have_synced(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", HeldDisk()
     async with (
         committer(data, "two", disk, StreamLimits(prompt_sync_bytes=0)),
@@ -65,25 +65,25 @@ async def test_a_record_is_settled_when_as_many_committers_hold_it_as_the_config
         assert appender.committed == [3, 3]
 
 
-async def test_at_level_1_an_extra_committer_slows_nobody_and_catches_up_when_it_comes(tmp_path: Path) -> None:
+async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: Path) -> None:
     data = tmp_path / "data"
     limits = StreamLimits(segment_bytes=2000, block_bytes=300, record_bytes=200, unsettled_tail_bytes=1000)
     async with committer(data, "two"), sequencer(data, limits, committers=("two",)):
         pass  # a first start asks whether another disk holds a log
     async with sequencer(data, limits, committers=("two",)) as running, client(data, "writer") as writer:
-        payloads = [b"payload %d" % place for place in range(40)]
+        payloads = [b"payload %d" % index for index in range(40)]
         for payload in payloads:
             await publish(writer, payload)
         assert running.appenders["sym-1"].committed == [41, 0]
-        async with committer(data, "two") as copy:
+        async with committer(data, "two") as follower:
             await until(lambda: running.appenders["sym-1"].committed == [41, 41])
             await publish(writer, b"while it follows")
             await until(lambda: running.appenders["sym-1"].committed == [42, 42])
-            assert copy.log.synced == running.log.end
+            assert follower.log.synced == running.log.end
         assert tape_of(tmp_path / "two") == [*payloads, b"while it follows"]
 
 
-async def test_what_waits_for_the_sequencers_disk_reaches_a_committer_in_frames_that_it_takes(tmp_path: Path) -> None:
+async def test_unsynced_backlog_is_replicated_within_the_frame_limit(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", HeldDisk()
     limits = StreamLimits(prompt_sync_bytes=0, frame_bytes=1024 * 1024)
     async with committer(data, "two"), sequencer(data, committers=("two",)):
@@ -95,14 +95,14 @@ async def test_what_waits_for_the_sequencers_disk_reaches_a_committer_in_frames_
             for _ in range(30):
                 writer.stage(tape, [b"x" * 100_000])
                 await until(lambda: running.appenders["sym-1"].end == tape.next + 1)
-            async with committer(data, "two", limits=limits) as copy:
-                await until(lambda: copy.log.synced == running.log.end)
+            async with committer(data, "two", limits=limits) as follower:
+                await until(lambda: follower.log.synced == running.log.end)
             assert running.log.unsynced > 3_000_000
         finally:
             disk.free.set()
 
 
-async def test_a_lost_disk_comes_back_from_the_other_at_level_2(tmp_path: Path) -> None:
+async def test_lost_log_is_restored_from_a_committer_at_level_2(tmp_path: Path) -> None:
     data = tmp_path / "data"
     async with committer(data, "two"):
         async with sequencer(data, committers=("two",), settle_level=2), client(data, "writer") as writer:
@@ -114,7 +114,7 @@ async def test_a_lost_disk_comes_back_from_the_other_at_level_2(tmp_path: Path) 
     assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B", b"C"]
 
 
-async def test_what_a_committer_held_on_a_disk_that_was_replaced_counts_no_more(tmp_path: Path) -> None:
+async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Path) -> None:
     data, disk, limits = tmp_path / "data", HeldDisk(), StreamLimits(prompt_sync_bytes=0)
     async with committer(data, "two"), sequencer(data, committers=("two",)):
         pass
@@ -128,7 +128,7 @@ async def test_what_a_committer_held_on_a_disk_that_was_replaced_counts_no_more(
             await until(lambda: appender.end == 3)
             await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
         shutil.rmtree(tmp_path / "two")
-        async with committer(data, "two", LateDisk(), limits):
+        async with committer(data, "two", DeferredDisk(), limits):
             await until(lambda: running.status()["committers"]["two"]["position"] == 0)
             disk.free.set()
             await until(lambda: appender.committed[0] == 3)
@@ -142,7 +142,7 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
             await publish(writer, b"A", b"B")
             await until(lambda: running.appenders["sym-1"].committed == [3, 3])
         shutil.rmtree(data)
-        with pytest.raises(LogLostError, match="the log is gone, and no other committer is sure to have"):
+        with pytest.raises(LogLostError, match="the log is missing, and no other committer is guaranteed to have"):
             async with sequencer(data, committers=("two",)):
                 pass
         loss = AcceptedLoss(Nanoseconds(1_700_000_000_500_000_000), "ada", "the disk burnt")
@@ -151,11 +151,11 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
     assert tape_of(data) == [b"A", b"B"]
 
 
-async def test_a_log_that_is_gone_from_a_venue_that_has_run_is_no_new_venue(tmp_path: Path) -> None:
+async def test_missing_log_is_not_mistaken_for_a_new_venue(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         await publish(writer, b"A")
     shutil.rmtree(tmp_path / "log")
-    with pytest.raises(LogLostError, match="the log is gone"):
+    with pytest.raises(LogLostError, match="the log is missing"):
         async with sequencer(tmp_path):
             pass
     loss = AcceptedLoss(Nanoseconds(1_700_000_000_500_000_000), "ada", "the disk burnt")
@@ -163,63 +163,66 @@ async def test_a_log_that_is_gone_from_a_venue_that_has_run_is_no_new_venue(tmp_
         assert (running.appenders["sym-1"].epoch, running.appenders["sym-1"].end) == (1_700_000_000, 0)
 
 
-async def test_a_sequencer_whose_directory_is_taken_away_says_so_and_ends(tmp_path: Path) -> None:
+async def test_sequencer_reports_a_removed_log_directory_and_exits(tmp_path: Path) -> None:
     async with sequencer(tmp_path, LIMITS) as running, client(tmp_path, "writer") as writer:
         tape = await publish(writer, *[bytes(200)] * 5)  # the next record needs a new segment
         shutil.rmtree(tmp_path / "log")
-        gone = running.status()["log"]
-        assert (gone["failed"], gone["free_bytes_low"]) == (f"No such file or directory ({tmp_path}/log)", False)
+        log_status = running.status()["log"]
+        assert (log_status["failed"], log_status["free_bytes_low"]) == (
+            f"No such file or directory ({tmp_path}/log)",
+            False,
+        )
         writer.stage(tape, [b"A"])
         async with asyncio.timeout(30):
             assert await running.stopped == 1
 
 
-async def test_a_tail_that_died_with_its_epoch_is_cut_and_kept_aside(tmp_path: Path) -> None:
+async def test_stale_tail_is_truncated_and_saved(tmp_path: Path) -> None:
     data = tmp_path / "data"
     segment = data / "log" / "segment-00000001.log"
-    async with committer(data, "two") as copy:
+    async with committer(data, "two") as follower:
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"A")
-            survives = segment.stat().st_size
+            surviving_size = segment.stat().st_size
             await publish(writer, b"lost with the machine")
             await until(lambda: running.appenders["sym-1"].committed == [3, 3])
         written = segment.read_bytes()
-        os.truncate(segment, survives)
+        os.truncate(segment, surviving_size)
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"B")
             await until(lambda: running.appenders["sym-1"].committed == [3, 3])
-            assert copy.log.synced == running.log.end
+            assert follower.log.synced == running.log.end
     assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B"]
-    (aside,) = (tmp_path / "two" / "log").glob("*.dead-*")
-    assert aside.read_bytes() == written[survives:]
+    (saved,) = (tmp_path / "two" / "log").glob("*.dead-*")
+    assert saved.read_bytes() == written[surviving_size:]
 
 
-class UncutDisk(Disk):
-    """Takes everything but a cut."""
+class FailingTruncateDisk(Disk):
+    """A disk on which `truncate` fails."""
 
     def truncate(self, path: Path, size: int) -> None:
         raise OSError(5, "Input/output error")
 
 
-async def test_a_committer_that_cannot_cut_a_dead_tail_follows_nobody(tmp_path: Path) -> None:
+async def test_committer_fails_if_it_cannot_truncate_a_stale_tail(tmp_path: Path) -> None:
     data = tmp_path / "data"
     segment = data / "log" / "segment-00000001.log"
-    async with committer(data, "two", UncutDisk()) as copy:
+    async with committer(data, "two", FailingTruncateDisk()) as follower:
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
-            survives = segment.stat().st_size
+            surviving_size = segment.stat().st_size
             await publish(writer, b"lost with the machine")
             await until(lambda: running.appenders["sym-1"].committed == [2, 2])
-        os.truncate(segment, survives)
+        os.truncate(segment, surviving_size)
         async with sequencer(data, committers=("two",)) as running:
-            await until(copy.failed.done)
-            assert str(copy.failed.exception()) == "[Errno 5] Input/output error"
+            await until(follower.failed.done)
+            assert str(follower.failed.exception()) == "[Errno 5] Input/output error"
             await until(lambda: not running.status()["committers"]["two"]["connected"])
 
 
-async def test_a_copy_that_knows_more_than_the_log_is_never_cut(tmp_path: Path) -> None:
-    """Such as when the sequencer's directory was replaced by an old backup of it."""
+async def test_committer_with_a_newer_log_is_never_truncated(tmp_path: Path) -> None:
+    """This happens when the sequencer's directory is restored from an old backup."""
     data, backup = tmp_path / "data", tmp_path / "backup"
-    async with committer(data, "two") as copy:
+    async with committer(data, "two") as follower:
         async with sequencer(data, committers=("two",)):
             pass
         shutil.copytree(data / "log", backup)
@@ -229,43 +232,43 @@ async def test_a_copy_that_knows_more_than_the_log_is_never_cut(tmp_path: Path) 
         shutil.rmtree(data / "log")
         backup.rename(data / "log")
         async with sequencer(data, committers=("two",)) as running:
-            reason = "it holds what this log does not know: keep its directory, and give it an empty one"
+            reason = "its log has an unknown epoch: back up its directory and give it an empty one"
             await until(lambda: running.status()["committers"]["two"]["reason"] == reason)
-        assert copy.log.end > running.log.end
+        assert follower.log.end > running.log.end
     assert tape_of(tmp_path / "two") == [b"A"]
 
 
-async def test_a_committer_whose_disk_fails_is_left_and_says_nothing_more(tmp_path: Path) -> None:
+async def test_committer_disconnects_and_stops_acknowledging_on_disk_failure(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", FullDisk()
     async with (
-        committer(data, "two", disk) as copy,
+        committer(data, "two", disk) as follower,
         sequencer(data, committers=("two",)) as running,
         client(data, "writer") as writer,
     ):
         await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
         disk.full = True
         await publish(writer, b"A")
-        await until(copy.failed.done)
-        assert str(copy.failed.exception()) == "[Errno 28] No space left on device"
+        await until(follower.failed.done)
+        assert str(follower.failed.exception()) == "[Errno 28] No space left on device"
         await publish(writer, b"B")
         assert running.appenders["sym-1"].committed == [3, 0]
         await until(lambda: not running.status()["committers"]["two"]["connected"])
 
 
-async def test_a_start_says_whom_it_has_waited_for_in_vain(tmp_path: Path) -> None:
-    data, hurried = tmp_path / "data", StreamLimits(committer_wait_s=0)
+async def test_startup_timeout_names_the_missing_committers(tmp_path: Path) -> None:
+    data, no_wait = tmp_path / "data", StreamLimits(committer_wait_s=0)
     with pytest.raises(LogLostError, match=r"^no answer from two, three within committer_wait_s$"):
-        async with sequencer(data, hurried, committers=("two", "three")):
+        async with sequencer(data, no_wait, committers=("two", "three")):
             pass
     async with sequencer(data):
         pass
     with pytest.raises(LogError, match=r"^no answer from two within committer_wait_s$") as caught:
-        async with sequencer(data, hurried, committers=("two",), settle_level=2):
+        async with sequencer(data, no_wait, committers=("two",), settle_level=2):
             pass
     assert not isinstance(caught.value, LogLostError)  # nothing is lost, and no loss can be accepted
 
 
-async def test_a_copy_of_another_venue_is_rejected_with_what_to_do(tmp_path: Path) -> None:
+async def test_log_of_another_venue_is_rejected_with_a_remedy(tmp_path: Path) -> None:
     data, other = tmp_path / "data", tmp_path / "other"
     async with sequencer(data):
         pass
@@ -275,20 +278,19 @@ async def test_a_copy_of_another_venue_is_rejected_with_what_to_do(tmp_path: Pat
         async with committer(data, "two"), sequencer(data, committers=("two",), settle_level=2):
             pass
     assert str(caught.value) == (
-        f"{data}/log: two holds the log of another venue: bring back the log that it is a copy of, or give two an "
-        "empty directory"
+        f"{data}/log: two holds the log of another venue: restore that venue's log, or give two an empty directory"
     )
 
 
-async def test_damaged_history_stops_the_committer_that_lacks_it_and_nobody_else(tmp_path: Path) -> None:
+async def test_damaged_history_stops_only_the_committer_that_needs_it(tmp_path: Path) -> None:
     data = tmp_path / "data"
     async with sequencer(data, LIMITS) as running, client(data, "writer") as writer:
         for _ in range(20):
             await publish(writer, b"payload" * 10)
     segment = data / "log" / "segment-00000002.log"
-    whole = bytearray(segment.read_bytes())
-    whole[100] ^= 1
-    segment.write_bytes(whole)
+    content = bytearray(segment.read_bytes())
+    content[100] ^= 1
+    segment.write_bytes(content)
     async with (
         committer(data, "two"),
         sequencer(data, LIMITS, committers=("two",)) as running,
@@ -300,26 +302,26 @@ async def test_damaged_history_stops_the_committer_that_lacks_it_and_nobody_else
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_two_of_three_disks_hold_what_is_settled_whichever_one_is_lost(seed: int, tmp_path: Path) -> None:
-    """Each life of the sequencer goes with one extra committer or two, and one disk is lost behind it or none."""
+async def test_settled_records_survive_losing_any_one_of_three_disks(seed: int, tmp_path: Path) -> None:
+    """Each sequencer run has one or two extra committers, and at most one disk is lost after it."""
     choice = random.Random(seed)
     data, names = tmp_path / "data", ("two", "three")
     async with committer(data, "two"), committer(data, "three"), sequencer(data, committers=names, settle_level=2):
         pass
     settled: list[bytes] = []
     lost: str | None = None
-    for life in range(8):
+    for attempt in range(8):
         async with AsyncExitStack() as running:
-            # While a lost disk is filled again, the two others are needed.
-            away = choice.choice(names) if lost is None else None
-            here = [name for name in names if name != away]
-            copies = [await running.enter_async_context(committer(data, name, limits=LIMITS)) for name in here]
+            # Restoring a lost disk needs both of the others.
+            offline = choice.choice(names) if lost is None else None
+            online = [name for name in names if name != offline]
+            followers = [await running.enter_async_context(committer(data, name, limits=LIMITS)) for name in online]
             leader = await running.enter_async_context(sequencer(data, LIMITS, committers=names, settle_level=2))
             writer = await running.enter_async_context(client(data, "writer"))
             for number in range(choice.randrange(1, 5)):
-                settled.append(b"%d of life %d" % (number, life))
+                settled.append(b"%d of run %d" % (number, attempt))
                 await publish(writer, settled[-1])
-            await until(lambda: all(copy.log.synced == leader.log.end for copy in copies))  # noqa: B023
+            await until(lambda: all(follower.log.synced == leader.log.end for follower in followers))  # noqa: B023
         lost = choice.choice(("data", *names, None))
         if lost is not None:
             shutil.rmtree(tmp_path / lost / "log")

@@ -1,4 +1,4 @@
-"""Archives hold what they were made of, byte for byte, or say that they do not."""
+"""Archives return the original bytes or raise an error."""
 
 import random
 from pathlib import Path
@@ -22,16 +22,16 @@ def source(tmp_path: Path) -> Path:
     return path
 
 
-def test_any_range_reads_as_it_did_in_the_file(source: Path, tmp_path: Path) -> None:
+def test_any_range_matches_the_source(source: Path, tmp_path: Path) -> None:
     write_archive(DISK, SegmentBytes(DISK, source), tmp_path / "archive", [(0, SIZE)])
-    archive, whole = Archive(DISK, tmp_path / "archive"), source.read_bytes()
+    archive, original = Archive(DISK, tmp_path / "archive"), source.read_bytes()
     assert (tmp_path / "archive").stat().st_size < 20_000
     ranges = ((0, 10), (CHUNK_BYTES - 5, 10), (5, 2 * CHUNK_BYTES), (2 * CHUNK_BYTES, 5000), (SIZE, 1), (0, SIZE))
     for offset, size in ranges:
-        assert archive.read(offset, size) == whole[offset : offset + size]
+        assert archive.read(offset, size) == original[offset : offset + size]
 
 
-def test_what_was_not_kept_is_said_to_be_removed_and_the_rest_stays_where_it_was(source: Path, tmp_path: Path) -> None:
+def test_omitted_chunks_raise_and_kept_chunks_keep_their_offsets(source: Path, tmp_path: Path) -> None:
     write_archive(DISK, SegmentBytes(DISK, source), tmp_path / "archive", [(CHUNK_BYTES + 7, CHUNK_BYTES + 8)])
     archive = Archive(DISK, tmp_path / "archive")
     assert [archive.has(offset) for offset in (0, CHUNK_BYTES, 2 * CHUNK_BYTES)] == [False, True, False]
@@ -41,12 +41,12 @@ def test_what_was_not_kept_is_said_to_be_removed_and_the_rest_stays_where_it_was
         archive.read(CHUNK_BYTES - 1, 2)
 
 
-@pytest.mark.parametrize("place", [0, -20, -1])
-def test_a_damaged_archive_is_rejected(source: Path, tmp_path: Path, place: int) -> None:
+@pytest.mark.parametrize("index", [0, -20, -1])
+def test_a_damaged_archive_is_rejected(source: Path, tmp_path: Path, index: int) -> None:
     path = tmp_path / "archive"
     write_archive(DISK, SegmentBytes(DISK, source), path, [(0, SIZE)])
     data = bytearray(path.read_bytes())
-    data[place + 60 if place == 0 else place] ^= 1
+    data[index + 60 if index == 0 else index] ^= 1
     path.write_bytes(data)
     with pytest.raises(LogError):
         Archive(DISK, path).read(0, SIZE)
