@@ -32,9 +32,6 @@ Ticks = NewType("Ticks", int)
 Lots = NewType("Lots", int)
 """A quantity as a number of the instrument's lots."""
 
-Notional = NewType("Notional", int)
-"""A sum of price times quantity, in ticks times lots."""
-
 MsgSeqNum = NewType("MsgSeqNum", int)
 """A FIX sequence number, from 1 (FIX 4.4 vol. 2, MsgSeqNum(34))."""
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
@@ -196,6 +196,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
 
 
 @given_hostile_records
+@example([("orders/ACME/ACME-1", encode(new_order(1, 2, "\u0100", None, "ALFA", 1, 2, 0, 5, 96)))])
 @settings(max_examples=300, deadline=None)
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
     """The resulting rejects must also render as FIX messages."""

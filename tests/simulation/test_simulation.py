@@ -58,6 +58,9 @@ def test_exposing_faults_name_existing_mutations_and_faults() -> None:
 @pytest.mark.parametrize("name", soak_after(2, MUTATIONS))
 def test_mutation_is_detected(name: str) -> None:
     for seed in range(1_000):  # the hardest to detect fails about one seed in 100
-        if simulate(seed, name).failure is not None:
+        failure = simulate(seed, name).failure
+        if failure is not None:
+            stale = [error for error in ("AttributeError", "NameError", "TypeError") if error in failure]
+            assert not stale, f"the mutation no longer fits the product code: {failure}"
             return
     pytest.fail(f"mutation not detected: {MUTATIONS[name].__doc__}")

@@ -67,6 +67,8 @@ def _encode_reject(cause: Cause, source: OrderSource, fields: tuple[Any, ...]) -
     poss_dup = decode_poss_dup_request(fields)
     if poss_dup is not None:
         fields = poss_dup.request
+    if any(type(field) is str and max(field, default="") > "\xff" for field in fields):
+        return None  # gateways write Latin-1, and could not echo other text
     if is_mass_request(fields) and fields[0] in _MASS_REQUESTS:
         return tape_payloads.mass_response(cause, 0, source, fields, 0, RejectReason.QUARANTINED)
     echoed_types = _ECHOED_TYPES.get(fields[0])
