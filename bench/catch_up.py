@@ -23,6 +23,7 @@ BACKLOG_REPORTS, FILLS_PER_RUN = 1_000_000, 25_000
 """The backlog must outlast at least one run of the live sessions."""
 LAYOUT = VenueLayout(gateways=1, drop_copy_count=1)
 BUFFERS_FILL_S, BUFFERS_DRAIN_S = 1.0, 0.5
+IDLE_SAMPLE_S = 1.0
 
 
 def measure(scratch: Path) -> dict[str, Any]:
@@ -56,6 +57,11 @@ async def _catch_up_one(
     alone: list[int] = []
     during: list[int] = []
     async with reader_process(comp_id, venue.host, port) as reader:
+        await reader.set_reading(True)
+        await asyncio.sleep(BUFFERS_DRAIN_S)
+        received, start = await reader.set_reading(True), time.monotonic()
+        await asyncio.sleep(IDLE_SAMPLE_S)
+        idle_speed = (await reader.set_reading(True) - received) / (time.monotonic() - start)
         while True:
             await reader.set_reading(False)
             await asyncio.sleep(BUFFERS_FILL_S)
@@ -74,6 +80,7 @@ async def _catch_up_one(
     return {
         "reports": reports,
         "reports_per_second": round(median(speeds[:-1])),
+        "idle_reports_per_second": round(idle_speed),
         "gateway_growth_mib": round(growth / 2**20, 1),
         "live_alone_us": percentiles_us(alone),
         "live_during_us": percentiles_us(during),
@@ -108,6 +115,7 @@ def tables(result: dict[str, Any]) -> list[Table]:
                 f"{lagging['reports']:,} reports behind, {purpose.replace('_', ' ')}: reports/s",
                 lagging["reports_per_second"],
             ],
+            ["the same on an idle venue", lagging["idle_reports_per_second"]],
             ["gateway memory growth, MiB", lagging["gateway_growth_mib"]],
             ["live sessions during and before, p99 ms", p99_pair(lagging)],
         ]

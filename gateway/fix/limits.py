@@ -90,7 +90,7 @@ class Limits:
     outbound_bytes: int = 4_194_304
     """Maximum bytes buffered for a slow peer. Above it, sending pauses until the peer reads."""
 
-    replay_loop_percent: int = 50
+    replay_loop_percent: int = 80
     """Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
 
     mass_answer_s: int = 5

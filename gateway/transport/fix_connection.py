@@ -51,6 +51,8 @@ if TYPE_CHECKING:
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""
+_JOURNAL_WINDOW_BYTES = 512 * 1024
+"""Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
 STALL_CHECK_MS = 250
 """The interval between calls of FixConnection.check_stalls."""
 _BLOCKED_DURING_STALL_MS = 500
@@ -613,7 +615,8 @@ class FixConnection(asyncio.Protocol):
 
     async def drained(self) -> None:
         """Wait until the journal and the socket can accept more output."""
-        await self._journalled.wait()
+        if self._unjournalled_bytes >= min(_JOURNAL_WINDOW_BYTES, self._acceptor.limits.outbound_bytes // 2):
+            await self._journalled.wait()
         await self._writable.wait()
         if self._owned is not None and self._is_journal_lagging(self._owned):
             await self._acceptor.journal_client.finished(self._owned.journal_writer)
