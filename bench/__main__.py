@@ -61,7 +61,7 @@ def run(
         raise typer.BadParameter(f"unknown part {unknown[0]}; choose from {', '.join(PARTS)}")
     parts = {name: PARTS[name] for name in names}
     if baseline:
-        parts = {"baseline": Part("bench.baseline", lambda orders, scratch: (baseline, orders // 4, scratch))}
+        parts = {"baseline": Part("bench.baseline", lambda orders, scratch: (baseline, orders // 16, scratch))}
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     console = Console()
     if LOAD_AT_START > BUSY_LOAD:

@@ -1,11 +1,12 @@
 """Compares the working tree with another commit: `make bench BASELINE=<commit>`.
 
-Both trees use this environment's packages and the same load client. They run one at a time, in alternating order, so
-that drift in the machine's speed affects both. Each uses its own bench/bench.toml.
+Both trees use this environment's packages and the same load client, and each uses its own bench/bench.toml. Both venues
+stay up and are loaded in turn. Rounds are short, because a machine's speed can drift within seconds.
 """
 
 import compileall
 import subprocess
+from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -14,17 +15,17 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.end_to_end import RATE, SINGLE_ORDERS, WARM_UP_ORDERS
+from bench.end_to_end import RATE, WARM_UP_ORDERS
 from bench.load_client import LoadClient
 from bench.measured_run import delays, run_rate, run_window
 from bench.order_program import alternating_program, seeded_program
 from bench.tables import table
-from bench.venue_config import COMP_IDS, SEED, WINDOW
-from bench.venue_process import VenueProcess, venue_on
+from bench.venue_config import COMP_IDS, WINDOW
+from bench.venue_process import venue_on
 
 ROOT = Path(__file__).parents[1]
-ROUNDS = 8
-RATE_SECONDS = 2
+ROUNDS = 40
+SINGLE_ORDERS, PACED_ORDERS = 200, 1_000
 
 
 def measure(commit: str, orders: int, scratch: Path) -> dict[str, Any]:
@@ -37,28 +38,33 @@ def measure(commit: str, orders: int, scratch: Path) -> dict[str, Any]:
         subprocess.run(["tar", "-x", "-C", checkout], input=archive.stdout, check=True)
         compileall.compile_dir(checkout, quiet=1)
         trees = {"baseline": Path(checkout), "current": ROOT}
-        result: dict[str, Any] = {"commit": commit, "baseline": [], "current": []}
-        for number in range(ROUNDS):
-            for name, tree in sorted(trees.items(), reverse=number % 2 == 1):
-                with (
-                    TemporaryDirectory(dir=scratch) as run,
-                    venue_on(Path(run, "data"), Path(run, "venue.log"), tree / "bench" / "bench.toml", tree) as venue,
-                ):
-                    result[name].append(uvloop.run(_measure_round(venue, orders)))
-    return result
+        return {"commit": commit, **uvloop.run(_alternate(trees, orders, scratch))}
 
 
-async def _measure_round(venue: VenueProcess, orders: int) -> dict[str, float]:
-    await venue.wait_until_open()
-    processes, sessions = await venue.processes(), len(COMP_IDS)
-    client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
-    try:
-        await run_window(client, seeded_program(WARM_UP_ORDERS, sessions, prefix="w"), WINDOW, processes)
-        single = await run_window(client, alternating_program(SINGLE_ORDERS, 0, sessions, "s"), 1, processes)
-        paced = await run_rate(client, seeded_program(int(RATE * RATE_SECONDS), sessions, prefix="r"), RATE, processes)
-        saturated = await run_window(client, seeded_program(orders, sessions, SEED, "t"), WINDOW, processes)
-    finally:
-        await client.close()
+async def _alternate(trees: dict[str, Path], orders: int, scratch: Path) -> dict[str, list[dict[str, float]]]:
+    rounds: dict[str, list[dict[str, float]]] = {name: [] for name in trees}
+    async with AsyncExitStack() as stack:
+        venues = []
+        for name, tree in trees.items():
+            run = Path(stack.enter_context(TemporaryDirectory(dir=scratch)))
+            venue = stack.enter_context(venue_on(run / "data", run / "venue.log", tree / "bench" / "bench.toml", tree))
+            await venue.wait_until_open()
+            client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
+            stack.push_async_callback(client.close)
+            await run_window(client, seeded_program(WARM_UP_ORDERS, len(COMP_IDS), prefix="w"), WINDOW, {})
+            venues.append((name, client, await venue.processes()))
+        for seed in range(ROUNDS):
+            for name, client, processes in venues:
+                rounds[name].append(await _measure_round(client, processes, orders, seed))
+            venues.reverse()
+    return rounds
+
+
+async def _measure_round(client: LoadClient, processes: dict[str, int], orders: int, seed: int) -> dict[str, float]:
+    sessions = len(COMP_IDS)
+    single = await run_window(client, alternating_program(SINGLE_ORDERS, 0, sessions, f"s{seed}-"), 1, processes)
+    paced = await run_rate(client, seeded_program(PACED_ORDERS, sessions, seed, f"r{seed}-"), RATE, processes)
+    saturated = await run_window(client, seeded_program(orders, sessions, seed, f"t{seed}-"), WINDOW, processes)
     return {
         "orders/s": saturated.reports.orders_per_second,
         "CPU µs per order": saturated.cpu_per_order()["total"],
