@@ -200,8 +200,10 @@ class Terminal:
             summary = Text(f"mass cancel report: {escaped.get(b'533', '0')} canceled", "yellow")
             return Text(f"{escaped.get(b'115', '')}: ").append_text(summary)
         if fields[b"35"] not in (b"8", b"9"):
-            self._pending.clear()
-            return Text(f"rejected: {escaped.get(b'58', '')}", "red")
+            order = self._pending.pop(text.get(b"379", ""), None)
+            if order is None:
+                return self.rejected(fields)
+            return Text(f"#{order.number} rejected: {escaped.get(b'58', '')}", "red")
         requested = self._pending.pop(text.get(b"790", text.get(b"11", "")), None)
         order = requested or self._find_by_order_id(text[b"37"])
         if fields[b"35"] == b"9":

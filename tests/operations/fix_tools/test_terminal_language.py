@@ -224,3 +224,11 @@ def test_session_reject_clears_pending_requests() -> None:
     terminal.command("buy ALFA 1 @ 1", NOON)
     assert terminal.rejected(fields("35=3|45=2|58=Required tag missing")).plain == "rejected: Required tag missing"
     assert not terminal.has_pending
+
+
+def test_business_reject_names_its_order_and_leaves_other_requests_pending() -> None:
+    terminal = Terminal("T")
+    terminal.command("buy ALFA 1 @ 1", NOON)
+    terminal.command("buy GAMA 1 @ 1", NOON)
+    assert report(terminal, "35=j|379=T-1|58=GATE_CLOSED: stalled") == "#1 rejected: GATE_CLOSED: stalled"
+    assert terminal.has_pending
