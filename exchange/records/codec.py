@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 import msgpack
+import msgspec
 
 from exchange.records.kinds import Kind
 
@@ -16,11 +17,25 @@ class MalformedPayloadError(ValueError):
     """A payload is not a valid record. Decoders catch this error and never propagate it."""
 
 
-encode: Callable[[Sequence[Any]], bytes] = msgpack.Packer(autoreset=True).pack
-"""Encode a record (a tuple whose first field is its kind) as canonical bytes.
+class Payload(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """The base of all record schemas. A record is encoded as an array: its kind, then its fields in declared order.
 
-This is the bound method of a reused packer, with no wrapper, because it runs for every record.
-"""
+    A schema declares its kind as the msgspec tag: `class NewOrder(Request, tag=Kind.NEW_ORDER.value)`.
+    """
+
+    @property
+    def kind(self) -> Kind:
+        """The record's kind, for display and lookups. Dispatch on the class instead, which mypy can check."""
+        tag = self.__struct_config__.tag
+        assert isinstance(tag, int)
+        return Kind(tag)
+
+
+DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+"""The exceptions that a typed decoder raises for a malformed payload."""
+
+encode: Callable[[Payload | Sequence[Any]], bytes] = msgspec.msgpack.Encoder().encode
+"""Encode a record as canonical bytes. There is no wrapper function, because this runs for every record."""
 
 Notional = int | str
 """The sum of price times quantity over an order's fills, in ticks times lots. Read it with `int()`.
