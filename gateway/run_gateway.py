@@ -73,7 +73,7 @@ class Gateway:
             name: self._create_dispatcher(name) for name in sorted(set(entry.user_partitions.values()))
         }
         order_entry = OrderEntry(self._references, self._limits.identifier_bytes)
-        cancel_on_disconnect = CancelOnDisconnect(config.name, self._clients, self._limits.presence_answer_s)
+        cancel_on_disconnect = CancelOnDisconnect(config.name, self._clients, self._limits.disconnect_outcome_timeout_s)
         accepted_types = ECHOED_TYPES if entry.echoes else _ORDER_ENTRY_TYPES
         acquirer_args = entry.comp_id, self._clients, entry.symbol_partitions, self._limits, accepted_types
         acquirer = (

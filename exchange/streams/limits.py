@@ -27,11 +27,11 @@ class StreamLimits:
     """Size of each partition's in-memory cache of recent blocks. Older blocks are read from the log."""
     reader_buffer_bytes: int = 1024 * 1024
     """Send buffer size per reader. At the limit nothing more is queued, and the reader catches up from the log."""
-    prompt_sync_bytes: int = 64 * 1024
+    inline_sync_bytes: int = 64 * 1024
     """Groups up to this size are synced on the event loop, not a thread, while the disk is fast. 1 disables this."""
     level_interval_ms: int = 20
     """Minimum interval between progress updates, and maximum sync delay for blocks that no reader is waiting for."""
-    owner_return_ms: int = 2_000
+    owner_grace_ms: int = 2_000
     """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
     committer_wait_s: int = 30
     """How long start-up waits for required committers. On timeout the sequencer exits and names them."""

@@ -128,7 +128,7 @@ class DropCopyAcceptor(Acceptor):
         """See Acceptor."""
         return DropCopyReplayer(
             self.get_dispatcher(session), session, connection, self.dispatchers[session.user_partition],
-            self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer,
+            self.journal_client, self.levels, self.limits.unsettled_seq_nums, self.pacer,
         )  # fmt: skip
 
     def scopes_changed(self) -> None:
@@ -312,9 +312,9 @@ class DropCopyConnection(FixConnection):
     def _schedule_feed_heartbeat(self, session: SessionContext) -> None:
         if self._feed_heartbeat_timer is not None:
             self._feed_heartbeat_timer.cancel()
-        if session.entry.options.beacon_s:
+        if session.entry.options.feed_heartbeat_s:
             self._feed_heartbeat_timer = self._loop.call_later(
-                session.entry.options.beacon_s, self._send_feed_heartbeat, session
+                session.entry.options.feed_heartbeat_s, self._send_feed_heartbeat, session
             )
 
     def _send_feed_heartbeat(self, session: SessionContext) -> None:

@@ -41,7 +41,7 @@ class DropCopyDispatcher:
         assert session.owned is not None
         journal, options = session.owned.journal, session.entry.options
         self.feed_state = DropCopyFeedState(
-            session.name, scopes, options.beacon_s > 0, journal.state.drop_copy_state, options.dialect
+            session.name, scopes, options.feed_heartbeat_s > 0, journal.state.drop_copy_state, options.dialect
         )
         self.replay: AnyReplay | None = None
         """The replay in progress, if the client has requested one."""

@@ -13,29 +13,29 @@ class Limits:
     garbled_messages: int = 10
     """Maximum garbled frames ignored per connection. One more causes a Logout."""
 
-    held_bytes: int = 1_048_576
+    logon_buffer_bytes: int = 1_048_576
     """Maximum bytes buffered after a Logon during authentication. More closes the connection."""
 
-    parked_messages: int = 1_000
+    gap_queue_messages: int = 1_000
     """Maximum messages queued during a sequence gap. Others are dropped and requested again when the gap closes."""
 
-    parked_bytes: int = 1_048_576
+    gap_queue_bytes: int = 1_048_576
     """Maximum bytes queued during a sequence gap. Further messages are dropped and requested again."""
 
     resend_requests: int = 16
     """Maximum ResendRequests queued after the one being served. One more closes the connection."""
 
-    mend_ms: int = 200
+    garbled_wait_ms: int = 200
     """Time to wait for the peer to resend a garbled message unprompted, before a ResendRequest is sent."""
 
-    resend_again_s: int = 1
+    resend_retry_s: int = 1
     """Time without progress before the venue repeats a ResendRequest that its own gap fill has skipped.
 
     This happens when both sides have gaps: some engines drop a queued request that a gap fill skips. The limit also
     applies when the peer should resend in response to NextExpectedMsgSeqNum(789).
     """
 
-    resend_answer_s: int = 30
+    resend_timeout_s: int = 30
     """Time without progress after the venue's ResendRequest before the connection is closed."""
 
     logon_timeout_s: int = 5
@@ -47,7 +47,7 @@ class Limits:
     probe_after_s: int = 5
     """Idle time after which a connection gets a TestRequest if another connection tries to log on to its session."""
 
-    probe_answer_s: int = 2
+    probe_timeout_s: int = 2
     """Timeout for that TestRequest. The idle connection is then closed, so that the next Logon succeeds."""
 
     sending_time_skew_s: int = 120
@@ -66,7 +66,7 @@ class Limits:
     fields such as SenderSubID(50) and OnBehalfOfCompID(115); and to TradeRequestID(568) and ApplReqID(1346).
     """
 
-    unsettled_numbers: int = 10_000
+    unsettled_seq_nums: int = 10_000
     """Maximum outbound sequence numbers used but not yet settled in the journal. Further reports wait for the disk.
 
     This many are skipped on failover if both the gateway and the unsettled journal records were lost.
@@ -93,13 +93,13 @@ class Limits:
     replay_loop_percent: int = 80
     """Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
 
-    mass_answer_s: int = 5
+    mass_timeout_s: int = 5
     """Time that a mass cancel or mass status request waits for all partitions before a partial reply is sent."""
 
     mass_status_requests: int = 5
     """Maximum concurrent mass status requests per session. Further ones are rejected as THROTTLED."""
 
-    presence_answer_s: int = 2
+    disconnect_outcome_timeout_s: int = 2
     """Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
 
     throttle_orders: int = 100_000

@@ -34,7 +34,7 @@ Records = Sequence[tuple[Any, ...]]
 
 _SESSION = 5
 _FLUSH_RECORDS = 1_000
-"""Flush after a run of this many records, because a block may exceed a session's `unsettled_numbers`."""
+"""Flush after a run of this many records, because a block may exceed a session's `unsettled_seq_nums`."""
 
 
 class Feed:

@@ -62,7 +62,7 @@ class Replayer:
         dispatcher: ReportDispatcher,
         journal_client: StreamClient,
         levels: Levels,
-        unsettled_numbers: int,
+        unsettled_seq_nums: int,
         pacer: ReplayPacer,
     ) -> None:
         assert session.owned is not None
@@ -76,7 +76,7 @@ class Replayer:
         """By user stream: the last range of positions that a resend found removed or lost."""
         self._levels = levels
         self._pacer = pacer
-        self._batch_size = max(1, min(_RECORDS_PER_TURN, unsettled_numbers // 4))
+        self._batch_size = max(1, min(_RECORDS_PER_TURN, unsettled_seq_nums // 4))
         self._awaited_causes: dict[str, int] = {}
         """By user stream: the cause that must be committed before the next report is sent."""
 

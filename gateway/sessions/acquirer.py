@@ -96,7 +96,7 @@ class SessionAcquirer:
         self._clients[SESSION].stage(writer, [journal.record_state(reason)])
         writer.on_resumed = partial(self._resume, journal)
         sequenced = {fields[2] for records in recent.values() for fields in records}
-        requests = MassRequests(entry.comp_id, self._limits.mass_answer_s)
+        requests = MassRequests(entry.comp_id, self._limits.mass_timeout_s)
         requests.restore(tuple(state.mass_requests), instant().monotonic)
         await self._complete_mass_requests(requests, state.mass_requests_seq_num, recent, orders)
         owned = OwnedSession(
@@ -134,7 +134,7 @@ class SessionAcquirer:
     async def _claim(self, name: str, is_wanted: bool) -> OwnedWriter:
         """Claim a session's journal, retrying while another gateway may be releasing it.
 
-        After a sequencer restart, the previous owner has `owner_return_ms` to reclaim it.
+        After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it.
         """
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
         while True:
@@ -170,7 +170,7 @@ class SessionAcquirer:
             return new_state, StateChangeReason.RESET
         if self._is_journal_complete(last_state, is_last):
             return state, StateChangeReason.OPENED
-        state.next_out += self._limits.unsettled_numbers + 1
+        state.next_out += self._limits.unsettled_seq_nums + 1
         await self._mark_poss_resend(state)
         log.warning(
             "outbound MsgSeqNum advanced after unclean failover", session=entry.comp_id, next_out=state.next_out

@@ -151,7 +151,7 @@ class OwnedSession:
         return payloads
 
     @property
-    def unsettled_numbers(self) -> int:
+    def unsettled_seq_nums(self) -> int:
         """The count of used outbound sequence numbers whose journal records are not settled."""
         while self._unjournalled and self._unjournalled[0][0] <= self.journal_writer.settled:
             _, self._settled_out = self._unjournalled.popleft()

@@ -2,7 +2,7 @@
 
 Each target symbol partition reports the affected orders, then their count in a MassCanceled or MassStatusReported. The
 counts are summed from user partition records, so every gateway computes the same response. It is sent when the last
-target has answered. If that takes longer than `mass_answer_s`, a partial response is sent first.
+target has answered. If that takes longer than `mass_timeout_s`, a partial response is sent first.
 
 A mass status response ends with a separate report that has LastRptRequested(912)=Y and describes no order. Setting 912
 on the last order's report would delay it, and all later reports, until every partition had answered. A resend could not
@@ -127,7 +127,7 @@ class _OpenRequest:
 class MassRequests:
     """The open requests of one session. Times are monotonic nanoseconds."""
 
-    def __init__(self, session: str, answer_s: int = DEFAULT_LIMITS.mass_answer_s) -> None:
+    def __init__(self, session: str, answer_s: int = DEFAULT_LIMITS.mass_timeout_s) -> None:
         self._session = session
         self._timeout = answer_s * _SECOND
         self._open: dict[tuple[int, int], _OpenRequest] = {}
@@ -265,7 +265,7 @@ class MassRequests:
         return tuple(kept)
 
     def restore(self, state: tuple[Any, ...], now: int) -> None:
-        """Restore the output of `state`. The `mass_answer_s` timeouts restart at `now`."""
+        """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
         for fields, is_partly_answered, responses, *route in state:
             request = _OpenRequest(MassRequest(*fields), None if is_partly_answered else now, *route)
             request.responses = {target: MassResponse(*response) for target, response in responses}

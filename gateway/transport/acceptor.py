@@ -220,7 +220,13 @@ class Acceptor:
         """Create the replayer for a session's resends and backlog."""
         dispatcher = self.dispatchers[session.user_partition]
         return Replayer(
-            session, connection, dispatcher, self.journal_client, self.levels, self.limits.unsettled_numbers, self.pacer
+            session,
+            connection,
+            dispatcher,
+            self.journal_client,
+            self.levels,
+            self.limits.unsettled_seq_nums,
+            self.pacer,
         )
 
     def has_unacked_reports(self, session: SessionContext, owned: OwnedSession) -> bool:

@@ -620,7 +620,7 @@ class FixConnection(asyncio.Protocol):
         await self._writable.wait()
         if self._owned is not None and self._is_journal_lagging(self._owned):
             await self._acceptor.journal_client.finished(self._owned.journal_writer)
-        self.resume_reading("unsettled_numbers")
+        self.resume_reading("unsettled_seq_nums")
 
     # --- output
 
@@ -646,8 +646,8 @@ class FixConnection(asyncio.Protocol):
         if session is not None and session.live and self._is_journal_lagging(owned):
             self._acceptor.get_dispatcher(session).suspend(session)
             self.serve()
-        if fix.established and owned.unsettled_numbers * 5 > self._acceptor.limits.unsettled_numbers * 4:
-            self.pause_reading("unsettled_numbers")  # each reply consumes a MsgSeqNum; heartbeats continue
+        if fix.established and owned.unsettled_seq_nums * 5 > self._acceptor.limits.unsettled_seq_nums * 4:
+            self.pause_reading("unsettled_seq_nums")  # each reply consumes a MsgSeqNum; heartbeats continue
         if fix.close_expected:
             self._pending_close_reason = fix.close_reason
         else:
@@ -657,12 +657,12 @@ class FixConnection(asyncio.Protocol):
         self._write_journalled()
 
     def _is_journal_lagging(self, owned: OwnedSession) -> bool:
-        """Return whether reports must wait for the journal, because a failover skips only `unsettled_numbers`.
+        """Return whether reports must wait for the journal, because a failover skips only `unsettled_seq_nums`.
 
         Half of that margin is reserved for reports in progress and for other messages: mostly replies to the client,
         and the rest for heartbeats.
         """
-        return owned.unsettled_numbers * 2 > self._acceptor.limits.unsettled_numbers
+        return owned.unsettled_seq_nums * 2 > self._acceptor.limits.unsettled_seq_nums
 
     def _journal(self, owned: OwnedSession) -> None:
         payloads = owned.journal_used_numbers(self._acceptor.feed_names)

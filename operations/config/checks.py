@@ -95,7 +95,7 @@ _KEYS_BY_PURPOSE = {
         "cancel_on_disconnect", "disconnect_grace_s", "cancel_good_till_cancel", "cancel_on_logout", "mass_cancel",
         "throttle", "default_account", "stale_after_s", "orders_at_logon",
     ),
-    "drop_copy": ("copies_participants", "copies_accounts", "copies_sessions", "copies_projections", "beacon_s"),
+    "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "scope_projections", "feed_heartbeat_s"),
 }  # fmt: skip
 """Session keys that apply to only one purpose, by purpose."""
 
@@ -122,14 +122,14 @@ def _check_options(venue: Venue, session: SessionTable, key: str, errors: Config
         for name in names:
             if session.purpose != purpose and getattr(session, name) != type(session).model_fields[name].default:
                 errors.add(f"{key}.{name}", f'unused; requires purpose = "{purpose}"')
-    for name in session.copies_participants:
-        check_one_of(f"{key}.copies_participants", name, [p.name for p in venue.participants], errors)
-    for name in session.copies_sessions:
+    for name in session.scope_participants:
+        check_one_of(f"{key}.scope_participants", name, [p.name for p in venue.participants], errors)
+    for name in session.scope_sessions:
         order_entry_sessions = [other.comp_id for other in venue.sessions if other.purpose == "order_entry"]
-        check_one_of(f"{key}.copies_sessions", name, order_entry_sessions, errors)
-    for name in session.copies_accounts:
-        check_one_of(f"{key}.copies_accounts", name, [account.name for account in venue.accounts], errors)
-    _check_drop_copy_projections(venue, session, f"{key}.copies_projections", errors)
+        check_one_of(f"{key}.scope_sessions", name, order_entry_sessions, errors)
+    for name in session.scope_accounts:
+        check_one_of(f"{key}.scope_accounts", name, [account.name for account in venue.accounts], errors)
+    _check_drop_copy_projections(venue, session, f"{key}.scope_projections", errors)
     if session.default_account is not None:
         own = [account.name for account in venue.accounts if account.participant == session.participant]
         check_one_of(f"{key}.default_account", session.default_account, own, errors)
@@ -141,13 +141,11 @@ def _check_options(venue: Venue, session: SessionTable, key: str, errors: Config
 
 def _check_drop_copy_projections(venue: Venue, session: SessionTable, key: str, errors: ConfigErrors) -> None:
     scoped = {name: entry.partition for name, entry in venue.projections.items() if entry.key == SCOPE}
-    for name in session.copies_projections:
+    for name in session.scope_projections:
         check_one_of(key, name, scoped, errors)
-    if session.copies_projections and (
-        session.copies_participants or session.copies_accounts or session.copies_sessions
-    ):
-        errors.add(key, "cannot be combined with copies_participants, copies_accounts or copies_sessions")
-    for partition, count in Counter(scoped.get(name) for name in session.copies_projections).items():
+    if session.scope_projections and (session.scope_participants or session.scope_accounts or session.scope_sessions):
+        errors.add(key, "cannot be combined with scope_participants, scope_accounts or scope_sessions")
+    for partition, count in Counter(scoped.get(name) for name in session.scope_projections).items():
         if partition is not None and count > 1:  # overlapping scopes would duplicate reports
             errors.add(key, f"{count} projections of {partition}; allowed: one per user partition")
 
@@ -165,11 +163,11 @@ def check_projected_scopes(venue: Venue, errors: ConfigErrors) -> None:
         accounts = [account.name for account in venue.accounts if account.participant in members]
         sessions = [it.comp_id for it in venue.sessions if it.purpose == "order_entry" and it.participant in members]
         for participant in sorted(scope.participants):
-            check_one_of(f"projection.{name}.copies_participants", participant, members, errors)
+            check_one_of(f"projection.{name}.scope_participants", participant, members, errors)
         for account, _ in sorted(scope.accounts):
-            check_one_of(f"projection.{name}.copies_accounts", account, accounts, errors)
+            check_one_of(f"projection.{name}.scope_accounts", account, accounts, errors)
         for session, _ in sorted(scope.sessions):
-            check_one_of(f"projection.{name}.copies_sessions", session, sessions, errors)
+            check_one_of(f"projection.{name}.scope_sessions", session, sessions, errors)
 
 
 def check_one_of(key: str, value: str, allowed: Iterable[str], errors: ConfigErrors) -> None:
@@ -195,7 +193,7 @@ def check_projections(projections: Mapping[str, ProjectionTable], errors: Config
         if len(table.filters) != 1:
             errors.add(
                 f"projection.{name}",
-                "needs one filter; allowed: instrument, fills_of, account, records or a scope of copies_ keys",
+                "needs one filter; allowed: instrument, fills_of, account, records or the scope_ keys",
             )
         if table.records is not None and table.records not in _KINDS:
             check_one_of(f"projection.{name}.records", table.records, _KINDS, errors)
@@ -263,8 +261,8 @@ def _check_ports(venue: Venue, errors: ConfigErrors) -> None:
             if (other, other_key) != (process.name, key) and (owner, other_key) != ("gateway", key):
                 errors.add(f"process.{process.name}.{key}", f"{port} is used by {other}; choose another port")
         reachable = any(sequencer.streams_port for sequencer in venue.processes_in_family("sequencer"))
-        if process.reach_sequencer == "tcp" and (process.family == "sequencer" or not reachable):
-            key = f"process.{process.name}.reach_sequencer"
+        if process.sequencer_transport == "tcp" and (process.family == "sequencer" or not reachable):
+            key = f"process.{process.name}.sequencer_transport"
             errors.add(key, '"tcp" is not allowed; allowed: "unix", as no other process has a streams_port')
     gateways = venue.processes_in_family("gateway")
     has_drop_copies = any(session.purpose == "drop_copy" for session in venue.sessions)
@@ -278,7 +276,7 @@ def check_durability(venue: Venue, errors: ConfigErrors) -> None:
     extra = venue.processes_in_family("committer")
     sequencers = [sequencer.name for sequencer in venue.processes_in_family("sequencer")]
     for committer in extra:
-        check_one_of(f"process.{committer.name}.copies", venue.replicated_sequencer(committer), sequencers, errors)
+        check_one_of(f"process.{committer.name}.replicates", venue.replicated_sequencer(committer), sequencers, errors)
     committers = min_committer_count(venue)
     if venue.settle_level > committers:
         message = f"{venue.settle_level} is not allowed; allowed: 1 to the number of committers, {committers}"

@@ -43,11 +43,11 @@ def build_scope_record(
     A drop copy that reads projections gets their combined scope, so that a gateway needs only this record whichever
     streams it reads.
     """
-    if not options.copies_projections:
-        accounts_of = tuple((account, accounts[account]) for account in options.copies_accounts)
-        sessions_of = tuple((session, sessions[session]) for session in options.copies_sessions)
-        return drop_copy_scope_set(name, tuple(options.copies_participants), accounts_of, sessions_of, who, why)
-    scopes = {projection: Scope.of(*projections[projection].value) for projection in options.copies_projections}
+    if not options.scope_projections:
+        accounts_of = tuple((account, accounts[account]) for account in options.scope_accounts)
+        sessions_of = tuple((session, sessions[session]) for session in options.scope_sessions)
+        return drop_copy_scope_set(name, tuple(options.scope_participants), accounts_of, sessions_of, who, why)
+    scopes = {projection: Scope.of(*projections[projection].value) for projection in options.scope_projections}
     encoded = (scope.encoded() for scope in scopes.values())
     participants, accounts_of, sessions_of, _ = (tuple(chain(*parts)) for parts in zip(*encoded, strict=True))
     read = tuple((projection, owner) for projection, scope in scopes.items() for owner in sorted(scope.owners()))

@@ -23,7 +23,7 @@ _MATCHER_LIMITS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS, STALL_TIMEOU
 _FIX_LIMITS = {limit.name: limit.default for limit in fields(FixLimits)}
 _GATEWAY_LIMITS = {limit.name: limit.default for limit in fields(LogonLimits)}
 _GATEWAY_LIMITS |= {"in_flight_orders": 10_000, "cpus_awake_ms": 1_000}
-_NODE_LIMITS = {"deaths_per_minute": 5, "hang_timeout_s": 15, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
+_NODE_LIMITS = {"crashes_per_minute": 5, "hang_timeout_s": 15, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
 
 
 def _merge(*sources: dict[str, Any]) -> dict[str, int]:

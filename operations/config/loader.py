@@ -262,13 +262,13 @@ def _parse_process(
             errors.add(f"{key}.{port_key}", f"unused; applies only to a process that runs {owner}")
     if table.directory is None and families[0] == "committer":
         errors.add(f"{key}.directory", f"missing; allowed: {ProcessTable.model_fields['directory'].description}")
-    for committer_key in ("directory", "copies"):
+    for committer_key in ("directory", "replicates"):
         if getattr(table, committer_key) is not None and families[0] != "committer":
             errors.add(f"{key}.{committer_key}", "unused; applies only to a process that runs committer")
     return Process(
         name, families[0], tuple(roles), table.order_entry_port, table.http_port, table.streams_port,
-        table.reach_sequencer, table.directory, table.drop_copy_port,
-        table.copies,
+        table.sequencer_transport, table.directory, table.drop_copy_port,
+        table.replicates,
     )  # fmt: skip
 
 

@@ -231,7 +231,7 @@ def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, Seq
         if process.family == "sequencer":
             listens = tcp if sequencer.streams_port is not None else {}
             addresses[sequencer.name] = SequencerAddress(unix_path=unix, **listens)  # type: ignore[arg-type]
-        elif process.reach_sequencer == "tcp":
+        elif process.sequencer_transport == "tcp":
             addresses[sequencer.name] = SequencerAddress(**tcp)  # type: ignore[arg-type]
         else:
             addresses[sequencer.name] = SequencerAddress(unix_path=unix)

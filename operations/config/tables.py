@@ -89,8 +89,8 @@ class ProcessTable(Table):
     directory: str | None = Field(
         default=None, min_length=1, description="a path in quotes, on a separate disk; committers only"
     )
-    copies: str | None = Field(default=None, description="the name of a sequencer process; committers only")
-    reach_sequencer: Literal["unix", "tcp"] = Field(default="unix", description='"unix" (same node) or "tcp"')
+    replicates: str | None = Field(default=None, description="the name of a sequencer process; committers only")
+    sequencer_transport: Literal["unix", "tcp"] = Field(default="unix", description='"unix" (same node) or "tcp"')
 
 
 class InstrumentTable(Table):
@@ -156,13 +156,13 @@ class SessionTable(Table):
     default_account: str | None = Field(default=None, description="an account of this file, of the same participant")
     stale_after_s: int = Field(default=30, ge=0, le=86_400, description="seconds, 0 to 86400; 0: never")
     orders_at_logon: bool = Field(default=False, description="true or false")
-    copies_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
-    copies_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
-    copies_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
-    copies_projections: list[str] = Field(
+    scope_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
+    scope_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
+    scope_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
+    scope_projections: list[str] = Field(
         default=[], description="projections of this file that have a scope, in brackets"
     )
-    beacon_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")
+    feed_heartbeat_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")
     dialect: Literal["strict", "extended"] = Field(default="strict", description='"strict" or "extended"')
     addresses: list[Network] = Field(
         default=[], description='networks or addresses in brackets and quotes, such as ["10.1.0.0/16", "::1"]'
@@ -183,9 +183,9 @@ class SessionTable(Table):
         """The optional keys, as used by records and gateways. A drop copy's default scope is its participant."""
         given = {name: getattr(self, name) for name in SessionOptions._fields}
         lists: dict[str, Any] = {name: tuple(value) for name, value in given.items() if isinstance(value, list)}
-        copied = [value for name, value in lists.items() if name.startswith("copies_")]
+        copied = [value for name, value in lists.items() if name.startswith("scope_")]
         if self.purpose == "drop_copy" and not any(copied):
-            lists["copies_participants"] = (self.participant,)
+            lists["scope_participants"] = (self.participant,)
         return SessionOptions(**given | lists)
 
 
@@ -200,15 +200,15 @@ class ProjectionTable(Table):
     fills_of: str | None = Field(default=None, description="the name of a participant")
     account: str | None = Field(default=None, description="an account in quotes")
     records: str | None = Field(default=None, description='the name of a kind of record, such as "trade"')
-    copies_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
-    copies_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
-    copies_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
+    scope_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
+    scope_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
+    scope_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
 
     @property
     def filters(self) -> dict[str, str]:
         """The configured filters by key; a valid projection has exactly one. The scope keys count as one filter."""
         given = {key: getattr(self, key) for key in ("instrument", "fills_of", "account", "records")}
-        has_scope = self.copies_participants or self.copies_accounts or self.copies_sessions
+        has_scope = self.scope_participants or self.scope_accounts or self.scope_sessions
         return {key: value for key, value in given.items() if value is not None} | ({SCOPE: ""} if has_scope else {})
 
     def entry(self, accounts: Mapping[str, str], sessions: Mapping[str, str]) -> ProjectionEntry:
@@ -216,9 +216,9 @@ class ProjectionTable(Table):
         ((key, value),) = self.filters.items()
         owned = (
             [(name, owners.get(name, "")) for name in names]
-            for names, owners in ((self.copies_accounts, accounts), (self.copies_sessions, sessions))
+            for names, owners in ((self.scope_accounts, accounts), (self.scope_sessions, sessions))
         )
-        scope = Scope.of(self.copies_participants, *owned)
+        scope = Scope.of(self.scope_participants, *owned)
         into = self.into or self.partition
         return ProjectionEntry(self.partition, into, key, scope.encoded() if key == SCOPE else value)
 

@@ -60,10 +60,10 @@ class Process:
     order_entry_port: int | None
     http_port: int | None
     streams_port: int | None
-    reach_sequencer: str
+    sequencer_transport: str
     directory: str | None = None
     drop_copy_port: int | None = None
-    copies: str | None = None
+    replicates: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ class Venue:
 
     def replicated_sequencer(self, committer: Process) -> str:
         """Return the name of the sequencer whose log an extra committer replicates."""
-        return committer.copies or self.processes_in_family("sequencer")[0].name
+        return committer.replicates or self.processes_in_family("sequencer")[0].name
 
     def processes_in_family(self, family: str) -> tuple[Process, ...]:
         """Return the processes of a family: `sequencer`, `committer`, `decoders`, `gateway`, `monitor` or `auditor`."""

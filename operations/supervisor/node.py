@@ -140,7 +140,7 @@ class _Node:
 
     def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
         command = command_line(entry_module(self._known[config.name]), config.path)
-        policy = RestartPolicy(self._venue.limits["deaths_per_minute"])
+        policy = RestartPolicy(self._venue.limits["crashes_per_minute"])
         hang_timeout_s = self._venue.limits["hang_timeout_s"]
         return SupervisedProcess(config.name, command, config.status_path, config.reason_path, policy, hang_timeout_s)
 

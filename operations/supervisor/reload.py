@@ -120,7 +120,7 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
             process["streams_port"] = config.sequencers[name].tcp_port
         else:
             uses_tcp = any(address.unix_path is None for address in config.sequencers.values())
-            process["reach_sequencer"] = "tcp" if uses_tcp else "unix"
+            process["sequencer_transport"] = "tcp" if uses_tcp else "unix"
         if name in config.committers:
             process["directory"] = config.committers[name].directory
         if config.monitor is not None:

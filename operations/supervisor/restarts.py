@@ -8,13 +8,13 @@ _WINDOW_S = 60.0
 
 
 class RestartPolicy:
-    """Restarts after 0.1 s, doubling up to 5 s, and gives up after `deaths_per_minute` crashes within a minute.
+    """Restarts after 0.1 s, doubling up to 5 s, and gives up after `crashes_per_minute` crashes within a minute.
 
     An uptime of a minute or more resets the delay. Times are monotonic seconds.
     """
 
-    def __init__(self, deaths_per_minute: int) -> None:
-        self._deaths_per_minute = deaths_per_minute
+    def __init__(self, crashes_per_minute: int) -> None:
+        self._crashes_per_minute = crashes_per_minute
         self._deaths: deque[float] = deque()
         self._delay_s = FIRST_DELAY_S
 
@@ -25,7 +25,7 @@ class RestartPolicy:
         self._deaths.append(died)
         while died - self._deaths[0] >= _WINDOW_S:
             self._deaths.popleft()
-        if len(self._deaths) >= self._deaths_per_minute:
+        if len(self._deaths) >= self._crashes_per_minute:
             return None
         delay, self._delay_s = self._delay_s, min(self._delay_s * 2, MAX_DELAY_S)
         return delay

@@ -50,12 +50,12 @@ FRAMES: Final = 200
 MAX_SESSION_BYTES: Final = 600_000
 """Maximum memory reachable from a session: twice what its limits allow."""
 LIMITS: Final = Limits(
-    parked_messages=100, parked_bytes=20_000, held_bytes=100_000, resend_requests=1, throttle_burst=5,
+    gap_queue_messages=100, gap_queue_bytes=20_000, logon_buffer_bytes=100_000, resend_requests=1, throttle_burst=5,
     throttle_orders=20, throttle_breaches=5,
 )  # fmt: skip
 """Limits below the defaults, so that a trial reaches them."""
 KNOWN_REASONS: Final = frozenset(
-    (*CODES, "Logouts exchanged", f"more than {LIMITS.held_bytes} bytes received before the Logon reply")
+    (*CODES, "Logouts exchanged", f"more than {LIMITS.logon_buffer_bytes} bytes received before the Logon reply")
 )
 """The valid reasons for a reject or disconnect."""
 ORDER_TYPES: Final = APPLICATION_TYPES | MASS_REQUEST_TYPES

@@ -142,7 +142,7 @@ class Venue:
         assert path is not None
         Path(path).unlink(missing_ok=True)
         named = StreamLimits.__dataclass_fields__
-        threaded_sync = {"prompt_sync_bytes": 0}  # a blocked sync must block a thread, not the test's event loop
+        threaded_sync = {"inline_sync_bytes": 0}  # a blocked sync must block a thread, not the test's event loop
         given = {name: value for name, value in self.limits.items() if name in named}
         stream_limits = StreamLimits(**(threaded_sync | given))
         log = open_own_log(self.directory, stream_limits, self.disk)

@@ -78,7 +78,7 @@ def test_projection_requires_one_filter_and_a_process(tmp_path: Path) -> None:
     ]
     assert config_errors(tmp_path, append=PROJECTIONS.replace('fills_of = "ACME"\n', "")) == [
         "venue.toml: projection.acme: needs one filter; allowed: instrument, fills_of, account, records or a scope "
-        "of copies_ keys",
+        "of scope_ keys",
     ]
     wrong = PROJECTIONS.replace('partition = "user-1"', 'partition = "user-1"\ninto = "sym-1"')
     assert config_errors(tmp_path, append=wrong) == [
@@ -89,8 +89,8 @@ def test_projection_requires_one_filter_and_a_process(tmp_path: Path) -> None:
 DESK = """
 [projection.desk]
 partition = "user-1"
-copies_participants = ["CRUX"]
-copies_accounts = ["HOUSE"]
+scope_participants = ["CRUX"]
+scope_accounts = ["HOUSE"]
 
 [[account]]
 name = "HOUSE"
@@ -105,29 +105,29 @@ runs = ["projection:desk:b"]
 
 
 def with_drop_copy_projections(projections: str) -> tuple[str, str]:
-    return 'comp_id = "ACME-DC"', f'comp_id = "ACME-DC"\ncopies_projections = {projections}'
+    return 'comp_id = "ACME-DC"', f'comp_id = "ACME-DC"\nscope_projections = {projections}'
 
 
 def test_drop_copy_may_only_read_scope_projections(tmp_path: Path) -> None:
     both = DESK + PROJECTIONS
     allowed = "is not allowed; allowed: desk"
-    key = "venue.toml: session[ACME-DC].copies_projections"
+    key = "venue.toml: session[ACME-DC].scope_projections"
     assert config_errors(tmp_path, with_drop_copy_projections('["none", "alfa", "acme"]'), append=both) == [
         f'{key}: "none" {allowed}', f'{key}: "alfa" {allowed}', f'{key}: "acme" {allowed}',
     ]  # fmt: skip
     assert config_errors(
-        tmp_path, with_drop_copy_projections('["desk"]\ncopies_participants = ["ACME"]'), append=DESK
-    ) == [f"{key}: cannot be combined with copies_participants, copies_accounts or copies_sessions"]
+        tmp_path, with_drop_copy_projections('["desk"]\nscope_participants = ["ACME"]'), append=DESK
+    ) == [f"{key}: cannot be combined with scope_participants, scope_accounts or scope_sessions"]
     assert config_errors(tmp_path, with_drop_copy_projections('["desk", "desk"]'), append=DESK) == [
         f"{key}: 2 projections of user-1; allowed: one per user partition"
     ]
 
 
 def test_projection_scope_must_belong_to_its_user_partition(tmp_path: Path) -> None:
-    wrong = DESK.replace('["CRUX"]', '["BOLT"]\ncopies_sessions = ["BOLT-1", "CRUX-1"]')
+    wrong = DESK.replace('["CRUX"]', '["BOLT"]\nscope_sessions = ["BOLT-1", "CRUX-1"]')
     assert config_errors(tmp_path, append=wrong) == [
-        'venue.toml: projection.desk.copies_participants: "BOLT" is not allowed; allowed: ACME, CRUX',
-        'venue.toml: projection.desk.copies_sessions: "BOLT-1" is not allowed; allowed: ACME-1, ACME-2, CRUX-1, CRUX-2',
+        'venue.toml: projection.desk.scope_participants: "BOLT" is not allowed; allowed: ACME, CRUX',
+        'venue.toml: projection.desk.scope_sessions: "BOLT-1" is not allowed; allowed: ACME-1, ACME-2, CRUX-1, CRUX-2',
     ]
     assert config_errors(tmp_path, append=DESK.replace('"user-1"', '"sym-1"')) == [
         'venue.toml: projection.desk.partition: "sym-1" is not allowed; allowed: user-1, user-2'
@@ -136,14 +136,14 @@ def test_projection_scope_must_belong_to_its_user_partition(tmp_path: Path) -> N
         tmp_path, append=DESK.replace('partition = "user-1"', 'partition = "user-1"\nrecords = "fill"')
     ) == [
         "venue.toml: projection.desk: needs one filter; allowed: instrument, fills_of, account, records or a scope "
-        "of copies_ keys"
+        "of scope_ keys"
     ]
 
 
 BOLTS = """
 [projection.bolts]
 partition = "user-2"
-copies_participants = ["BOLT"]
+scope_participants = ["BOLT"]
 
 [process.bolts]
 runs = ["projection:bolts:a"]
@@ -153,7 +153,7 @@ comp_id = "DESK-DC"
 participant = "ACME"
 purpose = "drop_copy"
 home_partition = "sym-1"
-copies_projections = ["desk", "bolts"]
+scope_projections = ["desk", "bolts"]
 """
 
 

@@ -116,14 +116,14 @@ def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
         wait_until_healthy(venue.port_base + 80)
 
 
-@pytest.mark.parametrize("copies", ["", 'copies = "sequencer-2"\n'])
-def test_every_sequencer_needs_enough_committers(tmp_path: Path, copies: str) -> None:
+@pytest.mark.parametrize("replicates", ["", 'replicates = "sequencer-2"\n'])
+def test_every_sequencer_needs_enough_committers(tmp_path: Path, replicates: str) -> None:
     two = ("settle_level = 1 ", "settle_level = 2 ")
     committers = [f'[process.committer-{number}]\nruns = ["committer"]\ndirectory = "{number}"\n' for number in (2, 3)]
-    assert config_errors(tmp_path, two, *SPREAD, append=SEQUENCER_2 + committers[0] + copies) == [
+    assert config_errors(tmp_path, two, *SPREAD, append=SEQUENCER_2 + committers[0] + replicates) == [
         "venue.toml: durability.settle_level: 2 is not allowed; allowed: 1 to the number of committers, 1",
     ]
-    both = write_demo(tmp_path, two, *SPREAD, append=SEQUENCER_2 + "".join(committers) + 'copies = "sequencer-2"\n')
+    both = write_demo(tmp_path, two, *SPREAD, append=SEQUENCER_2 + "".join(committers) + 'replicates = "sequencer-2"\n')
     assert load_venue(both).settle_level == 2
 
 

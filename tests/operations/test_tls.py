@@ -29,7 +29,7 @@ operator_authorities = "operators.pem"
 """
 STREAMS = (
     ('runs = ["sequencer"]', 'runs = ["sequencer"]\nstreams_port = 9010'),
-    ('runs = ["gateway"]', 'runs = ["gateway"]\nreach_sequencer = "tcp"'),
+    ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"'),
 )
 """The gateway is connected to the sequencer by TCP."""
 
@@ -77,7 +77,7 @@ def certify(venue: RunningVenue, *options: str, script: str = "session/logon.fix
     return result.returncode, result.stdout, result.stderr
 
 
-@pytest.mark.parametrize("script", ["logon", "message-below", "reset-in-mid-session", "second-logon"])
+@pytest.mark.parametrize("script", ["logon", "seq-num-too-low", "reset-in-mid-session", "second-logon"])
 def test_session_scripts_pass_over_tls(venue: RunningVenue, files: Path, script: str) -> None:
     ours = ("--tls", str(files / "authority.pem"), "--certificate", str(files / "member.pem"))
     assert certify(venue, *ours, script=f"session/{script}.fix") == (0, f"{script}.fix: PASS\n", "")

@@ -20,7 +20,7 @@ from tests.processes.test_kills import running_pid
 from tests.soak import soak_after
 
 DEADLINE_S = 60
-LIMITS = {"deaths_per_minute": 1_000, "checkpoint_records": 3_000}
+LIMITS = {"crashes_per_minute": 1_000, "checkpoint_records": 3_000}
 USER_PARTITIONS = ("user-1", "user-2")
 GATEWAYS = ("gateway-1", "gateway-2", "copies-1", "copies-2")
 OTHERS = ("sequencer", "matcher-a", "matcher-b", "partitioner-a", "partitioner-b")

@@ -46,7 +46,7 @@ def write_venue(directory: Path, has_tls: bool) -> Path:
     config = write_demo(
         directory,
         ('runs = ["sequencer"]', f'runs = ["sequencer"]\nstreams_port = {9000 + STREAMS}'),
-        ('runs = ["gateway"]', 'runs = ["gateway"]\nreach_sequencer = "tcp"'),
+        ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"'),
         append=OTHER_ROLES + ('[tls]\ncertificate = "venue.pem"\nkey = "venue.pem"\n' if has_tls else ""),
     )
     with (directory / "demo.credentials.toml").open("a") as credentials:

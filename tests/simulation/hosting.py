@@ -50,8 +50,8 @@ ACCOUNT = "A1"
 SESSIONS: Mapping[str, Mapping[str, Any]] = {
     "ACME-1": {"stale_after_s": 1},
     "ACME-2": {"mass_cancel": "participant", "orders_at_logon": True},
-    "ACME-DC": {"copies_participants": ["ACME", "BOLT"]},
-    "CRUX-DC": {"copies_accounts": [ACCOUNT], "copies_sessions": ["ACME-2", "CRUX-1"]},
+    "ACME-DC": {"scope_participants": ["ACME", "BOLT"]},
+    "CRUX-DC": {"scope_accounts": [ACCOUNT], "scope_sessions": ["ACME-2", "CRUX-1"]},
 }
 """Overrides of the demo config.
 
@@ -234,7 +234,7 @@ def simulated_venue(committers: int = 0) -> Venue:
         processes={**extra, **venue.processes, "gateway-2": second},
         accounts=(AccountTable(name=ACCOUNT, participant="ACME"),),
         sessions=tuple(
-            session.model_copy(update={"beacon_s": FEED_HEARTBEAT_S, **SESSIONS.get(session.comp_id, {})})
+            session.model_copy(update={"feed_heartbeat_s": FEED_HEARTBEAT_S, **SESSIONS.get(session.comp_id, {})})
             for session in venue.sessions
             if session.purpose == "order_entry" or session.comp_id in SESSIONS
         ),

@@ -69,8 +69,8 @@ class SessionOptions(NamedTuple):
     """The optional keys of a session's config table, under the same names.
 
     - `committed`: the level that a report waits for. None means the venue's settle level.
-    - `copies_participants`, `copies_accounts`, `copies_sessions`: their union is a drop-copy session's scope.
-      `copies_projections` is the alternative to these three.
+    - `scope_participants`, `scope_accounts`, `scope_sessions`: their union is a drop-copy session's scope.
+      `scope_projections` is the alternative to these three.
     - `default_account`: applied to orders that have no account.
     - `dialect`: a gateway.fix.dictionary.dialect.Dialect.
     - `addresses`: the allowed client networks, such as `10.1.0.0/16`. Empty allows any.
@@ -91,11 +91,11 @@ class SessionOptions(NamedTuple):
     cancel_on_logout: bool = False
     mass_cancel: str = "session"
     throttle: bool = False
-    copies_participants: tuple[str, ...] = ()
-    copies_accounts: tuple[str, ...] = ()
-    copies_sessions: tuple[str, ...] = ()
-    copies_projections: tuple[str, ...] = ()
-    beacon_s: int = 0
+    scope_participants: tuple[str, ...] = ()
+    scope_accounts: tuple[str, ...] = ()
+    scope_sessions: tuple[str, ...] = ()
+    scope_projections: tuple[str, ...] = ()
+    feed_heartbeat_s: int = 0
     default_account: str | None = None
     dialect: str = "strict"
     addresses: tuple[str, ...] = ()

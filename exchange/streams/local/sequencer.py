@@ -93,7 +93,7 @@ class Sequencer:
         self._awaited = False
         self._progress_due = False
         self._claims: list[Claim] = []
-        self._reconnects = ReconnectTracker(limits.owner_return_ms / 1000)
+        self._reconnects = ReconnectTracker(limits.owner_grace_ms / 1000)
         self._acknowledging: dict[Peer, None] = {}
         self._full = False
         self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)

@@ -192,7 +192,7 @@ class Session:
         self._sent: list[SentEntry] = []
         self._resends = Resends()
         self._acks = AckTracker(acked_seq_num)
-        self._gap = InboundGap(limits.parked_messages, limits.parked_bytes)
+        self._gap = InboundGap(limits.gap_queue_messages, limits.gap_queue_bytes)
 
     # State queries.
 
@@ -338,7 +338,7 @@ class Session:
         self._logon = None
         self._out.clear()
         self._resends.clear()
-        self._gap = InboundGap(self._limits.parked_messages, self._limits.parked_bytes)
+        self._gap = InboundGap(self._limits.gap_queue_messages, self._limits.gap_queue_bytes)
         self.close_expected = False
         self.close_reason = ""
         self._heart_bt_int = 0
@@ -479,7 +479,7 @@ class Session:
             and not self._probe_deadline
             and silence >= self._limits.probe_after_s * NANOSECONDS_PER_SECOND
         ):
-            self._probe_deadline = now.monotonic + self._limits.probe_answer_s * NANOSECONDS_PER_SECOND
+            self._probe_deadline = now.monotonic + self._limits.probe_timeout_s * NANOSECONDS_PER_SECOND
             self._send_test_request(now)
 
     # Timers.
@@ -523,7 +523,7 @@ class Session:
 
     def _keep_alive(self, now: Instant) -> None:
         silence = now.monotonic - self._last_received
-        if self._last_received > self._probe_deadline - self._limits.probe_answer_s * NANOSECONDS_PER_SECOND:
+        if self._last_received > self._probe_deadline - self._limits.probe_timeout_s * NANOSECONDS_PER_SECOND:
             self._probe_deadline = 0
         if self._resends.active and self._acks.request_at:
             self._schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
@@ -531,7 +531,7 @@ class Session:
         if silence >= self._heartbeat_interval * 12 // 5:
             self._close_silently(SessionRejectReason.PEER_SILENT.text(self._heart_bt_int))
         elif 0 < self._probe_deadline <= now.monotonic:
-            self._close_silently(SessionRejectReason.PROBE_UNANSWERED.text(self._limits.probe_answer_s))
+            self._close_silently(SessionRejectReason.PROBE_UNANSWERED.text(self._limits.probe_timeout_s))
         elif self._gap.requested_until and now.monotonic >= self._gap_deadline():
             if self._gap.request_seq_num:
                 self._logout_and_close(SessionRejectReason.RESEND_UNANSWERED.text(self.next_in), now)
@@ -556,14 +556,14 @@ class Session:
 
     def _gap_deadline(self) -> int:
         if self._gap.is_request_deferred:
-            return self._gap.progress_at + self._limits.mend_ms * 1_000_000
-        timeout_s = self._limits.resend_answer_s if self._gap.request_seq_num else self._limits.resend_again_s
+            return self._gap.progress_at + self._limits.garbled_wait_ms * 1_000_000
+        timeout_s = self._limits.resend_timeout_s if self._gap.request_seq_num else self._limits.resend_retry_s
         return self._gap.progress_at + timeout_s * NANOSECONDS_PER_SECOND
 
     # Inbound messages.
 
     def receive(self, data: bytes, now: Instant) -> list[Event]:
-        """Process received bytes. While a Logon awaits `accept_logon`, only buffer them, up to `held_bytes`."""
+        """Process received bytes. While a Logon awaits `accept_logon`, only buffer them, up to `logon_buffer_bytes`."""
         events: list[Event] = []
         framing = self._framing
         if framing is None or self.close_expected:
@@ -571,8 +571,8 @@ class Session:
         framing.receive(data)
         if self._state is State.LOGON_RECEIVED:
             # No input is processed yet, so that no reply can precede our Logon.
-            if framing.unread_bytes > self._limits.held_bytes:
-                self._fail(f"more than {self._limits.held_bytes} bytes received before the Logon reply")
+            if framing.unread_bytes > self._limits.logon_buffer_bytes:
+                self._fail(f"more than {self._limits.logon_buffer_bytes} bytes received before the Logon reply")
             return events
         self._process_frames(framing, now, events)
         return events
@@ -1093,7 +1093,7 @@ class Session:
         self._generation += 1
         self._acks.clear()
         self._resends.clear()
-        self._gap = InboundGap(self._limits.parked_messages, self._limits.parked_bytes)
+        self._gap = InboundGap(self._limits.gap_queue_messages, self._limits.gap_queue_bytes)
         self._sent.append(SeqNumsReset(self.sequence_index, acked_seq_num))
         return acked_seq_num
 

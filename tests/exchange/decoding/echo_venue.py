@@ -78,7 +78,7 @@ class EchoVenue:
 @asynccontextmanager
 async def echo_venue(data: Path, disk: Disk = DISK) -> AsyncIterator[EchoVenue]:
     """Run a sequencer with all the partitions that a decoder needs."""
-    limits = StreamLimits(prompt_sync_bytes=1, recent_bytes=1)
+    limits = StreamLimits(inline_sync_bytes=1, recent_bytes=1)
     running = Sequencer(open_own_log(data, limits, disk), PARTITIONS, AccessTable(ACCESS), limits, None)
     venue = EchoVenue(data, running)
     (data / "s.sock").unlink(missing_ok=True)

@@ -30,7 +30,8 @@ WELL_FORMED = [
     session_added("ACME-3", "ACME", "order_entry", "$argon2id$...", "jane", "ticket 7"),
     session_added(
         "ACME-DC", "ACME", "drop_copy", "$argon2id$...", "jane", "",
-        SessionOptions(3, copies_participants=("ACME", "BOLT"), copies_accounts=("A",), beacon_s=9, dialect="extended"),
+        SessionOptions(3, scope_participants=("ACME", "BOLT"), scope_accounts=("A",), feed_heartbeat_s=9,
+        dialect="extended"),
     ),
     session_removed("ACME-3", "jane", "ticket 8"),
     account_added("A-17", "ACME", "jane", "ticket 9"),
@@ -89,7 +90,7 @@ def test_wrong_field_type_is_ignored(record: Any) -> None:
         session_added("ACME-3", "AC/ME", "order_entry", "hash", "", ""),
         session_added("ACME-3", "ACME", "order_entry", "", "", ""),
         session_added("ACME-3", "ACME", "order_entry", "hash", "", "", SessionOptions("2")),  # type: ignore[arg-type]
-        session_added("ACME-3", "ACME", "drop_copy", "hash", "", "", SessionOptions(copies_accounts=(1,))),  # type: ignore[arg-type]
+        session_added("ACME-3", "ACME", "drop_copy", "hash", "", "", SessionOptions(scope_accounts=(1,))),  # type: ignore[arg-type]
         session_added("ACME-3", "ACME", "drop_copy", "hash", "", "", (*SessionOptions(), "")),  # type: ignore[arg-type]
         session_added("ACME-3", "ACME", "drop_copy", "hash", "", "", SessionOptions(dialect=None)),  # type: ignore[arg-type]
         session_removed("", "jane", ""),

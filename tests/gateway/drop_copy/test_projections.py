@@ -232,7 +232,7 @@ async def test_projected_drop_copies_survive_failover_and_resend() -> None:
 @on_uvloop
 async def test_trade_replay_heartbeats_and_mass_cancels_use_projection_positions() -> None:
     async with venue() as running:
-        running.copy_options = SessionOptions(beacon_s=1)
+        running.copy_options = SessionOptions(feed_heartbeat_s=1)
         await running.stop_gateway()
         await running.start_gateway()
         await start_desks(running)

@@ -285,7 +285,7 @@ def totals(copies: list[str], stream: str) -> str:
 async def test_feed_heartbeat_totals_survive_failover() -> None:
     async with venue() as running:
         await running.set_scopes()
-        running.copy_options = SessionOptions(beacon_s=1)
+        running.copy_options = SessionOptions(feed_heartbeat_s=1)
         await running.stop_gateway()
         await running.start_gateway()
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")

@@ -57,7 +57,7 @@ async def test_mass_cancel_reports_every_order_and_then_the_count() -> None:
 
 @on_uvloop
 async def test_mass_cancel_is_answered_after_failover() -> None:
-    async with venue(mass_answer_s=30) as running:
+    async with venue(mass_timeout_s=30) as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A3 sell 5 GAMA 10.10")
         await running.stop_client("partitioner")
@@ -75,7 +75,7 @@ async def test_mass_cancel_is_answered_after_failover() -> None:
 
 @on_uvloop
 async def test_partial_response_is_not_repeated_after_failover() -> None:
-    async with venue(mass_answer_s=1) as running:
+    async with venue(mass_timeout_s=1) as running:
         client = await running.logged_on()
         await running.stop_client("partitioner")
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))

@@ -82,7 +82,7 @@ async def test_empty_list_is_sent_at_logon_and_after_a_mid_session_reset() -> No
 
 @on_uvloop
 async def test_newer_reports_wait_for_every_partitions_list() -> None:
-    async with venue(mass_answer_s=30) as running:
+    async with venue(mass_timeout_s=30) as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 sell 5 GAMA 10.10")
         enable_order_list(running)
@@ -107,7 +107,7 @@ async def test_newer_reports_wait_for_every_partitions_list() -> None:
 
 @on_uvloop
 async def test_wait_for_the_list_ends_at_the_mass_request_timeout() -> None:
-    async with venue(mass_answer_s=1) as running:
+    async with venue(mass_timeout_s=1) as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 sell 5 GAMA 10.10")
         enable_order_list(running)
@@ -129,7 +129,7 @@ async def test_wait_for_the_list_ends_at_the_mass_request_timeout() -> None:
 
 @on_uvloop
 async def test_orders_are_listed_again_after_failover() -> None:
-    async with venue(mass_answer_s=30) as running:
+    async with venue(mass_timeout_s=30) as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 sell 5 GAMA 10.10")
         enable_order_list(running)

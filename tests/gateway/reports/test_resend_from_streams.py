@@ -252,7 +252,7 @@ async def test_reject_is_not_requeued_after_a_reset() -> None:
 
 @on_uvloop
 async def test_second_reset_requeues_each_stored_message_once() -> None:
-    async with venue(unsettled_numbers=40) as running:
+    async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
         answers = []
         for number in range(50):
@@ -282,7 +282,7 @@ async def test_second_reset_requeues_each_stored_message_once() -> None:
 
 @on_uvloop
 async def test_resend_request_is_served_between_requeued_messages() -> None:
-    async with venue(unsettled_numbers=40) as running:
+    async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
         for number in range(50):
             await client.send(cancel_all(client, number))
@@ -307,8 +307,8 @@ async def test_resend_request_is_served_between_requeued_messages() -> None:
 
 
 @on_uvloop
-async def test_requeued_messages_respect_unsettled_numbers() -> None:
-    async with venue(unsettled_numbers=40) as running:
+async def test_requeued_messages_respect_unsettled_seq_nums() -> None:
+    async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
         await client.send(b"".join(cancel_all(client, number) for number in range(100)))
         answers = await client.frames(100)

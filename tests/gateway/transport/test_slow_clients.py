@@ -155,8 +155,8 @@ async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
 
 
 @on_uvloop
-async def test_replay_respects_unsettled_numbers_on_a_slow_disk() -> None:
-    async with venue(unsettled_numbers=100) as running:
+async def test_replay_respects_unsettled_seq_nums_on_a_slow_disk() -> None:
+    async with venue(unsettled_seq_nums=100) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
         await acme.frames(1)
@@ -180,11 +180,11 @@ async def test_replay_respects_unsettled_numbers_on_a_slow_disk() -> None:
 
 
 @on_uvloop
-async def test_replies_respect_unsettled_numbers() -> None:
-    async with venue(unsettled_numbers=100) as running:
+async def test_replies_respect_unsettled_seq_nums() -> None:
+    async with venue(unsettled_seq_nums=100) as running:
         client = await running.logged_on()
         running.hold_disk("session")
-        while "unsettled_numbers" not in running.connection()._pause_reasons:
+        while "unsettled_seq_nums" not in running.connection()._pause_reasons:
             await client.heartbeat("A")
         asking = asyncio.create_task(client.send(b"".join(client.frame("1", f"112=B{n}|") for n in range(1_000))))
         for _ in range(100):
@@ -199,8 +199,8 @@ async def test_replies_respect_unsettled_numbers() -> None:
 
 
 @on_uvloop
-async def test_mass_cancel_reports_respect_unsettled_numbers() -> None:
-    async with venue(unsettled_numbers=8_200) as running:
+async def test_mass_cancel_reports_respect_unsettled_seq_nums() -> None:
+    async with venue(unsettled_seq_nums=8_200) as running:
         client = await running.logged_on()
         for start in range(0, 9_000, 3_000):
             names = range(start, start + 3_000)
@@ -208,14 +208,14 @@ async def test_mass_cancel_reports_respect_unsettled_numbers() -> None:
             await client.frames(3_000)
         owned = running.session().owned
         assert owned is not None
-        await until(lambda: owned.unsettled_numbers == 0 and running.session().live)
+        await until(lambda: owned.unsettled_seq_nums == 0 and running.session().live)
         journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
         end = journal.end
         running.disk.released.clear()
         running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         canceled = await client.frames(8_000)
-        assert owned.unsettled_numbers <= 8_200
+        assert owned.unsettled_seq_nums <= 8_200
         running.disk.held = lambda: False
         running.disk.released.set()
         canceled += await client.until("35=r|")

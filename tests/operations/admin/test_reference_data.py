@@ -257,12 +257,12 @@ def test_drop_copy_of_projections_gets_their_combined_scope(tmp_path: Path) -> N
     text = """
 [projection.desk]
 partition = "user-1"
-copies_participants = ["CRUX"]
-copies_accounts = ["HOUSE"]
+scope_participants = ["CRUX"]
+scope_accounts = ["HOUSE"]
 
 [projection.bolts]
 partition = "user-2"
-copies_sessions = ["BOLT-1"]
+scope_sessions = ["BOLT-1"]
 
 [[account]]
 name = "HOUSE"
@@ -271,7 +271,7 @@ participant = "ACME"
 [process.projector]
 runs = ["projection:desk:a", "projection:bolts:a"]
 """
-    named = 'comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ncopies_projections = ["desk", "bolts"]'
+    named = 'comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_projections = ["desk", "bolts"]'
     (scope, _) = missing_scopes(load_venue(write_demo(tmp_path, named, append=text)), "sym-1", [])
     read = (("desk", "ACME"), ("desk", "CRUX"), ("bolts", "BOLT"))
     assert scope == drop_copy_scope_set(

@@ -296,9 +296,9 @@ def test_streams_over_tcp_need_a_shared_secret(tmp_path: Path) -> None:
     assert config_errors(tmp_path, listening) == [
         'demo.credentials.toml: secrets.sequencer: missing; allowed: process = "shared secret of its streams_port"',
     ]
-    reaching = ('runs = ["gateway"]', 'runs = ["gateway"]\nreach_sequencer = "tcp"')
+    reaching = ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"')
     assert config_errors(tmp_path, reaching) == [
-        'venue.toml: process.gateway-1.reach_sequencer: "tcp" is not allowed; '
+        'venue.toml: process.gateway-1.sequencer_transport: "tcp" is not allowed; '
         'allowed: "unix", as no other process has a streams_port',
     ]
 
@@ -360,11 +360,11 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
     assert load_venue(DEMO).sessions[0].options == SessionOptions()
     assert SessionOptions()._asdict() == {
         "committed": None, "cancel_on_disconnect": False, "disconnect_grace_s": 0, "cancel_good_till_cancel": False,
-        "cancel_on_logout": False, "mass_cancel": "session", "throttle": False, "copies_participants": (),
-        "copies_accounts": (), "copies_sessions": (), "copies_projections": (), "beacon_s": 0, "default_account": None,
+        "cancel_on_logout": False, "mass_cancel": "session", "throttle": False, "scope_participants": (),
+        "scope_accounts": (), "scope_sessions": (), "scope_projections": (), "feed_heartbeat_s": 0,
         "dialect": "strict", "addresses": (), "versions": (), "time_decimals": None, "ignored_tags": (),
         "sequence_reset": True, "reset_notice_s": 0, "password_change": False, "stale_after_s": 30,
-        "orders_at_logon": False,
+        "orders_at_logon": False, "default_account": None,
     }  # fmt: skip
     keys = (
         "committed = 1\ncancel_on_disconnect = true\ndisconnect_grace_s = 5\ncancel_good_till_cancel = true\n"
@@ -379,19 +379,21 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
 
 
 def test_drop_copy_scope_defaults_to_its_participant(tmp_path: Path) -> None:
-    venue = load_venue(with_drop_copy(tmp_path, "beacon_s = 60"), port_base=9100)
-    assert venue.sessions[-1].options == SessionOptions(copies_participants=("ACME",), beacon_s=60)
+    venue = load_venue(with_drop_copy(tmp_path, "feed_heartbeat_s = 60"), port_base=9100)
+    assert venue.sessions[-1].options == SessionOptions(scope_participants=("ACME",), feed_heartbeat_s=60)
     assert venue.processes["gateway-1"].drop_copy_port == 9102
     later = load_venue(with_drop_copy(tmp_path, 'dialect = "extended"')).sessions[-1]
-    assert later.options == SessionOptions(copies_participants=("ACME",), dialect="extended")
-    scope = 'copies_accounts = ["A1"]\ncopies_sessions = ["BOLT-1"]\n[[account]]\nname = "A1"\nparticipant = "ACME"'
+    assert later.options == SessionOptions(scope_participants=("ACME",), dialect="extended")
+    scope = 'scope_accounts = ["A1"]\nscope_sessions = ["BOLT-1"]\n[[account]]\nname = "A1"\nparticipant = "ACME"'
     scoped = load_venue(with_drop_copy(tmp_path, scope)).sessions[-1]
-    assert scoped.options == SessionOptions(copies_accounts=("A1",), copies_sessions=("BOLT-1",))
+    assert scoped.options == SessionOptions(scope_accounts=("A1",), scope_sessions=("BOLT-1",))
 
 
 def test_invalid_or_inapplicable_session_option_is_rejected(tmp_path: Path) -> None:
-    assert config_errors(tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nbeacon_s = 60\ncommitted = 2')) == [
-        'venue.toml: session[ACME-1].beacon_s: unused; requires purpose = "drop_copy"',
+    assert config_errors(
+        tmp_path, ('comp_id = "ACME-1"', 'comp_id = "ACME-1"\nfeed_heartbeat_s = 60\ncommitted = 2')
+    ) == [
+        'venue.toml: session[ACME-1].feed_heartbeat_s: unused; requires purpose = "drop_copy"',
         "venue.toml: session[ACME-1].committed: 2 is not allowed; allowed: settle_level to the number of committers, "
         "1 to 1",
     ]
@@ -402,11 +404,11 @@ def test_invalid_or_inapplicable_session_option_is_rejected(tmp_path: Path) -> N
     assert rejected(with_drop_copy(tmp_path, 'dialect = "fix5"')) == [
         'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: "strict" or "extended"',
     ]
-    keys = ("throttle = true", 'copies_participants = ["GNU"]', 'copies_sessions = ["RISK-DC"]')
+    keys = ("throttle = true", 'scope_participants = ["GNU"]', 'scope_sessions = ["RISK-DC"]')
     assert rejected(with_drop_copy(tmp_path, *keys)) == [
         'venue.toml: session[RISK-DC].throttle: unused; requires purpose = "order_entry"',
-        'venue.toml: session[RISK-DC].copies_participants: "GNU" is not allowed; allowed: ACME, BOLT, CRUX',
-        'venue.toml: session[RISK-DC].copies_sessions: "RISK-DC" is not allowed; '
+        'venue.toml: session[RISK-DC].scope_participants: "GNU" is not allowed; allowed: ACME, BOLT, CRUX',
+        'venue.toml: session[RISK-DC].scope_sessions: "RISK-DC" is not allowed; '
         "allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2",
     ]
 
@@ -415,10 +417,10 @@ def test_drop_copy_scope_must_fit_in_a_record(tmp_path: Path) -> None:
     """Without the limit, the venue would start once and then fail to restart."""
     names = [f"ACCOUNT-{number:04}" for number in range(3_000)]
     accounts = "".join(f'[[account]]\nname = "{name}"\nparticipant = "ACME"\n' for name in names)
-    assert rejected(with_drop_copy(tmp_path, f"copies_accounts = {names}\n", accounts)) == [
+    assert rejected(with_drop_copy(tmp_path, f"scope_accounts = {names}\n", accounts)) == [
         "venue.toml: session[RISK-DC]: the names in its scope take 57024 bytes; allowed: 49152, fewer or shorter names",
     ]
-    venue = load_venue(with_drop_copy(tmp_path, f"copies_accounts = {names[:2_400]}\n", accounts))
+    venue = load_venue(with_drop_copy(tmp_path, f"scope_accounts = {names[:2_400]}\n", accounts))
     published = [encode(scope) for scope in missing_scopes(venue, "sym-1", [])]
     assert missing_scopes(venue, "sym-1", published) == []
 
@@ -426,11 +428,11 @@ def test_drop_copy_scope_must_fit_in_a_record(tmp_path: Path) -> None:
 def test_drop_copy_stream_positions_must_fit_in_a_journal_record(tmp_path: Path) -> None:
     names = [f"MEMBER-{number:03}" for number in range(800)]
     members = "".join(f'[[participant]]\nname = "{name}"\nuser_partition = "user-1"\n' for name in names)
-    assert rejected(with_drop_copy(tmp_path, f"copies_participants = {names}\n", members)) == [
+    assert rejected(with_drop_copy(tmp_path, f"scope_participants = {names}\n", members)) == [
         "venue.toml: session[RISK-DC]: copies 1600 streams, one per participant and symbol partition: "
         "204800 bytes; allowed: 196608, three quarters of record_bytes",
     ]
-    load_venue(with_drop_copy(tmp_path, f"copies_participants = {names[:768]}\n", members))
+    load_venue(with_drop_copy(tmp_path, f"scope_participants = {names[:768]}\n", members))
 
 
 def test_drop_copy_requires_a_separate_port(tmp_path: Path) -> None:

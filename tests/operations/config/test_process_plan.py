@@ -117,7 +117,7 @@ def test_a_process_reaches_the_sequencer_by_socket_or_by_tcp_with_the_secret(tmp
     file = write_demo(
         tmp_path,
         ('runs = ["sequencer"]', 'runs = ["sequencer"]\nstreams_port = 9010'),
-        ('runs = ["gateway"]', 'runs = ["gateway"]\nreach_sequencer = "tcp"'),
+        ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"'),
     )
     secret = "s" * 32
     with (tmp_path / "demo.credentials.toml").open("a") as credentials:

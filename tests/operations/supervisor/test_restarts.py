@@ -3,8 +3,8 @@
 from operations.supervisor.restarts import RestartPolicy
 
 
-def delays(runs: list[tuple[float, float]], deaths_per_minute: int = 5) -> list[float | None]:
-    policy = RestartPolicy(deaths_per_minute)
+def delays(runs: list[tuple[float, float]], crashes_per_minute: int = 5) -> list[float | None]:
+    policy = RestartPolicy(crashes_per_minute)
     return [policy.delay_after_crash(started, died) for started, died in runs]
 
 
@@ -26,4 +26,4 @@ def test_one_minute_of_uptime_resets_the_delay() -> None:
 
 
 def test_crash_limit_is_configurable() -> None:
-    assert delays([(float(n), n + 0.5) for n in range(3)], deaths_per_minute=3) == [0.1, 0.2, None]
+    assert delays([(float(n), n + 0.5) for n in range(3)], crashes_per_minute=3) == [0.1, 0.2, None]

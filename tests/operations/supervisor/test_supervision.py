@@ -30,9 +30,9 @@ STATUS_SERVER = """
 IGNORES_SIGTERM = STATUS_SERVER.replace("stop.set", "lambda: None")
 
 
-def supervised(socket: Path, program: str, deaths_per_minute: int = 5, hang_s: float = 60) -> SupervisedProcess:
+def supervised(socket: Path, program: str, crashes_per_minute: int = 5, hang_s: float = 60) -> SupervisedProcess:
     command = [sys.executable, "-c", textwrap.dedent(program), str(socket)]
-    policy = RestartPolicy(deaths_per_minute)
+    policy = RestartPolicy(crashes_per_minute)
     return SupervisedProcess("child", command, socket, socket.with_suffix(".reason"), policy, hang_s)
 
 
@@ -48,7 +48,7 @@ async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path
 
 
 async def test_process_fails_at_the_crash_limit(tmp_path: Path) -> None:
-    process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", deaths_per_minute=3)
+    process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", crashes_per_minute=3)
     await process.keep_running()
     assert process.gave_up.is_set()
     assert process.status == {
@@ -107,7 +107,7 @@ def program_with(statement: str, before: str) -> str:
     [("os.kill(os.getpid(), signal.SIGSTOP)", BEFORE_LISTENING), ("time.sleep(3_600)", BEFORE_READY)],
 )
 async def test_a_process_that_hangs_during_its_start_is_killed(tmp_path: Path, statement: str, before: str) -> None:
-    process = supervised(tmp_path / "s.sock", program_with(statement, before), deaths_per_minute=1, hang_s=0.5)
+    process = supervised(tmp_path / "s.sock", program_with(statement, before), crashes_per_minute=1, hang_s=0.5)
     await asyncio.wait_for(process.keep_running(), 30)
     assert (process.last_death, process.became_ready.is_set()) == ("signal SIGKILL", False)
 

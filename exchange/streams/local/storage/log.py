@@ -192,7 +192,7 @@ class Log:
         """Whether to commit on the event loop: little data is pending, and the disk is idle and fast."""
         return (
             self._submitted_end == self.synced
-            and self.end - self.synced <= self._limits.prompt_sync_bytes
+            and self.end - self.synced <= self._limits.inline_sync_bytes
             and self._slow_syncs < _SLOW_SYNCS
         )
 

@@ -56,7 +56,7 @@ class HeldDisk(Disk):
 async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_path: Path) -> None:
     """More segments are sealed than the index cache holds, and none of their files exists yet."""
     disk = HeldDisk()
-    limits = StreamLimits(segment_bytes=20_000, recent_bytes=10_000, prompt_sync_bytes=0)
+    limits = StreamLimits(segment_bytes=20_000, recent_bytes=10_000, inline_sync_bytes=0)
     async with (
         sequencer(tmp_path, limits, disk) as running,
         client(tmp_path, "writer") as writer,

@@ -134,7 +134,7 @@ async def test_live_owner_keeps_its_stream_if_a_rival_reconnects_first(tmp_path:
         async with sequencer(tmp_path):
             first = await own(one)
         link.unlink()
-        async with sequencer(tmp_path, StreamLimits(owner_return_ms=60_000)):
+        async with sequencer(tmp_path, StreamLimits(owner_grace_ms=60_000)):
             assert await reject_reason(other) == ClaimRejectReason.RETURNING
             link.symlink_to(tmp_path / link.name)
             await until(lambda: first.number is not None)
@@ -148,18 +148,18 @@ async def test_grace_period_ends_when_the_dead_owners_process_restarts(tmp_path:
     async with client(tmp_path, "writer") as other:
         async with sequencer(tmp_path), client(tmp_path, "gateway") as one:
             await own(one)
-        async with sequencer(tmp_path, StreamLimits(owner_return_ms=60_000)):
+        async with sequencer(tmp_path, StreamLimits(owner_grace_ms=60_000)):
             assert await reject_reason(other) == ClaimRejectReason.RETURNING
             async with client(tmp_path, "gateway") as restarted:
                 await until(lambda: restarted.connected)
                 assert (await own_with_retry(other)).fencing_token == 2
 
 
-async def test_grace_period_ends_after_owner_return_ms(tmp_path: Path) -> None:
+async def test_grace_period_ends_after_owner_grace_ms(tmp_path: Path) -> None:
     async with client(tmp_path, "writer") as other:
         async with sequencer(tmp_path), client(tmp_path, "gateway") as one:
             await own(one)
-        async with sequencer(tmp_path, StreamLimits(owner_return_ms=100)):
+        async with sequencer(tmp_path, StreamLimits(owner_grace_ms=100)):
             assert (await own_with_retry(other)).fencing_token == 2
 
 

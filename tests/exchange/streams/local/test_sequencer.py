@@ -191,7 +191,7 @@ class HeldDisk(Disk):
 async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> None:
     """A sequencer crash would leave a gap between the surviving end and the new writer's first record."""
     disk = HeldDisk()
-    async with sequencer(tmp_path, StreamLimits(prompt_sync_bytes=1), disk) as running:
+    async with sequencer(tmp_path, StreamLimits(inline_sync_bytes=1), disk) as running:
         async with client(tmp_path, "writer") as first:
             writer = first.writer("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: writer.number is not None)

@@ -209,7 +209,7 @@ def test_input_after_logon_is_processed_after_the_reply(venue: Venue) -> None:
 
 
 def test_input_buffered_after_logon_is_bounded() -> None:
-    venue = Venue(Limits(held_bytes=100))
+    venue = Venue(Limits(logon_buffer_bytes=100))
     connection = UnidentifiedConnection(venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
     assert logon is not None

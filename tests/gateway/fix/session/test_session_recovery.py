@@ -457,7 +457,7 @@ def test_invalid_queued_resend_request_is_rejected_in_sequence(venue: Venue) -> 
 
 
 def test_messages_beyond_queue_limit_are_requested_again() -> None:
-    venue = Venue(Limits(parked_messages=2))
+    venue = Venue(Limits(gap_queue_messages=2))
     venue.log_on()
     venue.feed(b"".join(from_client("D", number, ORDER) for number in (4, 5, 6, 7)))
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]

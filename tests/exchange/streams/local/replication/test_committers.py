@@ -42,7 +42,7 @@ def tape_of(data_dir: Path) -> list[bytes]:
 async def test_record_settles_once_settle_level_committers_have_synced(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", HeldDisk()
     async with (
-        committer(data, "two", disk, StreamLimits(prompt_sync_bytes=0)),
+        committer(data, "two", disk, StreamLimits(inline_sync_bytes=0)),
         sequencer(data, committers=("two",), settle_level=2) as running,
         client(data, "writer") as writer,
         client(data, "observer") as observer,
@@ -85,7 +85,7 @@ async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: 
 
 async def test_unsynced_backlog_is_replicated_within_the_frame_limit(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", HeldDisk()
-    limits = StreamLimits(prompt_sync_bytes=0, frame_bytes=1024 * 1024)
+    limits = StreamLimits(inline_sync_bytes=0, frame_bytes=1024 * 1024)
     async with committer(data, "two"), sequencer(data, committers=("two",)):
         pass
     async with sequencer(data, limits, disk, committers=("two",)) as running, client(data, "writer") as writer:
@@ -115,7 +115,7 @@ async def test_lost_log_is_restored_from_a_committer_at_level_2(tmp_path: Path) 
 
 
 async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Path) -> None:
-    data, disk, limits = tmp_path / "data", HeldDisk(), StreamLimits(prompt_sync_bytes=0)
+    data, disk, limits = tmp_path / "data", HeldDisk(), StreamLimits(inline_sync_bytes=0)
     async with committer(data, "two"), sequencer(data, committers=("two",)):
         pass
     async with sequencer(data, limits, disk, committers=("two",)) as running, client(data, "writer") as writer:

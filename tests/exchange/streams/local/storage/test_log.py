@@ -131,7 +131,7 @@ class DeferredDisk(Disk):
 
 def test_inline_writes_do_not_overtake_the_worker(tmp_path: Path) -> None:
     """This can happen when the progress timer commits a full block before the same iteration's flush."""
-    writer = LogWriter(tmp_path, StreamLimits(prompt_sync_bytes=0), DeferredDisk())
+    writer = LogWriter(tmp_path, StreamLimits(inline_sync_bytes=0), DeferredDisk())
     writer.bind(1, "tape")
     writer.log.commit()
     writer.write(1, b"A")
@@ -344,7 +344,7 @@ def test_small_group_is_committed_inline_while_the_disk_is_fast(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk = SlowDisk()
-    writer = LogWriter(tmp_path, StreamLimits(prompt_sync_bytes=1000), disk)
+    writer = LogWriter(tmp_path, StreamLimits(inline_sync_bytes=1000), disk)
     submitted: list[list[Job]] = []
     monkeypatch.setattr(writer.log._committer, "submit", submitted.append)
     writer.bind(1, "tape")
