@@ -18,6 +18,7 @@ from exchange.records.trading.user_feed import Fill, Liquidity
 from gateway.fix.instant import Instant
 from gateway.fix.session.session import Session
 from gateway.messages.execution_report import RENDERERS
+from gateway.messages.venue_session import create_session
 
 MEMBER = "ACME-1"
 SYMBOL_PARTITION = "sym-1"
@@ -95,7 +96,7 @@ def _last_frame(frames: bytes) -> bytes:
 
 
 def _established_session() -> Session:
-    session = Session(VENUE.encode(), MEMBER.encode(), frozenset((b"D", b"F")))
+    session = create_session(VENUE.encode(), MEMBER.encode(), frozenset((b"D", b"F")))
     now = Instant(time.monotonic_ns(), time.time_ns())
     session.start(now, HEARTBEAT_SECONDS, reset=True)
     answer = f"98=0\x01108={HEARTBEAT_SECONDS}\x01141=Y\x01"

@@ -29,7 +29,7 @@ from gateway.echo.acceptor import EchoAcceptor, EchoSessionAcquirer
 from gateway.echo.replies import ECHOED_TYPES
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
@@ -290,7 +290,7 @@ class Gateway:
         for acceptor in acceptors:
             acceptor.close_port()
         await asyncio.gather(
-            *(each.log_out_all(SessionRejectReason.VENUE_STOPS.text(), _LOGOUT_S) for each in acceptors)
+            *(each.log_out_all(GatewayRejectReason.VENUE_STOPS.format(), _LOGOUT_S) for each in acceptors)
         )
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOGOUT_S):

@@ -34,6 +34,7 @@ from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import Instant
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import Event, LoggedOn
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.order_entry.converter import SessionReject
 from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.replayer import Replayer
@@ -190,7 +191,7 @@ class DropCopyConnection(FixConnection):
         self, session: SessionContext, owned: OwnedSession, message: ApplicationMessage, now: Instant
     ) -> None:
         if message.msg_type not in APPLICATION_TYPES:
-            self._reject_request(owned, message, SessionRejectReason.NOT_ON_A_DROP_COPY, now)
+            self._reject_request(owned, message, GatewayRejectReason.NOT_ON_A_DROP_COPY, now)
         elif message.msg_type in _REQUEST_IDS:
             self._on_replay_request(session, owned, message, now)
         else:
@@ -225,7 +226,7 @@ class DropCopyConnection(FixConnection):
         )
 
     def _reject_request(
-        self, owned: OwnedSession, message: ApplicationMessage, reject_reason: SessionRejectReason, now: Instant
+        self, owned: OwnedSession, message: ApplicationMessage, reject_reason: GatewayRejectReason, now: Instant
     ) -> None:
         owned.fix.rejections[reject_reason.name] += 1
         owned.fix.send_stored(*build_business_reject(message, reject_reason), now)
@@ -236,7 +237,7 @@ class DropCopyConnection(FixConnection):
         """Queue an OrderStatusRequest(H) or OrderMassStatusRequest(AF) for the matchers."""
         scope = self._acceptor.get_dispatcher(session).feed_state.scopes.latest
         participant = resolve_participant(message.fields, scope)
-        if isinstance(participant, SessionRejectReason):
+        if isinstance(participant, GatewayRejectReason):
             self._reject_request(owned, message, participant, now)
             return
         home, order_entry = session.entry.home_partition, self._acceptor.order_entry

@@ -29,8 +29,8 @@ from gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
-from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.messages.execution_report import RENDERERS
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.mass_requests import MAX_STATE_BYTES, MassRequests
 
 APPLICATION_TYPES: Final = frozenset(
@@ -163,7 +163,7 @@ class MassCancelCopies:
             self._by_session[session].restore(requests, 0)
 
 
-def resolve_participant(fields: Fields, scope: Scope) -> str | SessionRejectReason:
+def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReason:
     """Return the participant that a status request (H or AF) refers to, or the reject reason.
 
     The participant must own something in the scope. If several do, DeliverToCompID(128) selects one.
@@ -173,7 +173,7 @@ def resolve_participant(fields: Fields, scope: Scope) -> str | SessionRejectReas
     if deliver_to is None and len(owners) == 1:
         return next(iter(owners))
     participant = "" if deliver_to is None else deliver_to.decode("latin-1")
-    return participant if participant in owners else SessionRejectReason.NOT_IN_SCOPE
+    return participant if participant in owners else GatewayRejectReason.NOT_IN_SCOPE
 
 
 def restrict_to_scope(participant: str, scope: Scope, request: ApplicationMessage, payload: bytes) -> bytes:
@@ -185,8 +185,8 @@ def restrict_to_scope(participant: str, scope: Scope, request: ApplicationMessag
     return encode(scoped_status_request(request.sequence_index, request.msg_seq_num, accounts, sessions, payload))
 
 
-def build_business_reject(message: ApplicationMessage, reject_reason: SessionRejectReason) -> Message:
+def build_business_reject(message: ApplicationMessage, reject_reason: GatewayRejectReason) -> Message:
     """Build the BusinessMessageReject(j) for an unsupported or unauthorized message."""
     return BUSINESS_MESSAGE_REJECT, b"45=%d\x01372=%b\x01380=%d\x0158=%b\x01" % (
-        message.msg_seq_num, message.msg_type, reject_reason.reason, reject_reason.text().encode("latin-1"),
+        message.msg_seq_num, message.msg_type, reject_reason.reason, reject_reason.format().text.encode("latin-1"),
     )  # fmt: skip

@@ -9,12 +9,10 @@ from typing import Any
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.platform.session_journal import StateChangeReason
 from exchange.streams.local.stream_writer import OwnedWriter
-from gateway.echo.replies import ECHOED_TYPES, SeenOrders, echo_reply
+from gateway.echo.replies import SeenOrders, echo_reply
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.instant import Instant
 from gateway.fix.session.events import Event
-from gateway.fix.session.session import Session
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.context import OwnedSession, SessionContext
 from gateway.sessions.credentials import Authenticator, LogonLimits
@@ -48,39 +46,8 @@ class EchoSessionAcquirer(SessionAcquirer):
         fresh.acked_position, fresh.applied_resets = writer.next, state.applied_resets
         return fresh, StateChangeReason.RESET
 
-    def _session_type(self, entry: SessionEntry) -> type[Session]:
-        return _ResetOnLogonSession if entry.comp_id in self._reset_on_logon else _EchoSession
-
-
-class _EchoSession(Session):
-    """A session that skips translation, because echoed messages are already in the peer's FIX version."""
-
-    def _write_messages(self, first: int, messages: Sequence[tuple[bytes, bytes]], now: Instant) -> None:
-        translation, self._translation = self._translation, None
-        super()._write_messages(first, messages, now)
-        self._translation = translation
-
-    def resend(
-        self,
-        generation: int,
-        msg_seq_num: int,
-        sending_time: int,
-        msg_type: bytes,
-        body: bytes,
-        now: Instant,
-        wire_format: WireFormat | None = None,
-    ) -> bool:
-        """See Session."""
-        wire_format = CANONICAL if msg_type in ECHOED_TYPES else wire_format
-        return super().resend(generation, msg_seq_num, sending_time, msg_type, body, now, wire_format)
-
-
-class _ResetOnLogonSession(_EchoSession):
-    """A session whose peer expects a sequence reset at every Logon, so the reset is not announced."""
-
-    @property
-    def _is_reset_unconfirmed(self) -> bool:
-        return False
+    def _resets_on_logon(self, entry: SessionEntry) -> bool:
+        return entry.comp_id in self._reset_on_logon
 
 
 class _AllowAllAuthenticator(Authenticator):

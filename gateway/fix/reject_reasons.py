@@ -1,12 +1,11 @@
 """The reasons for session-level rejects, Logouts and disconnects.
 
 A reason's name is its code. The code labels the metric and starts Text(58), as `CODE: sentence` with an optional detail
-in parentheses. docs/reference/rejects.md is generated from this table and gateway.messages.order_rejects. The FIX
-reason values (tags 102, 103, 373 and 380) are defined in the gateway, because records and decoders do not use them.
+in parentheses.
 """
 
 from enum import Enum, unique
-from typing import Final
+from typing import Final, NamedTuple
 
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
 
@@ -21,92 +20,42 @@ NO_REPLY: Final = b""
 """The MsgType value for closing the connection without a reply."""
 
 
-@unique
-class SessionRejectReason(Enum):
-    """A session-level reject: (MsgType of the reply, value of tag 373 or 380, sentence, remedy).
+class RejectCode(Enum):
+    """The base of an enumeration of rejects: (MsgType of the reply, value of tag 373 or 380, sentence, remedy).
 
-    The sentence is a format string. Logon rejects are listed in the order in which they are checked.
+    The sentence is a format string. An application declares its own reasons in a subclass.
     """
 
-    TOO_MANY_CONNECTIONS = (
-        NO_REPLY, NO_REASON, "more connections than the limit `connections`", "Close connections that are not needed.",
-    )  # fmt: skip
-    TOO_MANY_PENDING_CONNECTIONS = (
-        NO_REPLY, NO_REASON, "more unauthenticated connections from one address than the limit `pending_connections`",
-        "Send the Logon right after connecting. The oldest connection is closed first.",
-    )  # fmt: skip
-    FILE_DESCRIPTORS_EXHAUSTED = (
-        NO_REPLY, NO_REASON, "the gateway is out of file descriptors; raise RLIMIT_NOFILE (`ulimit -n`), now {}",
-        "Connect again, and notify the operator.",
-    )  # fmt: skip
-    TLS_FAILED = (
-        NO_REPLY, NO_REASON, "the TLS handshake failed",
-        "Use TLS 1.2 or later, trust the venue's certificate, and present a client certificate if one is required.",
-    )  # fmt: skip
+    def __init__(self, msg_type: bytes, reason: int, sentence: str, remedy: str) -> None:
+        self.msg_type = msg_type
+        self.reason = reason
+        self.sentence = sentence
+        self.remedy = remedy
+
+    def format(self, *values: object, detail: str = "") -> "Reason":
+        """Return a reason whose text is `CODE: sentence (detail)`, with `values` substituted into the sentence."""
+        return Reason(self, format_reject_text(self.name, self.sentence.format(*values), detail))
+
+
+class Reason(NamedTuple):
+    """Why a message, Logon or connection was rejected. `text` is for Text(58) and the log."""
+
+    code: RejectCode
+    text: str
+
+
+@unique
+class SessionRejectReason(RejectCode):
+    """A reject under the FIX session protocol."""
+
     LOGON_OVERDUE = (NO_REPLY, NO_REASON, "no Logon within {} s", "Send the Logon right after connecting.")
     NO_LOGON = (
         NO_REPLY, NO_REASON, "the first message is not a valid Logon",
         "Send a Logon(A) in a supported FIX version, with tags 49, 56, 34 and a current SendingTime(52).",
     )  # fmt: skip
-    CONNECTING_TOO_FAST = (
-        NO_REPLY, NO_REASON, "more connections within a second than the limit `connections_per_s`",
-        "Increase the reconnect interval.",
-    )  # fmt: skip
-    UNKNOWN_SENDER_COMP_ID = (
-        NO_REPLY, NO_REASON, "no session has this SenderCompID(49)", "Check SenderCompID(49) and the port.",
-    )  # fmt: skip
-    WRONG_TARGET_COMP_ID = (NO_REPLY, NO_REASON, "TargetCompID(56) does not match the venue", "Check TargetCompID(56).")
-    WRONG_ADDRESS = (
-        NO_REPLY, NO_REASON, "the source address is not allowed",
-        "Connect from an address that is allowed for the session, or ask the operator to add this one.",
-    )  # fmt: skip
-    ALREADY_LOGGED_ON = (
-        NO_REPLY, NO_REASON, "the session is already connected",
-        "Close the other connection, or wait for it to time out.",
-    )  # fmt: skip
-    TOO_MANY_FAILED_LOGONS = (
-        NO_REPLY, NO_REASON, "this address exceeded the limit `failed_logons`; the password was not checked",
-        "Correct the password, and log on again after `failed_logons_s`.",
-    )  # fmt: skip
-    TOO_MANY_LOGONS = (
-        NO_REPLY, NO_REASON, "more sessions are awaiting authentication than the limit `credential_queue`",
-        "Log on again in a few seconds.",
-    )  # fmt: skip
-    LOGON_NOT_SERVED = (
-        NO_REPLY, NO_REASON, "the venue could not answer the Logon within {} s",
-        "Log on again. A venue component is starting or unavailable.",
-    )  # fmt: skip
-    LOGON_REJECTED = (
-        LOGOUT, NO_REASON, "credentials do not match",
-        "Check Username(553), which may be absent, and Password(554). Only the first failure gets a Logout; "
-        "later ones are closed without a reply until a Logon succeeds.",
-    )  # fmt: skip
-    BANNED_FOR_BREACHES = (
-        LOGOUT, NO_REASON, "logged out for sending too many orders; log on again in {} s",
-        "Wait for the stated time, then reduce the order rate.",
-    )  # fmt: skip
-    PASSWORD_CHANGE_NOT_ALLOWED = (
-        LOGOUT, NO_REASON, "the session may not change its password with NewPassword(925)",
-        "Log on without 925, or ask the operator for `password_change`.",
-    )  # fmt: skip
-    PASSWORD_TOO_SHORT = (
-        LOGOUT, NO_REASON, "NewPassword(925) needs at least {} bytes",
-        "Choose a longer password. The old password remains valid.",
-    )  # fmt: skip
-    VERSION_NOT_ALLOWED = (
-        LOGOUT, NO_REASON, "the session may not use {}",
-        "Use a FIX version that is enabled for the session, or ask the operator to enable this one.",
-    )  # fmt: skip
-    VERSION_CHANGED = (
-        LOGOUT, NO_REASON, "the session uses {}; another version needs ResetSeqNumFlag(141)=Y",
-        "Log on with the previous version, or reset with 34=1 and 141=Y.",
-    )  # fmt: skip
     CLOCK_TOO_FAR_OFF = (
         LOGOUT, NO_REASON, "SendingTime(52) is more than {} s from the venue's clock",
         "Synchronize the client's clock, and send UTC.",
-    )  # fmt: skip
-    TEST_MESSAGE = (
-        LOGOUT, NO_REASON, "TestMessageIndicator(464)=Y is not accepted", "Omit 464, or connect to a test venue.",
     )  # fmt: skip
     INVALID_LOGON_OPTION = (
         LOGOUT, NO_REASON, "unsupported value",
@@ -126,10 +75,6 @@ class SessionRejectReason(Enum):
     NEXT_EXPECTED_TOO_HIGH = (
         LOGOUT, NO_REASON, "the next MsgSeqNum is {}, but NextExpectedMsgSeqNum(789) is {}",
         "The client's message store does not match the venue's. Contact the operator, or reset with 141=Y.",
-    )  # fmt: skip
-    TOO_MANY_BREACHES = (
-        LOGOUT, NO_REASON, "more than {} orders were rejected as THROTTLED",
-        "Wait for `throttle_ban_s` before the next Logon, and reduce the order rate.",
     )  # fmt: skip
     MSG_SEQ_NUM_MISSING = (
         LOGOUT, NO_REASON, "MsgSeqNum(34) is missing or invalid", "Send MsgSeqNum(34) in every message.",
@@ -162,18 +107,9 @@ class SessionRejectReason(Enum):
         LOGOUT, NO_REASON, "more than {} ResendRequests are waiting",
         "Wait for each resend to complete before requesting another.",
     )  # fmt: skip
-    REPORTS_UNREADABLE = (
-        LOGOUT, NO_REASON, "reports cannot be read from the venue's history any more",
-        "Contact the operator, who must restore a damaged file or accept its loss. Then log on again.",
-    )  # fmt: skip
-    VENUE_STOPS = (LOGOUT, NO_REASON, "log on again later", "Log on again later.")
     SESSION_RESET = (
         LOGOUT, NO_REASON, "log on again with MsgSeqNum(34)=1",
         "The schedule or the operator reset both sequence numbers. A Logon with the old ones is answered with 141=Y.",
-    )  # fmt: skip
-    SESSION_REMOVED = (
-        LOGOUT, NO_REASON, "the operator revoked the session or its password",
-        "Ask the operator. Until the session is added again, a Logon is rejected as UNKNOWN_SENDER_COMP_ID.",
     )  # fmt: skip
 
     INVALID_TAG_NUMBER = (
@@ -221,24 +157,6 @@ class SessionRejectReason(Enum):
         BUSINESS_MESSAGE_REJECT, 3, "MsgType(35) is not supported on this session",
         "Check which port, if any, supports the message type.",
     )  # fmt: skip
-    NOT_ON_A_DROP_COPY = (
-        BUSINESS_MESSAGE_REJECT, 6, "a drop copy session accepts only trade and order status requests",
-        "Send it on an order-entry session.",
-    )  # fmt: skip
-    NOT_IN_SCOPE = (
-        BUSINESS_MESSAGE_REJECT, 6, "DeliverToCompID(128) must name a participant in the drop copy's scope",
-        "Set DeliverToCompID(128) to the orders' participant. It is required if several participants are in scope.",
-    )  # fmt: skip
-
-    def __init__(self, msg_type: bytes, reason: int, sentence: str, remedy: str) -> None:
-        self.msg_type = msg_type
-        self.reason = reason
-        self.sentence = sentence
-        self.remedy = remedy
-
-    def text(self, *values: object, detail: str = "") -> str:
-        """Format Text(58) as `CODE: sentence (detail)`, substituting `values` into the sentence."""
-        return format_reject_text(self.name, self.sentence.format(*values), detail)
 
 
 def format_reject_text(code: str, sentence: str, detail: str) -> str:
@@ -246,16 +164,11 @@ def format_reject_text(code: str, sentence: str, detail: str) -> str:
     return f"{code}: {sentence} ({detail})" if detail else f"{code}: {sentence}"
 
 
-def code_of(text: str) -> str:
-    """Return the code at the start of a reject text."""
-    return text.partition(":")[0]
-
-
 LOGOUT_REQUIRED: Final = frozenset(
     (
-        SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.name,
-        SessionRejectReason.RESET_NEEDS_34_1.name,
-        SessionRejectReason.INVALID_LOGON_OPTION.name,
+        SessionRejectReason.MSG_SEQ_NUM_TOO_LOW,
+        SessionRejectReason.RESET_NEEDS_34_1,
+        SessionRejectReason.INVALID_LOGON_OPTION,
     )
 )
 """Logon reject codes that get a Logout even if reports are unacknowledged: the peer needs the text (decision 28)."""

@@ -4,6 +4,7 @@ from typing import Final, NamedTuple
 
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.reject_reasons import OTHER, SessionRejectReason, format_reject_text
+from gateway.messages.gateway_rejects import GatewayRejectReason
 
 UNKNOWN_ORDER: Final = 5
 """OrdRejReason(103) for a status request that finds no order, regardless of the reject code."""
@@ -172,6 +173,6 @@ def format_request_reject(reject_reason: int, detail: str) -> str:
 
 CODES: Final = (
     *(reject_reason.name for reject_reason in RejectReason),
-    *(reject_reason.name for reject_reason in SessionRejectReason),
+    *(reject_reason.name for reject_reason in (*GatewayRejectReason, *SessionRejectReason)),
 )
 """All reject codes."""

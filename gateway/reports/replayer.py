@@ -22,10 +22,10 @@ from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
 from gateway.fix.dictionary.wire_format import WireFormat
-from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import ResendRange
 from gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
 from gateway.messages.execution_report import render
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.news import LostRange, journal_lost_news, never_sent_news
 from gateway.reports.dispatcher import Feed, Records, ReportDispatcher, deliver, render_reports
 from gateway.reports.history_reader import HistoryReader
@@ -86,7 +86,7 @@ class Replayer:
             await self._pacer.meter(self._catch_up())
         except LogError as error:
             log.warning("reports cannot be read", session=self._session.name, reason=str(error))
-            self._owned.fix.logout(SessionRejectReason.REPORTS_UNREADABLE.text(), instant())
+            self._owned.fix.logout(GatewayRejectReason.REPORTS_UNREADABLE.format(), instant())
             self._connection.flush()
 
     async def _catch_up(self) -> None:

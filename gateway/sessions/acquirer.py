@@ -23,7 +23,8 @@ from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
 from gateway.fix.limits import Limits
-from gateway.fix.session.session import SequenceState, Session, SessionSettings
+from gateway.fix.session.session import SequenceState, Session
+from gateway.messages.venue_session import create_session
 from gateway.sessions.context import OwnedSession
 from gateway.sessions.journal import JournalState, Resets, SessionJournal, recover
 from gateway.sessions.journal_reader import read_records, tail
@@ -108,14 +109,21 @@ class SessionAcquirer:
         return owned
 
     def _fix_session(self, entry: SessionEntry, numbers: SequenceState, wire_format: WireFormat) -> Session:
-        types, options = self._accepted_types(entry), entry.options
-        settings = SessionSettings(frozenset(b"%d" % tag for tag in options.ignored_tags), options.sequence_reset)
-        comp_ids = self._comp_id.encode(), entry.comp_id.encode()
-        return self._session_type(entry)(*comp_ids, types, numbers, self._limits, wire_format, settings)
+        return create_session(
+            self._comp_id.encode(),
+            entry.comp_id.encode(),
+            self._accepted_types(entry),
+            numbers,
+            self._limits,
+            wire_format,
+            ignored_tags=entry.options.ignored_tags,
+            allow_sequence_reset=entry.options.sequence_reset,
+            announce_reset=not self._resets_on_logon(entry),
+        )
 
-    def _session_type(self, entry: SessionEntry) -> type[Session]:
-        """Return the class that implements the FIX session."""
-        return Session
+    def _resets_on_logon(self, entry: SessionEntry) -> bool:
+        """Return whether the client expects a sequence reset at every Logon, so that it is not announced."""
+        return False
 
     def _accepted_types(self, entry: SessionEntry) -> frozenset[bytes]:
         """Return the application message types that the session accepts."""

@@ -2,20 +2,21 @@
 
 from exchange.records.trading.reference_data import SessionOptions
 from gateway.fix.dictionary.version import BY_BEGIN_STRING
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.events import LogonReceived
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.journal import JournalState
 
 
-def validate_version(options: SessionOptions, state: JournalState, logon: LogonReceived) -> str:
-    """Return the reject text if the Logon's FIX version is not allowed, or an empty string.
+def validate_version(options: SessionOptions, state: JournalState, logon: LogonReceived) -> Reason | None:
+    """Return the reject reason if the Logon's FIX version is not allowed.
 
     Messages can be resent only in their original version, so a change of version needs a sequence reset.
     """
     version = BY_BEGIN_STRING[logon.begin_string.decode()]
     if options.versions and version not in options.versions:
-        return SessionRejectReason.VERSION_NOT_ALLOWED.text(version)
+        return GatewayRejectReason.VERSION_NOT_ALLOWED.format(version)
     current = state.wire_format.begin_string
     if current != version.begin_string and not (logon.reset_seq_num or state.is_fresh):
-        return SessionRejectReason.VERSION_CHANGED.text(BY_BEGIN_STRING[current])
-    return ""
+        return GatewayRejectReason.VERSION_CHANGED.format(BY_BEGIN_STRING[current])
+    return None

@@ -18,6 +18,7 @@ from exchange.records.trading.order_entry import MassScope, mass_status_request
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
+from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.session import Session
 from gateway.sessions.connection_state import ConnectionEnd, SessionConnectionState
 from gateway.sessions.journal import SessionJournal
@@ -49,7 +50,7 @@ class Connection(Protocol):
     def abort(self) -> None:
         """Close the connection and discard unsent data."""
 
-    def log_out(self, text: str, end: ConnectionEnd) -> None:
+    def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
         """Send a Logout if the session is established, otherwise close. `end` determines cancel on disconnect."""
 
 

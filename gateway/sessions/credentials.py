@@ -16,7 +16,7 @@ from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
 from exchange.hosting.process_config import SessionEntry
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
@@ -41,7 +41,7 @@ class LogonLimits:
 class NotCheckedError(Exception):
     """The password was not verified, for the given `reject_reason`."""
 
-    def __init__(self, reject_reason: SessionRejectReason) -> None:
+    def __init__(self, reject_reason: GatewayRejectReason) -> None:
         super().__init__(reject_reason.name)
         self.reject_reason = reject_reason
 
@@ -138,9 +138,9 @@ class Authenticator:
             async with self._session_locks.setdefault(name, asyncio.Lock()):
                 if not self._is_cached(name, digest):
                     if self._failed.is_too_many(address, name, asyncio.get_running_loop().time()):
-                        raise NotCheckedError(SessionRejectReason.TOO_MANY_FAILED_LOGONS)
+                        raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
                     if self._waiting >= self._max_pending:
-                        raise NotCheckedError(SessionRejectReason.TOO_MANY_LOGONS)
+                        raise NotCheckedError(GatewayRejectReason.TOO_MANY_LOGONS)
                     queued()
                     if not await self._run_in_pool(_verify, entry.password_hash, password or b""):
                         self._failed.count(address, name)

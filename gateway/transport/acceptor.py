@@ -17,7 +17,8 @@ from exchange.streams.local.client import ClaimRejectedError, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason, code_of
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.news import reset_news
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from gateway.order_entry.converter import OrderEntry
@@ -133,17 +134,17 @@ class Acceptor:
         peer = transport.get_extra_info("peername")
         connection.address = peer[0] if peer else ""  # the peer has already disconnected
         if self._is_too_fast(connection.address):
-            self._evict(connection, SessionRejectReason.CONNECTING_TOO_FAST)
+            self._evict(connection, GatewayRejectReason.CONNECTING_TOO_FAST)
             return False
         self.connections[connection] = None
         self._all_closed.clear()
         if self.pending.add(connection, connection.address) > self.limits.pending_connections:
-            self._evict(self.pending.next_to_evict(), SessionRejectReason.TOO_MANY_PENDING_CONNECTIONS)
+            self._evict(self.pending.next_to_evict(), GatewayRejectReason.TOO_MANY_PENDING_CONNECTIONS)
         elif len(self.connections) > self.limits.connections:
-            self._evict(self.pending.next_to_evict(), SessionRejectReason.TOO_MANY_CONNECTIONS)
+            self._evict(self.pending.next_to_evict(), GatewayRejectReason.TOO_MANY_CONNECTIONS)
         elif _lacks_descriptors():
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-            self._evict(self.pending.next_to_evict(), SessionRejectReason.FILE_DESCRIPTORS_EXHAUSTED, limit)
+            self._evict(self.pending.next_to_evict(), GatewayRejectReason.FILE_DESCRIPTORS_EXHAUSTED, limit)
         return connection in self.connections
 
     def is_full(self) -> bool:
@@ -152,8 +153,8 @@ class Acceptor:
             return False
         return len(self.connections) >= self.limits.connections or _lacks_descriptors()
 
-    def _evict(self, connection: FixConnection, reason: SessionRejectReason, *values: object) -> None:
-        self.logon_rejected(None, reason.text(*values, detail=connection.address))
+    def _evict(self, connection: FixConnection, reason: GatewayRejectReason, *values: object) -> None:
+        self.logon_rejected(None, reason.format(*values, detail=connection.address))
         connection.abort()
         self.disconnected(connection)  # at once: more may be accepted before the transport reports the close
 
@@ -288,7 +289,7 @@ class Acceptor:
             resets = self._resets_of(session.entry)
             if not owned.journal.has_applied_resets(resets):
                 self.journal_client.stage(owned.journal_writer, [owned.journal.announce_resets(resets)])
-                session.connection.log_out(SessionRejectReason.SESSION_RESET.text(), ConnectionEnd.RESET)
+                session.connection.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
 
     def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:
         """Send one advance notice of each scheduled reset to sessions that have `reset_notice_s` set."""
@@ -309,7 +310,7 @@ class Acceptor:
         self._rejections.update(session.rejections)
         session.rejections.clear()
         if session.connection is not None:
-            session.connection.log_out(SessionRejectReason.SESSION_REMOVED.text(), ConnectionEnd.LOST)
+            session.connection.log_out(GatewayRejectReason.SESSION_REMOVED.format(), ConnectionEnd.LOST)
         log.info("session removed", session=name)
 
     def run(self, connection: FixConnection, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -326,12 +327,12 @@ class Acceptor:
         task.add_done_callback(done)
         return task
 
-    def logon_rejected(self, session: str | None, reason: str) -> None:
+    def logon_rejected(self, session: str | None, reason: Reason) -> None:
         """Record a rejected logon in the log, status and metrics. This sends nothing to the peer."""
         self.logons_rejected += 1
-        self._rejections[code_of(reason)] += 1
-        self.rejected_logons.append({"time": time.time_ns(), "session": session, "reason": reason})
-        log.warning("logon rejected", session=session, reason=reason)
+        self._rejections[reason.code.name] += 1
+        self.rejected_logons.append({"time": time.time_ns(), "session": session, "reason": reason.text})
+        log.warning("logon rejected", session=session, reason=reason.text)
 
     def rejections(self) -> dict[str, int]:
         """Return the counts of rejected logons and messages, by code."""
@@ -342,10 +343,10 @@ class Acceptor:
                 counted.update(session.owned.fix.rejections)
         return dict(counted)
 
-    async def log_out_all(self, text: str, within_s: float) -> None:
+    async def log_out_all(self, reason: Reason, within_s: float) -> None:
         """Log out every client, and abort the connections that are still open after `within_s`."""
         for connection in list(self.connections):
-            connection.log_out(text, ConnectionEnd.STOP)
+            connection.log_out(reason, ConnectionEnd.STOP)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 await self._all_closed.wait()

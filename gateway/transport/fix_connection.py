@@ -25,7 +25,7 @@ from gateway.fix.codec.fields import parse_timestamp, printable_value
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, NEW_PASSWORD, ORDER_MASS_STATUS_REQUEST
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRejectReason, code_of
+from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
 from gateway.fix.session.events import (
     Event,
     ExpectedSeqNumAdvanced,
@@ -38,6 +38,8 @@ from gateway.fix.session.events import (
     ResetReceived,
 )
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.messages.venue_session import VENUE_DICTIONARIES
 from gateway.order_entry.admission import Record, admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, SessionReject
 from gateway.reports.stall_detector import StallDetector
@@ -73,7 +75,7 @@ class FixConnection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.tls_socket: socket.socket | None = None
         """Set on a TLS port, where a connection is admitted before it has a transport."""
-        self._unidentified = UnidentifiedConnection(acceptor.limits, instant())
+        self._unidentified = UnidentifiedConnection(VENUE_DICTIONARIES, acceptor.limits, instant())
         self.address = ""
         self._logon_session_name: str | None = None
         """The session whose Logon is being checked."""
@@ -151,21 +153,21 @@ class FixConnection(asyncio.Protocol):
     def _receive_logon(self, data: bytes, now: Instant) -> None:
         logon = self._unidentified.receive(data, now)
         if logon is None:
-            if self._unidentified.close_expected:
+            if self._unidentified.close_reason is not None:
                 self._reject_logon(None, self._unidentified.close_reason)
             return
         session = self._acceptor.sessions.get(logon.sender_comp_id.decode("ascii", "replace"))
         if session is None:
             self._reject_logon(
-                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_printable_comp_id(logon.sender_comp_id))
+                None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=_printable_comp_id(logon.sender_comp_id))
             )
         elif logon.target_comp_id.decode("ascii", "replace") != self._acceptor.comp_id:
             self._reject_logon(
                 session.name,
-                SessionRejectReason.WRONG_TARGET_COMP_ID.text(detail=_printable_comp_id(logon.target_comp_id)),
+                GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=_printable_comp_id(logon.target_comp_id)),
             )
         elif not is_address_allowed(self.address, session.entry.options.addresses):
-            self._reject_logon(session.name, SessionRejectReason.WRONG_ADDRESS.text(detail=self.address))
+            self._reject_logon(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self.address))
         elif session.connection is not None:
             self._reject_duplicate_logon(session)
         else:
@@ -174,13 +176,13 @@ class FixConnection(asyncio.Protocol):
                 self.pause_reading("credentials")
             self._work = self._acceptor.run(self, self._check_logon(session, logon))
 
-    def _reject_logon(self, session: str | None, reason: str) -> None:
+    def _reject_logon(self, session: str | None, reason: Reason) -> None:
         self._acceptor.logon_rejected(session, reason)
-        self._close(reason)
+        self._close(reason.text)
 
     def _reject_duplicate_logon(self, session: SessionContext) -> None:
         # Close without a reply, which would consume a MsgSeqNum of the live session (FIX session test case 1S).
-        self._reject_logon(session.name, SessionRejectReason.ALREADY_LOGGED_ON.text())
+        self._reject_logon(session.name, GatewayRejectReason.ALREADY_LOGGED_ON.format())
         if session.connection is not None:
             session.connection.probe()
 
@@ -196,41 +198,41 @@ class FixConnection(asyncio.Protocol):
         try:
             fault = await self._authenticate(session, logon)
         except NotCheckedError as error:
-            self._reject_logon(session.name, error.reject_reason.text())
+            self._reject_logon(session.name, error.reject_reason.format())
             return
         if self._acceptor.sessions.get(session.name) is not session:
             # Removed meanwhile, or added again with another password.
             self._reject_logon(
-                None, SessionRejectReason.UNKNOWN_SENDER_COMP_ID.text(detail=_printable_comp_id(logon.sender_comp_id))
+                None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=_printable_comp_id(logon.sender_comp_id))
             )
         elif session.connection is not None:
             self._reject_duplicate_logon(session)
         elif fault:
-            self._acceptor.logon_rejected(session.name, SessionRejectReason.LOGON_REJECTED.text(detail=fault))
+            self._acceptor.logon_rejected(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=fault))
             # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
             if not session.authentication_failed:
                 session.authentication_failed = True
-                await self._reject_by_logout(session, logon, SessionRejectReason.LOGON_REJECTED.text())
-            self._close(SessionRejectReason.LOGON_REJECTED.text())
+                await self._reject_by_logout(session, logon, GatewayRejectReason.LOGON_REJECTED.format())
+            self._close(GatewayRejectReason.LOGON_REJECTED.format().text)
         elif reject_reason := self._validate_logon(session, logon):
             await self._reject_by_logout(session, logon, reject_reason)
             self._reject_logon(session.name, reject_reason)
         else:
             await self._accept_logon(session, logon)
 
-    def _validate_logon(self, session: SessionContext, logon: LogonReceived) -> str:
-        """Check an authenticated Logon for a ban or an invalid NewPassword(925). Return the reject text, if any."""
+    def _validate_logon(self, session: SessionContext, logon: LogonReceived) -> Reason | None:
+        """Check an authenticated Logon for a ban or an invalid NewPassword(925). Return the reject reason, if any."""
         if session.throttle is not None and (left_s := session.throttle.ban_left_s(instant().monotonic)):
-            return SessionRejectReason.BANNED_FOR_BREACHES.text(left_s)
+            return GatewayRejectReason.BANNED_FOR_BREACHES.format(left_s)
         if NEW_PASSWORD not in logon.fields:
-            return ""
+            return None
         if not session.entry.options.password_change:
-            return SessionRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.text()
+            return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
         min_bytes = self._acceptor.credentials.limits.new_password_bytes
         return (
-            SessionRejectReason.PASSWORD_TOO_SHORT.text(min_bytes)
+            GatewayRejectReason.PASSWORD_TOO_SHORT.format(min_bytes)
             if len(logon.fields[NEW_PASSWORD]) < min_bytes
-            else ""
+            else None
         )
 
     async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
@@ -248,7 +250,7 @@ class FixConnection(asyncio.Protocol):
         self._stop_timer()
         self._set_timer(instant().monotonic + self._acceptor.limits.logon_timeout_s * NANOSECONDS_PER_SECOND)
 
-    async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reject_reason: str) -> None:
+    async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reject_reason: Reason) -> None:
         """Reject a Logon with a sequenced Logout, without blocking the real client. Skip it if that is connected."""
         async with session.logon_lock:
             if session.connection is None:
@@ -311,14 +313,14 @@ class FixConnection(asyncio.Protocol):
             await self._acceptor.passwords.change(session.entry, password_hash)
             log.info("password changed", session=session.name)
 
-    async def _send_logon_reject(self, session: SessionContext, owned: OwnedSession, reject_reason: str) -> None:
+    async def _send_logon_reject(self, session: SessionContext, owned: OwnedSession, reject_reason: Reason) -> None:
         """Send the Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a standard client.
 
         A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
         numbers. It gets a Logout only for LOGOUT_REQUIRED codes, and those reports are then sent again.
         """
         has_unacked_reports = self._acceptor.has_unacked_reports(session, owned)
-        requires_logout = code_of(reject_reason) in LOGOUT_REQUIRED
+        requires_logout = reject_reason.code in LOGOUT_REQUIRED
         if has_unacked_reports and not requires_logout and not owned.fix.logon_requests_reset:
             return
         owned.fix.reject_logon(reject_reason, instant())
@@ -449,7 +451,7 @@ class FixConnection(asyncio.Protocol):
             owned.mass_requests.track(outcome[1], now.monotonic)
         if must_log_out:
             self._end = ConnectionEnd.LOST
-            owned.fix.logout(SessionRejectReason.TOO_MANY_BREACHES.text(self._acceptor.limits.throttle_breaches), now)
+            owned.fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(self._acceptor.limits.throttle_breaches), now)
         return outcome
 
     def _publish(
@@ -691,7 +693,7 @@ class FixConnection(asyncio.Protocol):
         if data and self.transport is not None:
             self.transport.write(data)
 
-    def log_out(self, text: str, end: ConnectionEnd) -> None:
+    def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
         """Send a Logout if the session is established, otherwise close. `end` determines cancel on disconnect."""
         self._end = end
         session, owned = self._session, self._owned
@@ -699,7 +701,7 @@ class FixConnection(asyncio.Protocol):
             self._close("logged out by the venue")
             return
         self._acceptor.get_dispatcher(session).suspend(session)
-        owned.fix.logout(text, instant())
+        owned.fix.logout(reason, instant())
         self.flush()
 
     def _close(self, reason: str) -> None:
@@ -782,11 +784,11 @@ class FixConnection(asyncio.Protocol):
             self.flush()
             return
         if self._work is not None:  # the Logon is still being processed
-            reason = SessionRejectReason.LOGON_NOT_SERVED.text(self._acceptor.limits.logon_timeout_s)
+            reason = GatewayRejectReason.LOGON_NOT_SERVED.format(self._acceptor.limits.logon_timeout_s)
             self._reject_logon(self._logon_session_name, reason)
             return
         self._unidentified.on_time(now)
-        if self._unidentified.close_expected:
+        if self._unidentified.close_reason is not None:
             self._reject_logon(None, self._unidentified.close_reason)
         else:
             self._set_timer(self._unidentified.next_deadline)

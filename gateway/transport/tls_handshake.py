@@ -11,7 +11,7 @@ import ssl
 from typing import TYPE_CHECKING, cast
 
 from exchange.telemetry.reasons import reason_of
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.transport.fix_connection import LINGER_S, FixConnection
 
 if TYPE_CHECKING:
@@ -53,5 +53,5 @@ class TlsHandshake(asyncio.Protocol):
             self._acceptor.disconnected(connection)
 
     def _fail(self, connection: FixConnection, reason: str) -> None:
-        self._acceptor.logon_rejected(None, SessionRejectReason.TLS_FAILED.text(detail=reason))
+        self._acceptor.logon_rejected(None, GatewayRejectReason.TLS_FAILED.format(detail=reason))
         self._acceptor.disconnected(connection)

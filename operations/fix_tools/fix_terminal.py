@@ -174,7 +174,7 @@ class _Connection(asyncio.Protocol):
         """Send Logout and wait for the reply. Raises CheckFailedError if the session has already ended."""
         if self.ended.is_set():
             await self.wait_for(asyncio.Event())
-        self._fix.logout("", _now(), acknowledge=True)
+        self._fix.logout(None, _now(), acknowledge=True)
         self._write()
         await self.ended.wait()
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
 from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import REJECT_MAPPINGS
 
 _INTRODUCTION = """\
@@ -16,7 +17,8 @@ what is allowed.
 Codes and numeric reasons are stable. Sentences may change, except that of `MSG_SEQ_NUM_TOO_LOW`, which standard FIX
 engines parse. The metric `ordinal_rejects_total{gateway,code}` counts rejects.
 
-This page is generated from [`order_rejects.py`](../../gateway/messages/order_rejects.py) and
+This page is generated from [`order_rejects.py`](../../gateway/messages/order_rejects.py),
+[`gateway_rejects.py`](../../gateway/messages/gateway_rejects.py) and
 [`reject_reasons.py`](../../gateway/fix/reject_reasons.py) by
 `python -m operations.fix_tools.rejects_page > docs/reference/rejects.md`.
 """
@@ -41,13 +43,14 @@ _SESSION = {
 ## Disconnects without a reply
 
 The venue does not reply, because a reply would consume a sequence number of a session that may belong to another
-client. The reason appears in the gateway's log and in `ordinal status`. Checks run in the order listed.
+client. The reason appears in the gateway's log and in `ordinal status`.
 """,
     LOGOUT: """\
 ## Logouts
 
-The venue sends Logout(5) and disconnects. The codes up to `MSG_SEQ_NUM_TOO_LOW` reject a Logon, in this order of
-precedence. A rejected Logon does not consume a client sequence number; the Logout consumes one of the venue's.
+The venue sends Logout(5) and disconnects. For a Logon, it checks the credentials first, then the FIX version, the other
+fields and the sequence numbers. A rejected Logon does not consume a client sequence number; the Logout consumes one of
+the venue's.
 
 If the client may have missed reports, only `RESET_NEEDS_34_1` and `MSG_SEQ_NUM_TOO_LOW` are sent. For the other codes
 the venue disconnects without a Logout, because FIX engines would count the Logout as the first missed report. For the
@@ -84,7 +87,7 @@ def _request_rows() -> Iterable[tuple[str, ...]]:
 
 
 def _session_rows(msg_type: bytes, with_reason: bool) -> Iterable[tuple[str, ...]]:
-    for reject_reason in SessionRejectReason:
+    for reject_reason in (*GatewayRejectReason, *SessionRejectReason):
         if reject_reason.msg_type == msg_type:
             reason = (str(reject_reason.reason),) if with_reason else ()
             yield f"`{reject_reason.name}`", reject_reason.sentence.format("N", "M"), *reason, reject_reason.remedy

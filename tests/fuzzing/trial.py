@@ -33,16 +33,18 @@ from gateway.fix.dictionary.version import Version
 from gateway.fix.dictionary.wire_format import select_wire_format
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason, code_of
 from gateway.fix.session.events import Event, ResetReceived
-from gateway.fix.session.session import SequenceState, Session, UnidentifiedConnection
+from gateway.fix.session.session import SequenceState
+from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import CODES
+from gateway.messages.venue_session import VENUE_DICTIONARIES, create_session
 from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
 from gateway.sessions.context import SessionContext
 from gateway.sessions.throttle import Throttle
 from tests.fuzzing.frames import Member
-from tests.gateway.fix.wire import ORDER, Venue, at, from_client, from_venue, stamp, text
+from tests.gateway.fix.wire import ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 from tests.gateway.order_entry.test_converter import Reference
 
 FRAMES: Final = 200
@@ -72,7 +74,7 @@ class Trial:
         random = Random(seed)
         version = random.choice(tuple(Version))
         self.member = Member(version, "CL1", "XCHG", "ABC", long_text=random.random() < 0.03)
-        self._session = Session(
+        self._session = create_session(
             b"XCHG",
             b"CL1",
             random.choice((ORDER_TYPES, ORDER_TYPES, RECEIVED_TYPES | {APPLICATION_MESSAGE_REQUEST})),
@@ -117,13 +119,13 @@ class Trial:
             self._handle_events(session.on_time(now), now)
             connection.on_time(now)
         if chance > 0.99:
-            session.logout(SessionRejectReason.VENUE_STOPS.text(), now)
+            session.logout(GatewayRejectReason.VENUE_STOPS.format(), now)
         elif chance > 0.98:
             session.probe(now)
         elif chance > 0.5:
             self._serve_resends(now)
         ends = 0.01 if session.established or self._logon_pending else 0.3
-        if chance < ends or session.close_expected or connection.close_expected:
+        if chance < ends or session.close_expected or connection.close_reason:
             self._disconnect()
 
     def _serve_resends(self, now: Instant) -> None:
@@ -141,7 +143,7 @@ class Trial:
         """Feed a frame and return its result. `delay_logon` postpones the Logon reply until more data arrives."""
         session = self._session
         if self._connection is None:
-            self._connection = UnidentifiedConnection(LIMITS, now)
+            self._connection = UnidentifiedConnection(VENUE_DICTIONARIES, LIMITS, now)
         before = self._rejected(), self._numbers()
         reason = ""
         if session.connected:
@@ -162,7 +164,7 @@ class Trial:
         """Feed a frame to a connection that is not logged on. Return the reason to close it, or an empty string."""
         logon = connection.receive(frame, now)
         if logon is None:
-            return connection.close_reason
+            return connection.close_reason.text if connection.close_reason else ""
         if (logon.sender_comp_id, logon.target_comp_id) != (b"CL1", b"XCHG"):
             return "UNKNOWN_SENDER_COMP_ID"
         if logon.begin_string != self.member.begin_string:
@@ -191,7 +193,7 @@ class Trial:
         elif message.msg_type == APPLICATION_MESSAGE_REQUEST:
             answer = create_application_replay(message, _SCOPE, {}, False)
         else:
-            answer = build_business_reject(message, SessionRejectReason.NOT_ON_A_DROP_COPY)
+            answer = build_business_reject(message, GatewayRejectReason.NOT_ON_A_DROP_COPY)
         for reply in answer.start() if isinstance(answer, Replay) else [answer]:
             self._session.send_stored(*reply, now)
 
@@ -203,7 +205,7 @@ class Trial:
         else:
             session.send_applications(0, (order.msg_seq_num,), ((b"8", _REPORT),), now)
         if must_log_out:
-            session.logout(SessionRejectReason.TOO_MANY_BREACHES.text(LIMITS.throttle_breaches), now)
+            session.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(LIMITS.throttle_breaches), now)
 
     # Invariants.
 

@@ -21,6 +21,7 @@ from gateway.fix.dictionary.wire_format import WireFormat
 from gateway.fix.session.memory_session import MemorySession
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.messages.execution_report import render
+from gateway.messages.venue_session import VENUE_DICTIONARIES
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
 from gateway.reports.recipients import CONTROL_KINDS, recipients
 from gateway.sessions.mass_requests import MassRequests
@@ -157,7 +158,7 @@ def _logged_on(name: str, begin_string: str) -> MemorySession:
     session = MemorySession(
         b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, wire_format=WireFormat(begin_string)
     )
-    connection = UnidentifiedConnection(session._limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, session._limits, at(0))
     body = f"35=A|49={name}|56=XCHG|34=1|52={stamp(0)}|98=0|108=30|141=Y|"
     if begin_string == "FIXT.1.1":
         body += "1137=9|"

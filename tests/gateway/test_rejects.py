@@ -10,10 +10,11 @@ from exchange.records.trading.reference_data import account_added
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason, code_of
+from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
 from operations.fix_tools.rejects_page import render_rejects_page
-from tests.gateway.fix.wire import ORDER, Venue, at, framed, from_client, from_venue, soh, text
+from tests.gateway.fix.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text
 from tests.gateway.sans_io_venue import SansIoVenue
 
 TIME = "60=20260105-09:00:00|"
@@ -383,6 +384,9 @@ def test_order_for_another_participants_account_is_rejected() -> None:
     ]
 
 
+SESSION_CODES = (*GatewayRejectReason, *SessionRejectReason)
+
+
 def test_every_reject_reason_is_tested() -> None:
     reject_texts = [answer.rpartition("|58=")[2] for _, _, answer in (*REQUESTS, *QUARANTINED)]
     reject_texts += [reject_text for _, _, _, reject_text in MASS_REQUESTS] + [
@@ -399,7 +403,7 @@ def test_every_reject_reason_is_tested() -> None:
     }
     shown |= {"UNSUPPORTED_MESSAGE_TYPE", "COMP_ID_PROBLEM", "SENDING_TIME_ACCURACY"}
     # Reasons that need a running gateway are tested elsewhere, also against literal text.
-    elsewhere = {reject_reason.name for reject_reason in SessionRejectReason if reject_reason.msg_type == NO_REPLY}
+    elsewhere = {reject_reason.name for reject_reason in SESSION_CODES if reject_reason.msg_type == NO_REPLY}
     elsewhere -= shown
     elsewhere |= {
         "VERSION_NOT_ALLOWED",
@@ -423,13 +427,13 @@ def test_every_reject_reason_is_tested() -> None:
     }
     literal = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py") if path != Path(__file__))
     assert [code for code in elsewhere if f"{code}: " not in literal] == []
-    assert shown | elsewhere == {reject_reason.name for reject_reason in SessionRejectReason}
+    assert shown | elsewhere == {reject_reason.name for reject_reason in SESSION_CODES}
 
 
 def test_reject_tables_are_complete_and_codes_are_unique() -> None:
     assert list(REJECT_MAPPINGS) == list(RejectReason), "the order is the precedence"
-    assert len(set(CODES)) == len(CODES) == len(RejectReason) + len(SessionRejectReason)
-    assert {reject_reason.msg_type for reject_reason in SessionRejectReason} == {
+    assert len(set(CODES)) == len(CODES) == len(RejectReason) + len(SESSION_CODES)
+    assert {reject_reason.msg_type for reject_reason in SESSION_CODES} == {
         NO_REPLY,
         LOGOUT,
         REJECT,

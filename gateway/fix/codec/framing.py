@@ -7,7 +7,7 @@ from zlib import adler32
 
 from gateway.fix.codec.fields import SOH
 from gateway.fix.codec.layouts import Layout
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 _BEGIN = b"8=FIX"
 _BEGIN_STRING_BYTES = 16
@@ -82,7 +82,7 @@ class Framing:
     def __init__(self, begin_string: bytes, message_bytes: int, garbled_messages: int) -> None:
         self.begin_string = begin_string
         self.garbled = 0
-        self.failure = ""
+        self.failure: Reason | None = None
         self._prefix = b"8=" + begin_string + b"\x019="
         self._message_bytes = message_bytes
         self._garbled_messages = garbled_messages
@@ -183,7 +183,7 @@ class Framing:
         """Count a garbled message, detected here or by the field parser (a repeated MsgType, for example)."""
         self.garbled += 1
         if self.garbled > self._garbled_messages and not self.failure:
-            self.failure = SessionRejectReason.TOO_MANY_GARBLED.text(self._garbled_messages)
+            self.failure = SessionRejectReason.TOO_MANY_GARBLED.format(self._garbled_messages)
 
     def _join(self) -> bool:
         """Join the pending chunks into the buffer. Return False if too few bytes have arrived."""
@@ -206,7 +206,7 @@ class Framing:
                 begin_string, body_at, end = candidate
                 frame_end = end + _TRAILER_BYTES
                 if frame_end - at > self._message_bytes:
-                    self.failure = SessionRejectReason.MESSAGE_TOO_LONG.text(self._message_bytes)
+                    self.failure = SessionRejectReason.MESSAGE_TOO_LONG.format(self._message_bytes)
                     break
                 if frame_end > len(self._buffer):
                     self._missing_bytes = frame_end - len(self._buffer)

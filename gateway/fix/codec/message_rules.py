@@ -22,7 +22,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 FIXT: Final = Version.FIX_5_0_SP2.begin_string.encode()
 DEFAULT_APPL_VER_ID: Final = b"1137"
@@ -263,12 +263,10 @@ RULES: Final = {version.begin_string.encode(): MessageRules(version) for version
 """The rules for each BeginString(8)."""
 
 
-def validate_logon_fields(limits: Limits, begin_string: bytes, fields: Fields, now: Instant) -> str:
+def validate_logon_fields(limits: Limits, begin_string: bytes, fields: Fields, now: Instant) -> Reason | None:
     """Return the reject text for a Logon's fields; empty if they are valid."""
     if abs(parse_timestamp(fields[_SENDING_TIME]) - now.wall) > limits.sending_time_skew_s * NANOSECONDS_PER_SECOND:
-        return SessionRejectReason.CLOCK_TOO_FAR_OFF.text(limits.sending_time_skew_s)
-    if fields.get(b"464") == b"Y":
-        return SessionRejectReason.TEST_MESSAGE.text()
+        return SessionRejectReason.CLOCK_TOO_FAR_OFF.format(limits.sending_time_skew_s)
     lowest, highest = limits.heart_bt_int_min_s, limits.heart_bt_int_max_s
     heart_bt_int = parse_unsigned(fields.get(b"108", b""), 9)
     options = (
@@ -277,18 +275,18 @@ def validate_logon_fields(limits: Limits, begin_string: bytes, fields: Fields, n
         ("HeartBtInt", b"108", lowest <= heart_bt_int <= highest, f"{lowest} to {highest} seconds"),
         ("ResetSeqNumFlag", b"141", fields.get(b"141", b"N") in (b"Y", b"N"), "Y or N"),
         ("MaxMessageSize", b"383", fields.get(b"383", b"0").isdigit(), "a number of bytes"),
-        ("TestMessageIndicator", b"464", fields.get(b"464", b"N") == b"N", "N"),
         ("NextExpectedMsgSeqNum", b"789", parse_unsigned(fields.get(b"789", b"1"), 18) > 0, "a sequence number from 1"),
-        ("CancelOnDisconnect", b"8013", fields.get(b"8013", b"N") in (b"Y", b"N"), "Y or N"),
     )
     for name, tag, is_valid, allowed in options:
         if not is_valid:
             return describe_invalid_option(name, tag, fields, allowed)
-    return ""
+    return None
 
 
-def describe_invalid_option(name: str, tag: bytes, fields: Fields, allowed: str) -> str:
+def describe_invalid_option(name: str, tag: bytes, fields: Fields, allowed: str) -> Reason:
     """Return the Text(58) that rejects a Logon option: its tag, the value received and the values allowed."""
     value = printable_value(fields, tag)
     received = " is missing" if value is None else f"={value}"
-    return SessionRejectReason.INVALID_LOGON_OPTION.text(detail=f"{name}({tag.decode()}){received}; allowed: {allowed}")
+    return SessionRejectReason.INVALID_LOGON_OPTION.format(
+        detail=f"{name}({tag.decode()}){received}; allowed: {allowed}"
+    )

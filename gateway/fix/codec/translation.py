@@ -11,11 +11,26 @@ from typing import Final, NamedTuple
 
 from gateway.fix.codec.fields import SOH
 from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import HEADER, Derived, Part, derived, fields, messages, parts
-from gateway.fix.dictionary.version import BY_BEGIN_STRING
+from gateway.fix.dictionary.message_table import (
+    HEADER,
+    Derived,
+    Part,
+    derived,
+    fields,
+    inbound_messages,
+    messages,
+    parts,
+)
+from gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
 from gateway.fix.dictionary.wire_format import CANONICAL, MICROSECONDS, WireFormat
 
 _NEWS: Final = b"B"
+_RENDERED_TYPES: Final = frozenset(
+    message.msg_type.encode()
+    for message in messages(Version.FIX_4_4, Dialect.EXTENDED)
+    if message.is_admin or message not in inbound_messages(Version.FIX_4_4, Dialect.EXTENDED)
+)
+"""The types that the venue renders. Any other message is an echo, which is already in the peer's version."""
 
 
 class _Values(NamedTuple):
@@ -56,6 +71,8 @@ class Translation:
 
     def translate(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
         """Translate a message. A message type that the version does not define becomes a News(B)."""
+        if msg_type not in _RENDERED_TYPES:
+            return msg_type, body
         tags = self._tags.get(msg_type)
         if tags is None:
             fields = body.split(SOH)[:-1]

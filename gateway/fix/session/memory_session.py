@@ -10,7 +10,7 @@ from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, ResendRequested, ResetReceived
 from gateway.fix.session.outbound_references import ADMINISTRATIVE, OutboundReferences
 from gateway.fix.session.sent_messages import ReportsSent, SeqNumsReset
-from gateway.fix.session.session import SequenceState, Session
+from gateway.fix.session.session import SequenceState, Session, SessionSettings
 
 
 class Reference(NamedTuple):
@@ -47,8 +47,9 @@ class MemorySession(Session):
         limits: Limits = DEFAULT_LIMITS,
         wire_format: WireFormat = CANONICAL,
         capacity: int = 100_000,
+        settings: SessionSettings = SessionSettings(),  # noqa: B008
     ) -> None:
-        super().__init__(our_comp_id, their_comp_id, application_types, numbers, limits, wire_format)
+        super().__init__(our_comp_id, their_comp_id, application_types, numbers, limits, wire_format, settings)
         self._references = OutboundReferences(capacity)
         self._fetched = 0
 

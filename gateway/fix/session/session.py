@@ -4,7 +4,7 @@ The driver calls `receive`, writes `data_to_send()`, handles the events and clos
 that order. It calls `on_time` when `next_deadline` has passed.
 
 Acceptor, per connection:
-    connection = UnidentifiedConnection(limits, now)
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, limits, now)
     logon = connection.receive(data, now)              # None: more bytes are needed, or close_expected
     session = sessions.get(logon.sender_comp_id)       # unknown, wrong target or port, connected: close silently
     session.connect(connection, logon, now)            # stop reading the socket
@@ -19,7 +19,7 @@ The driver stores the entries from `drain_sent` and uses them to serve the peer'
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from gateway.fix.codec.fields import (
@@ -34,7 +34,6 @@ from gateway.fix.codec.framing import Framing
 from gateway.fix.codec.layouts import Layouts
 from gateway.fix.codec.message_rules import (
     RULES,
-    describe_invalid_option,
     describe_invalid_value,
     validate_logon_fields,
     validate_poss_dup,
@@ -47,11 +46,9 @@ from gateway.fix.codec.translation import translation_to
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
-    CANCEL_ON_DISCONNECT,
     HEARTBEAT,
     LOGON,
     LOGOUT,
-    NEW_PASSWORD,
     REJECT,
     RESEND_REQUEST,
     SEQUENCE_RESET,
@@ -60,7 +57,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.reject_reasons import LOGOUT_REQUIRED, SessionRejectReason, code_of
+from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
 from gateway.fix.session.ack_tracker import AckTracker
 from gateway.fix.session.events import (
     Event,
@@ -85,8 +82,6 @@ from gateway.fix.session.sent_messages import (
 )
 from gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-
-__all__ = ["Session", "UnidentifiedConnection"]
 
 _MSG_SEQ_NUM_DIGITS = 18
 _REF_MSG_TYPE_BYTES = 8
@@ -125,6 +120,8 @@ class SessionSettings(NamedTuple):
 
     ignored_tags: frozenset[bytes] = frozenset()
     allow_sequence_reset: bool = True
+    announce_reset: bool = True
+    validate_logon: Callable[[Fields, Fields | None], Reason | None] = lambda *_: None
 
 
 class Session:
@@ -160,6 +157,8 @@ class Session:
         self._rules = RULES[begin_string]
         self._ignored_tags = settings.ignored_tags
         self._allow_sequence_reset = settings.allow_sequence_reset
+        self._announce_reset = settings.announce_reset
+        self._validate_logon_policy = settings.validate_logon
         self._is_extended = wire_format.dialect == Dialect.EXTENDED
         self._translation = translation_to(wire_format)
         application_types &= self._rules.inbound_types
@@ -174,7 +173,7 @@ class Session:
         self._framing: Framing | None = None
         self._garbled_before = 0
         self._logon: LogonReceived | None = None
-        self._cancel_on_disconnect: bytes | None = None
+        self._first_logon: Fields = {}
         self._reset_requested = False
         self._generation = 0
         self._heart_bt_int = 0
@@ -258,15 +257,17 @@ class Session:
         """
         self._attach(connection.framing, now)
         self._logon = logon
-        self._cancel_on_disconnect = logon.fields.get(CANCEL_ON_DISCONNECT)
+        self._first_logon = logon.fields
         self._state_deadline = connection.next_deadline
         self._transition(SessionTrigger.LOGON_RECEIVED)
 
-    def validate_logon(self, logon: LogonReceived, now: Instant) -> str:
+    def validate_logon(self, logon: LogonReceived, now: Instant) -> Reason | None:
         """Return the reject text for a Logon; empty if the Logon is valid."""
-        return validate_logon_fields(
-            self._limits, logon.begin_string, logon.fields, now
-        ) or self._validate_logon_seq_nums(logon)
+        return (
+            validate_logon_fields(self._limits, logon.begin_string, logon.fields, now)
+            or self._validate_logon_policy(logon.fields, None)
+            or self._validate_logon_seq_nums(logon)
+        )
 
     def accept_logon(self, now: Instant) -> list[Event]:
         """Validate and answer an authenticated Logon. Call `receive` afterwards to process buffered input.
@@ -290,7 +291,7 @@ class Session:
         """Whether the Logon that awaits an answer has ResetSeqNumFlag(141)=Y."""
         return self._logon is not None and self._logon.reset_seq_num
 
-    def reject_logon(self, text: str, now: Instant) -> None:
+    def reject_logon(self, reason: Reason, now: Instant) -> None:
         """Reject the Logon with a Logout that carries `text`. The Logout consumes an outbound MsgSeqNum.
 
         A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
@@ -298,12 +299,12 @@ class Session:
         """
         if self._state is not State.LOGON_RECEIVED:
             return
-        if self.has_unacked_messages and not self.logon_requests_reset and code_of(text) not in LOGOUT_REQUIRED:
-            self._fail(text)
+        if self.has_unacked_messages and not self.logon_requests_reset and reason.code not in LOGOUT_REQUIRED:
+            self._fail(reason.text)
             return
-        self._send(LOGOUT, _text_field(text), now)
+        self._send(LOGOUT, _text_field(reason.text), now)
         self._transition(SessionTrigger.LOGOUT_SENT)
-        self._expect_close(text)
+        self._expect_close(reason.text)
 
     def start(
         self,
@@ -343,20 +344,20 @@ class Session:
         self.close_reason = ""
         self._heart_bt_int = 0
 
-    def logout(self, text: str, now: Instant, acknowledge: bool = False) -> None:
+    def logout(self, reason: Reason | None, now: Instant, acknowledge: bool = False) -> None:
         """Send a Logout. `close_expected` is set when the reply arrives or times out.
 
         With `acknowledge`, the Logout carries LastMsgSeqNumProcessed(369). Before the session is established, and
         during a resend, the connection closes immediately without a Logout.
         """
         if self._state is State.ESTABLISHED and self._is_recovering:
-            self._close_silently(text)
+            self._close_silently(reason)
         elif self._state is State.ESTABLISHED:
             always_acknowledges = self._is_extended
             self._send_with_text(
                 LOGOUT,
                 b"369=%d\x01" % (self.next_in - 1) if acknowledge and not always_acknowledges else b"",
-                text,
+                reason,
                 now,
             )
             self._state_deadline = now.monotonic + self._limits.logout_timeout_s * NANOSECONDS_PER_SECOND
@@ -467,9 +468,9 @@ class Session:
             and reject_reason in (SessionRejectReason.VALUE_INCORRECT, SessionRejectReason.INCORRECT_DATA_FORMAT)
         ):
             detail = describe_invalid_value(tag, fields)
-        text = reject_reason.text(detail=detail)
-        self._send_with_text(REJECT, body + b"373=%d\x01" % reject_reason.reason, text, now)
-        return MessageRejected(msg_seq_num, msg_type, reject_reason.reason, tag or None, text, fields)
+        reason = reject_reason.format(detail=detail)
+        self._send_with_text(REJECT, body + b"373=%d\x01" % reject_reason.reason, reason, now)
+        return MessageRejected(msg_seq_num, msg_type, reject_reason.reason, tag or None, reason.text, fields)
 
     def probe(self, now: Instant) -> None:
         """Send a TestRequest if the peer is idle. Call this when another connection tries to log on to the session."""
@@ -529,12 +530,12 @@ class Session:
             self._schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
         # Allow HeartBtInt plus 20% for transmission, and the same again for the reply (FIX 4.4 vol. 2, Test Request).
         if silence >= self._heartbeat_interval * 12 // 5:
-            self._close_silently(SessionRejectReason.PEER_SILENT.text(self._heart_bt_int))
+            self._close_silently(SessionRejectReason.PEER_SILENT.format(self._heart_bt_int))
         elif 0 < self._probe_deadline <= now.monotonic:
-            self._close_silently(SessionRejectReason.PROBE_UNANSWERED.text(self._limits.probe_timeout_s))
+            self._close_silently(SessionRejectReason.PROBE_UNANSWERED.format(self._limits.probe_timeout_s))
         elif self._gap.requested_until and now.monotonic >= self._gap_deadline():
             if self._gap.request_seq_num:
-                self._logout_and_close(SessionRejectReason.RESEND_UNANSWERED.text(self.next_in), now)
+                self._logout_and_close(SessionRejectReason.RESEND_UNANSWERED.format(self.next_in), now)
             else:
                 self._send_resend_request(now)
         elif (
@@ -588,7 +589,7 @@ class Session:
             self._last_received = now.monotonic
             if type(body) is not bytes:
                 # A different BeginString ends the session (FIX 4.4 vol. 2, standard header).
-                self._logout_and_close(SessionRejectReason.INCORRECT_BEGIN_STRING.text(), now)
+                self._logout_and_close(SessionRejectReason.INCORRECT_BEGIN_STRING.format(), now)
                 return
             parsed = split_fields(body)
             if type(parsed) is dict and self._is_fast_path(parsed, now):
@@ -687,7 +688,7 @@ class Session:
             return
         msg_seq_num = parse_unsigned(fields.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
         if msg_seq_num < 0:
-            self._logout_and_close(SessionRejectReason.MSG_SEQ_NUM_MISSING.text(), now)
+            self._logout_and_close(SessionRejectReason.MSG_SEQ_NUM_MISSING.format(), now)
             return
         if self._reject_bad_header(msg_seq_num, fields, now, events):
             return
@@ -766,7 +767,7 @@ class Session:
                 return
             if self._is_reset_unconfirmed and msg_seq_num > 2 and not self._gap.highest:
                 # The peer ignored the reset. A ResendRequest would make it enter old orders again.
-                self._logout_and_close(SessionRejectReason.SESSION_RESET.text(), now)
+                self._logout_and_close(SessionRejectReason.SESSION_RESET.format(), now)
                 return
             if msg_type == RESEND_REQUEST:
                 self._on_resend_request(msg_seq_num, parsed, now, events)
@@ -789,7 +790,7 @@ class Session:
                 return  # some engines, such as asyncfix, omit 43=Y from gap fills
             if self._gap.is_duplicate(msg_seq_num, fields):
                 return  # the peer resent a garbled message and everything after it
-            self._logout_and_close(SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num), now)
+            self._logout_and_close(SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(self.next_in, msg_seq_num), now)
             return
         violation = validate_poss_dup(msg_type, fields)
         if violation is not None:
@@ -879,7 +880,7 @@ class Session:
                 msg_type,
                 reject_reason.reason,
             )
-            self._send_with_text(BUSINESS_MESSAGE_REJECT, body, reject_reason.text(), now)
+            self._send_with_text(BUSINESS_MESSAGE_REJECT, body, reject_reason.format(), now)
         else:
             # This FIX version does not define the MsgType (FIX 4.4 vol. 2, Reject).
             violation = FieldViolation(SessionRejectReason.INVALID_MSG_TYPE, b"", "", fields)
@@ -903,7 +904,9 @@ class Session:
             self._reject_violation(msg_seq_num, violation, now, events)
             return
         if self._resends.waiting >= self._limits.resend_requests:
-            self._logout_and_close(SessionRejectReason.TOO_MANY_RESEND_REQUESTS.text(self._limits.resend_requests), now)
+            self._logout_and_close(
+                SessionRejectReason.TOO_MANY_RESEND_REQUESTS.format(self._limits.resend_requests), now
+            )
             return
         self._acks.on_resend_request(begin)
         self._schedule_ack_request(now)
@@ -945,7 +948,7 @@ class Session:
     def _on_logon_reply(self, parsed: Fields | FieldViolation, now: Instant, events: list[Event]) -> None:
         """Handle the reply to an initiator's Logon, which must be a Logon or a Logout (FIX 4.4 vol. 2, Logon)."""
         if isinstance(parsed, FieldViolation):
-            self._fail(f"first message is invalid: {_format_violation(parsed)}")
+            self._fail(f"first message is invalid: {_format_violation(parsed).text}")
             return
         msg_seq_num = parse_unsigned(parsed.get(b"34", b""), _MSG_SEQ_NUM_DIGITS)
         if msg_seq_num < 1 or self._rules.validate_header(parsed) or self._has_bad_header(parsed, now):
@@ -962,10 +965,10 @@ class Session:
         is_unsolicited_reset = parsed.get(b"141") == b"Y" and not self._reset_requested
         reject_reason = validate_logon_fields(self._limits, self._begin_string, parsed, now)
         if not reject_reason and not is_unsolicited_reset and msg_seq_num < self.next_in:
-            reject_reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, msg_seq_num)
+            reject_reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(self.next_in, msg_seq_num)
         if reject_reason:
-            self._send(LOGOUT, _text_field(reject_reason), now)
-            self._fail(reject_reason)
+            self._send(LOGOUT, _text_field(reject_reason.text), now)
+            self._fail(reject_reason.text)
             return
         self._transition(SessionTrigger.LOGON_RECEIVED)
         self._set_heart_bt_int(int(parsed[b"108"]))
@@ -997,16 +1000,9 @@ class Session:
         assert isinstance(parsed, dict)
         reject_reason = validate_logon_fields(self._limits, self._begin_string, parsed, now)
         if self._state is not State.ESTABLISHED:
-            reject_reason = SessionRejectReason.LOGON_AFTER_LOGOUT.text()
-        elif NEW_PASSWORD in parsed:  # a mid-session Logon is not authenticated
-            reject_reason = reject_reason or SessionRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.text(
-                detail="connect again to change it"
-            )
-        elif parsed.get(CANCEL_ON_DISCONNECT) not in (None, self._cancel_on_disconnect):
-            allowed = "the value in the first Logon of the connection"
-            reject_reason = reject_reason or describe_invalid_option(
-                "CancelOnDisconnect", CANCEL_ON_DISCONNECT, parsed, allowed
-            )
+            reject_reason = SessionRejectReason.LOGON_AFTER_LOGOUT.format()
+        else:
+            reject_reason = reject_reason or self._validate_logon_policy(parsed, self._first_logon)
         if reject_reason:
             self._logout_and_close(reject_reason, now)
             return
@@ -1019,16 +1015,16 @@ class Session:
         self._state_deadline = now.monotonic + self._limits.logon_timeout_s * NANOSECONDS_PER_SECOND
         events.append(ResetReceived())
 
-    def _validate_logon_seq_nums(self, logon: LogonReceived) -> str:
+    def _validate_logon_seq_nums(self, logon: LogonReceived) -> Reason | None:
         """Return the reject text for an authenticated Logon's sequence numbers, or empty. Changes no state."""
         if logon.reset_seq_num and logon.msg_seq_num != 1:
-            return SessionRejectReason.RESET_NEEDS_34_1.text()
+            return SessionRejectReason.RESET_NEEDS_34_1.format()
         if not logon.reset_seq_num and logon.msg_seq_num < self.next_in:
-            return SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.text(self.next_in, logon.msg_seq_num)
+            return SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(self.next_in, logon.msg_seq_num)
         expected = parse_unsigned(logon.fields.get(b"789", b""), _MSG_SEQ_NUM_DIGITS)
         if not logon.reset_seq_num and expected > self.next_out:
-            return SessionRejectReason.NEXT_EXPECTED_TOO_HIGH.text(self.next_out, expected)
-        return ""
+            return SessionRejectReason.NEXT_EXPECTED_TOO_HIGH.format(self.next_out, expected)
+        return None
 
     def _establish(self, msg_seq_num: int, fields: Fields, reset: bool, now: Instant, events: list[Event]) -> None:
         """Answer a valid Logon, then request any gap before it (FIX 4.4 vol. 2).
@@ -1074,7 +1070,7 @@ class Session:
     @property
     def _is_reset_unconfirmed(self) -> bool:
         """Whether we reset the sequence numbers and the peer has not yet used the new ones."""
-        return self.sequence_index > 1 and self.next_in == 1
+        return self._announce_reset and self.sequence_index > 1 and self.next_in == 1
 
     def _consume_logon_seq_num(self, msg_seq_num: int, fields: Fields) -> None:
         """Consume the Logon's MsgSeqNum if it is in sequence. Otherwise queue the Logon as already handled."""
@@ -1136,11 +1132,11 @@ class Session:
             self._out.append(self._frames.gap_fill(gap_fill.begin, gap_fill.new_seq_no, now.wall))
             self._last_sent = now.monotonic
 
-    def _send_with_text(self, msg_type: bytes, body: bytes, text: str, now: Instant) -> None:
+    def _send_with_text(self, msg_type: bytes, body: bytes, reason: Reason | None, now: Instant) -> None:
         """Send a reject or Logout with Text(58) appended to `body`, and count its code."""
-        if text:
-            self.rejections[code_of(text)] += 1
-        self._send(msg_type, body + _text_field(text), now)
+        if reason:
+            self.rejections[reason.code.name] += 1
+        self._send(msg_type, body + _text_field(reason.text if reason else ""), now)
 
     def _reject_violation(self, msg_seq_num: int, violation: FieldViolation, now: Instant, events: list[Event]) -> None:
         """Send a Reject(3), and end the session if a CompID or the SendingTime is wrong."""
@@ -1154,21 +1150,22 @@ class Session:
                 self._send(LOGOUT, b"", now)  # the Reject carries the reason
             self._fail(rejected.text)
 
-    def _logout_and_close(self, text: str, now: Instant) -> None:
+    def _logout_and_close(self, reason: Reason, now: Instant) -> None:
         """Send a Logout with the reason, if the session is established, and close without waiting for the reply.
 
         No Logout is sent during a resend in either direction, because the peer could not process it in sequence.
         """
         if self._state is State.ESTABLISHED and not self._is_recovering:
-            self._send_with_text(LOGOUT, b"", text, now)
-            self._fail(text)
+            self._send_with_text(LOGOUT, b"", reason, now)
+            self._fail(reason.text)
         else:
-            self._close_silently(text)
+            self._close_silently(reason)
 
-    def _close_silently(self, text: str) -> None:
+    def _close_silently(self, reason: Reason | None) -> None:
         """Close without a Logout, and count the code."""
-        self.rejections[code_of(text)] += 1
-        self._fail(text)
+        if reason:
+            self.rejections[reason.code.name] += 1
+        self._fail(reason.text if reason else "")
 
     @property
     def _is_recovering(self) -> bool:
@@ -1185,9 +1182,9 @@ class Session:
         self.close_reason = reason
 
 
-def _format_violation(violation: FieldViolation) -> str:
+def _format_violation(violation: FieldViolation) -> Reason:
     assert violation.reject_reason is not None
-    return violation.reject_reason.text(detail=violation.detail)
+    return violation.reject_reason.format(detail=violation.detail)
 
 
 def _text_field(text: str) -> bytes:

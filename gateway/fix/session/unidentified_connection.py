@@ -1,13 +1,15 @@
 """An accepted connection whose Logon has not yet identified its session."""
 
+from collections.abc import Mapping
+
 from gateway.fix.codec.fields import FieldViolation, parse_timestamp, parse_unsigned, split_fields
 from gateway.fix.codec.framing import Framing, OtherBeginString
-from gateway.fix.codec.message_rules import DEFAULT_APPL_VER_ID, FIXT, RULES
+from gateway.fix.codec.message_rules import DEFAULT_APPL_VER_ID, FIXT, MessageRules
 from gateway.fix.dictionary.tags import LOGON
 from gateway.fix.dictionary.wire_format import CANONICAL
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
 from gateway.fix.session.events import LogonReceived
 
 _MAX_LOGON_SKEW = 24 * 3600 * NANOSECONDS_PER_SECOND
@@ -17,38 +19,38 @@ _MAX_LOGON_SKEW = 24 * 3600 * NANOSECONDS_PER_SECOND
 class UnidentifiedConnection:
     """Reads the first message. Anything but a Logon causes a disconnect without a reply (FIX 4.4 vol. 2, Logon).
 
-    `close_expected` is set when the driver must close the connection, and `close_reason` gives the reason to log. Bytes
-    after the Logon stay buffered for the session.
+    `dictionaries` maps each supported BeginString(8) to its dictionary. `close_reason` is set when the driver must
+    close the connection. Bytes after the Logon stay buffered for the session.
     """
 
-    def __init__(self, limits: Limits, now: Instant) -> None:
-        self.close_expected = False
-        self.close_reason = ""
+    def __init__(self, dictionaries: Mapping[bytes, MessageRules], limits: Limits, now: Instant) -> None:
+        self._begin_strings = dictionaries
+        self.close_reason: Reason | None = None
         self.framing = Framing(CANONICAL.begin_string.encode(), limits.message_bytes, limits.garbled_messages)
         self.next_deadline = now.monotonic + limits.logon_timeout_s * NANOSECONDS_PER_SECOND
         """The logon deadline, in monotonic nanoseconds."""
         self._logon_timeout_s = limits.logon_timeout_s
 
     def receive(self, data: bytes, now: Instant) -> LogonReceived | None:
-        """Process received bytes and return the Logon; None if it is incomplete or `close_expected` is set."""
-        if self.close_expected:
+        """Process received bytes and return the Logon; None if it is incomplete or `close_reason` is set."""
+        if self.close_reason:
             return None
         self.framing.receive(data)
         body = self.framing.next_frame()
         if self.framing.failure:
-            self._close(self.framing.failure)
+            self.close_reason = self.framing.failure
         elif body is not None:
             logon = self._read_logon(self._adopt_version(body), now)
             if isinstance(logon, LogonReceived):
                 return logon
-            self._close(SessionRejectReason.NO_LOGON.text(detail=logon))
+            self.close_reason = SessionRejectReason.NO_LOGON.format(detail=logon)
         return None
 
     def _adopt_version(self, frame: bytes | OtherBeginString) -> bytes:
         """Adopt the first frame's FIX version and return its body; empty if the version is unsupported."""
         if isinstance(frame, bytes):
             return frame
-        if frame.begin_string not in RULES:
+        if frame.begin_string not in self._begin_strings:
             return b""
         self.framing.set_begin_string(frame.begin_string)
         return frame.body
@@ -82,9 +84,5 @@ class UnidentifiedConnection:
 
     def on_time(self, now: Instant) -> None:
         """Enforce the logon timeout. Call this when `next_deadline` has passed."""
-        if now.monotonic >= self.next_deadline and not self.close_expected:
-            self._close(SessionRejectReason.LOGON_OVERDUE.text(self._logon_timeout_s))
-
-    def _close(self, reason: str) -> None:
-        self.close_expected = True
-        self.close_reason = reason
+        if now.monotonic >= self.next_deadline and not self.close_reason:
+            self.close_reason = SessionRejectReason.LOGON_OVERDUE.format(self._logon_timeout_s)

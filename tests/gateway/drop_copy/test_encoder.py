@@ -26,8 +26,8 @@ from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.messages.execution_report import RENDERERS, render
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.reports.recipients import recipients
 from gateway.sessions.mass_requests import MAX_STATE_BYTES
 from tests.gateway.fix.wire import text
@@ -284,17 +284,17 @@ def test_only_replay_and_status_requests_are_supported() -> None:
     [
         (WHOLE, {}, "ACME"),
         (WHOLE, {b"128": b"ACME"}, "ACME"),
-        (WHOLE, {b"128": b"BETA"}, SessionRejectReason.NOT_IN_SCOPE),
+        (WHOLE, {b"128": b"BETA"}, GatewayRejectReason.NOT_IN_SCOPE),
         (Scope(frozenset({"ACME", "BETA"})), {b"128": b"BETA"}, "BETA"),
-        (Scope(frozenset({"ACME", "BETA"})), {}, SessionRejectReason.NOT_IN_SCOPE),
+        (Scope(frozenset({"ACME", "BETA"})), {}, GatewayRejectReason.NOT_IN_SCOPE),
         (ACCOUNT, {b"128": b"ACME"}, "ACME"),
         (ACCOUNT, {}, "ACME"),
-        (ACCOUNT, {b"128": b"BETA"}, SessionRejectReason.NOT_IN_SCOPE),
-        (NO_SCOPE, {}, SessionRejectReason.NOT_IN_SCOPE),
+        (ACCOUNT, {b"128": b"BETA"}, GatewayRejectReason.NOT_IN_SCOPE),
+        (NO_SCOPE, {}, GatewayRejectReason.NOT_IN_SCOPE),
     ],
 )
 def test_status_request_must_name_a_participant_in_scope(
-    scope: Scope, header: dict[bytes, bytes], participant: str | SessionRejectReason
+    scope: Scope, header: dict[bytes, bytes], participant: str | GatewayRejectReason
 ) -> None:
     assert resolve_participant(header, scope) == participant
 
@@ -302,14 +302,14 @@ def test_status_request_must_name_a_participant_in_scope(
 @pytest.mark.parametrize(
     ("msg_type", "reject_reason", "expected_text"),
     [
-        ("D", SessionRejectReason.NOT_ON_A_DROP_COPY,
+        ("D", GatewayRejectReason.NOT_ON_A_DROP_COPY,
          "NOT_ON_A_DROP_COPY: a drop copy session accepts only trade and order status requests"),
-        ("H", SessionRejectReason.NOT_IN_SCOPE,
+        ("H", GatewayRejectReason.NOT_IN_SCOPE,
          "NOT_IN_SCOPE: DeliverToCompID(128) must name a participant in the drop copy's scope"),
     ],
 )  # fmt: skip
 def test_disallowed_request_is_rejected_as_not_authorized(
-    msg_type: str, reject_reason: SessionRejectReason, expected_text: str
+    msg_type: str, reject_reason: GatewayRejectReason, expected_text: str
 ) -> None:
     response, body = build_business_reject(ApplicationMessage(7, msg_type.encode(), {}, 1), reject_reason)
     assert (response, text(body)) == (b"j", f"45=7|372={msg_type}|380=6|58={expected_text}|")

@@ -4,9 +4,13 @@ from collections.abc import Sequence
 
 from gateway.fix.instant import Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
+from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.events import Event, LoggedOn
 from gateway.fix.session.memory_session import MemorySession
-from gateway.fix.session.session import SequenceState, UnidentifiedConnection
+from gateway.fix.session.session import SequenceState, SessionSettings
+from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.messages.venue_session import VENUE_DICTIONARIES, validate_logon_options
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
 """2026-01-05 09:00:00 UTC in nanoseconds."""
@@ -64,6 +68,16 @@ def frames(data: bytes) -> list[str]:
     return found
 
 
+def with_text(words: str) -> Reason:
+    """Return an application's reason with the given Text(58)."""
+    return Reason(GatewayRejectReason.VENUE_STOPS, words)
+
+
+def code_of(reject_text: str) -> str:
+    """Return the code at the start of a Text(58)."""
+    return reject_text.partition(":")[0]
+
+
 class Venue:
     """An acceptor session that records its output. Input is fed `piece` bytes at a time, or all at once if 0."""
 
@@ -71,7 +85,13 @@ class Venue:
         self, limits: Limits = DEFAULT_LIMITS, piece: int = 0, sequence_index: int = 0, capacity: int = 100_000
     ) -> None:
         self.session = MemorySession(
-            b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index), limits, capacity=capacity
+            b"XCHG",
+            b"CL1",
+            ORDER_ENTRY,
+            SequenceState(sequence_index),
+            limits,
+            capacity=capacity,
+            settings=SessionSettings(validate_logon=validate_logon_options),
         )
         self.limits = limits
         self.piece = piece
@@ -92,7 +112,7 @@ class Venue:
 
     def connect(self, data: bytes, seconds: float = 0, accept: bool = True) -> list[Event]:
         """Open a connection that starts with `data`. Accept the Logon, or reject its password."""
-        connection = UnidentifiedConnection(self.limits, at(seconds))
+        connection = UnidentifiedConnection(VENUE_DICTIONARIES, self.limits, at(seconds))
         logon = None
         pieces = list(self.pieces(data))
         while pieces and logon is None:
@@ -105,7 +125,7 @@ class Venue:
         if accept:
             events += self.session.accept_logon(at(seconds)) + self.session.receive(b"", at(seconds))
         else:
-            self.session.reject_logon("LOGON_REJECTED", at(seconds))
+            self.session.reject_logon(with_text("LOGON_REJECTED"), at(seconds))
         self.wrote += self.session.data_to_send()
         return events
 

@@ -16,7 +16,7 @@ from gateway.fix.dictionary.message_table import HEADER, TRAILER, Part, fields, 
 from gateway.fix.dictionary.version import Version
 from gateway.messages.execution_report import render
 from tests.gateway.conftest import FILES
-from tests.gateway.fix.wire import Venue, at, from_client, soh
+from tests.gateway.fix.wire import Venue, at, from_client, soh, with_text
 from tests.gateway.messages.test_execution_report import ACCEPTED
 from tests.gateway.test_rejects import LOGONS, LOGOUTS, REJECTS, small_venue
 
@@ -34,7 +34,7 @@ def run_session_lifecycle() -> list[str]:
     venue.session.resend_item(item, *report, at(1))
     venue.on_time(40)
     venue.feed(from_client("0", 6, "", 40), 40)
-    venue.session.logout("VENUE_STOPS: log on again later", at(41))
+    venue.session.logout(with_text("VENUE_STOPS: log on again later"), at(41))
     return venue.take()
 
 

@@ -10,7 +10,7 @@ from gateway.drop_copy.dispatcher import DropCopyDispatcher
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
 from gateway.fix.instant import Instant
 from gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
-from gateway.fix.session.session import Session
+from gateway.messages.venue_session import create_session
 from gateway.reports.dispatcher import Batch, Feed, send_reports
 from gateway.sessions.context import OwnedSession, SessionContext
 from gateway.sessions.journal import JournalState, SessionJournal
@@ -22,7 +22,7 @@ FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})
 def make_session(state: JournalState) -> SessionContext:
     journal, writer = SessionJournal(state, 0, 1), OwnedWriter("session", "ACME-1", True)
     owned = OwnedSession(
-        Session(b"ORDINAL", b"ACME-1", frozenset()), journal, writer, {}, set(), MassRequests("ACME-1")
+        create_session(b"ORDINAL", b"ACME-1", frozenset()), journal, writer, {}, set(), MassRequests("ACME-1")
     )
     return SessionContext(SessionEntry("ACME-1", "ACME", "order_entry", "sym-1", ""), "user-1", owned)
 

@@ -1,7 +1,7 @@
 """The throttle's rate limit, logout and ban."""
 
 from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.throttle import Throttle, Verdict
 
 ADMITTED, REJECTED, LOGOUT = Verdict.ADMITTED, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
@@ -61,9 +61,9 @@ def test_breach_count_restarts_after_a_quiet_window() -> None:
 
 
 def test_logout_texts_state_the_reason() -> None:
-    assert SessionRejectReason.TOO_MANY_BREACHES.text(2) == (
+    assert GatewayRejectReason.TOO_MANY_BREACHES.format(2).text == (
         "TOO_MANY_BREACHES: more than 2 orders were rejected as THROTTLED"
     )
-    assert SessionRejectReason.BANNED_FOR_BREACHES.text(5) == (
+    assert GatewayRejectReason.BANNED_FOR_BREACHES.format(5).text == (
         "BANNED_FOR_BREACHES: logged out for sending too many orders; log on again in 5 s"
     )

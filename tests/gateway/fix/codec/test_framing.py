@@ -22,7 +22,7 @@ def read(data: bytes, piece: int = 0, message_bytes: int = 65_536, garbled: int 
         framing.receive(data[begin : begin + step])
         while (body := framing.next_frame()) is not None:
             bodies.append(text(body) if isinstance(body, bytes) else f"{text(body.begin_string)}:{text(body.body)}")
-    return bodies, framing.garbled, framing.failure
+    return bodies, framing.garbled, framing.failure.text if framing.failure else ""
 
 
 def body_of(frame: bytes) -> str:
@@ -137,7 +137,7 @@ def test_bytes_after_failure_are_discarded() -> None:
     framing = Framing(b"FIX.4.4", 100, 0)
     framing.receive(b"garbage")
     assert framing.next_frame() is None
-    assert framing.failure == "TOO_MANY_GARBLED: more than 0 messages were garbled"
+    assert framing.failure.text == "TOO_MANY_GARBLED: more than 0 messages were garbled"
     framing.receive(b"x" * 1000)
     assert framing.unread_bytes < 10
 

@@ -18,9 +18,23 @@ from gateway.fix.session.events import (
     ResetReceived,
 )
 from gateway.fix.session.memory_session import Reference
-from gateway.fix.session.session import SequenceState, Session, UnidentifiedConnection
+from gateway.fix.session.session import SequenceState
 from gateway.fix.session.transitions import IllegalTriggerError
-from tests.gateway.fix.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text
+from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.venue_session import VENUE_DICTIONARIES, create_session
+from tests.gateway.fix.wire import (
+    ORDER,
+    ORDER_ENTRY,
+    Venue,
+    at,
+    framed,
+    frames,
+    from_client,
+    from_venue,
+    soh,
+    text,
+    with_text,
+)
 
 REPORT = soh("37=sym-1-7|17=sym-1-7-0|150=0|39=0|")
 
@@ -175,7 +189,7 @@ def test_heart_bt_int_is_echoed(venue: Venue, heart_bt_int: int) -> None:
 def test_no_message_precedes_the_logon_reply(venue: Venue) -> None:
     venue.log_on(1)
     venue.session.disconnected()
-    connection = UnidentifiedConnection(venue.limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=1|141=Y|"), at(0))
     assert logon is not None
     venue.session.connect(connection, logon, at(0))
@@ -190,14 +204,14 @@ def test_no_message_precedes_the_logon_reply(venue: Venue) -> None:
 
 
 def test_logon_times_out_if_not_accepted(venue: Venue) -> None:
-    connection = UnidentifiedConnection(venue.limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=1|141=Y|"), at(1))
     assert logon is not None
     venue.session.connect(connection, logon, at(1))
     venue.on_time(5)
     assert (venue.take(), venue.session.close_reason) == ([], "Logon not completed in time")
     assert venue.session.accept_logon(at(6)) == []
-    venue.session.reject_logon("late", at(6))
+    venue.session.reject_logon(with_text("late"), at(6))
     assert venue.take() == []
 
 
@@ -210,7 +224,7 @@ def test_input_after_logon_is_processed_after_the_reply(venue: Venue) -> None:
 
 def test_input_buffered_after_logon_is_bounded() -> None:
     venue = Venue(Limits(logon_buffer_bytes=100))
-    connection = UnidentifiedConnection(venue.limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
     assert logon is not None
     venue.session.connect(connection, logon, at(0))
@@ -250,8 +264,8 @@ def test_mid_session_reset_restarts_both_seq_nums(venue: Venue) -> None:
 
 
 def test_mid_session_reset_pauses_input_until_accepted() -> None:
-    session = Session(b"XCHG", b"CL1", ORDER_ENTRY)
-    connection = UnidentifiedConnection(Limits(), at(0))
+    session = create_session(b"XCHG", b"CL1", ORDER_ENTRY)
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, Limits(), at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|"), at(0))
     assert logon is not None
     session.connect(connection, logon, at(0))
@@ -272,7 +286,7 @@ RESET_TO_1 = "98=0|108=30|141=Y|"
 def venue_after_reset() -> Venue:
     """Return a venue that reset its sequence numbers and then answered a Logon with the old MsgSeqNum 57."""
     venue = Venue()
-    venue.session = Session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index=2))  # type: ignore[assignment]
+    venue.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index=2))  # type: ignore[assignment]
     assert venue.connect(from_client("A", 57, "98=0|108=30|")) == [LoggedOn(3, True, 30, 0)]
     assert venue.take() == [sent("A", 1, RESET_TO_1)]
     assert venue.numbers() == (1, 2)
@@ -813,11 +827,11 @@ def test_a_test_request_is_answered_with_its_id(venue: Venue) -> None:
 
 def test_logout_waits_for_reply_before_closing(venue: Venue) -> None:
     venue.log_on()
-    venue.session.logout("VENUE_STOPS", at(1))
+    venue.session.logout(with_text("VENUE_STOPS"), at(1))
     assert venue.take() == [sent("5", 2, "58=VENUE_STOPS|", 1)]
     assert not venue.session.established
     assert venue.session.next_deadline == at(3).monotonic
-    venue.session.logout("again", at(1))
+    venue.session.logout(with_text("again"), at(1))
     assert venue.take() == []
     assert venue.feed(from_client("D", 2, ORDER) + from_client("2", 3, "7=1|16=0|")) == [order(2)]
     assert venue.take() == [sent("4", 1, "43=Y|122=20260105-09:00:00.000000|123=Y|36=3|")]
@@ -828,7 +842,7 @@ def test_logout_waits_for_reply_before_closing(venue: Venue) -> None:
 
 def test_unanswered_logout_times_out(venue: Venue) -> None:
     venue.log_on()
-    venue.session.logout("", at(1))
+    venue.session.logout(None, at(1))
     assert venue.take() == [sent("5", 2, "", 1)]
     venue.on_time(11)
     assert (venue.take(), venue.session.close_reason) == ([], "Logout not completed in time")
@@ -836,7 +850,7 @@ def test_unanswered_logout_times_out(venue: Venue) -> None:
 
 def test_logon_instead_of_logout_reply_closes_connection(venue: Venue) -> None:
     venue.log_on()
-    venue.session.logout("", at(1))
+    venue.session.logout(None, at(1))
     assert venue.feed(from_client("A", 1, "98=0|108=30|141=Y|", 1), 1) == []
     assert venue.take() == [sent("5", 2, "", 1)]
     reason = "LOGON_AFTER_LOGOUT: received a Logon while waiting for the Logout reply"
@@ -860,11 +874,11 @@ def test_logout_with_high_seq_num_defers_gap_to_next_logon(venue: Venue) -> None
 
 
 def test_logout_during_pending_logon_closes_silently(venue: Venue) -> None:
-    connection = UnidentifiedConnection(venue.limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, venue.limits, at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
     assert logon is not None
     venue.session.connect(connection, logon, at(0))
-    venue.session.logout("VENUE_STOPS", at(0))
+    venue.session.logout(with_text("VENUE_STOPS"), at(0))
     assert (venue.take(), venue.session.close_expected) == ([], True)
 
 
@@ -1000,7 +1014,7 @@ def test_next_expected_seq_num_too_high_is_rejected(venue: Venue) -> None:
 def test_logout_can_acknowledge_messages(venue: Venue) -> None:
     venue.log_on()
     venue.take()
-    venue.session.logout("", at(1), acknowledge=True)
+    venue.session.logout(None, at(1), acknowledge=True)
     assert venue.take() == [sent("5", 2, "369=1|", 1)]
 
 
@@ -1064,8 +1078,8 @@ def test_connection_state_does_not_survive_reconnect(venue: Venue) -> None:
 
 
 def test_session_uses_configured_limits() -> None:
-    session = Session(b"XCHG", b"CL1", ORDER_ENTRY, limits=Limits(logon_timeout_s=2, sending_time_skew_s=5))
-    connection = UnidentifiedConnection(Limits(logon_timeout_s=2), at(0))
+    session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, limits=Limits(logon_timeout_s=2, sending_time_skew_s=5))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, Limits(logon_timeout_s=2), at(0))
     logon = connection.receive(from_client("A", 1, "98=0|108=30|141=Y|"), at(0))
     assert logon is not None
     session.connect(connection, logon, at(0))
@@ -1098,7 +1112,7 @@ def test_session_messages_pass_quickfix_validation(dictionary: quickfix.DataDict
     venue.feed(from_client("V", 4) + from_client("Z9", 5) + from_client("D", 6, "11=A1|38=1|38=1|"))
     venue.feed(from_client("D", 9, ORDER))
     venue.feed(from_client("4", 7, "123=Y|36=10|"))
-    venue.session.logout("bye", at(0))
+    venue.session.logout(with_text("bye"), at(0))
     wrote += venue.take()
     assert {frame.split("|")[2][3:] for frame in wrote} == set("A0124j35")
     for frame in wrote:

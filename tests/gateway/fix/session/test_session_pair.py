@@ -8,8 +8,10 @@ from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from gateway.fix.session.memory_session import MemorySession, Reference, ResendItem
-from gateway.fix.session.session import SequenceState, UnidentifiedConnection
-from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, soh, text
+from gateway.fix.session.session import SequenceState
+from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.venue_session import VENUE_DICTIONARIES
+from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, soh, text, with_text
 
 BODY = soh("11=A1|55=ABC|54=1|60=20260105-09:00:00|38=10|40=2|44=9.90|")
 
@@ -27,14 +29,14 @@ class Pair:
 
     def connect(self, reset: bool = False, password: bytes = b"demo", seconds: float = 0) -> None:
         self.member.start(at(seconds), 10, b"CL1", password, reset)
-        connection = UnidentifiedConnection(self.limits, at(seconds))
+        connection = UnidentifiedConnection(VENUE_DICTIONARIES, self.limits, at(seconds))
         logon = connection.receive(self.log(self.member.data_to_send()), at(seconds))
         assert logon is not None
         self.venue.connect(connection, logon, at(seconds))
         if logon.password == b"demo":
             self.at_venue += self.venue.accept_logon(at(seconds)) + self.venue.receive(b"", at(seconds))
         else:
-            self.venue.reject_logon("LOGON_REJECTED", at(seconds))
+            self.venue.reject_logon(with_text("LOGON_REJECTED"), at(seconds))
         self.exchange(seconds)
 
     def log(self, data: bytes) -> bytes:
@@ -84,7 +86,7 @@ def test_logon_message_exchange_and_logout() -> None:
     pair.venue.send_application(b"8", b"37=1\x01", 0, 0, at(0))
     pair.exchange()
     assert (numbers(pair.at_venue), numbers(pair.at_member)) == ([2], [2])
-    pair.member.logout("bye", at(1))
+    pair.member.logout(with_text("bye"), at(1))
     pair.exchange(1)
     assert (pair.at_venue[-1], pair.at_member[-1]) == (LoggedOut(b"bye"), LoggedOut(b""))
     assert (pair.member.close_expected, pair.venue.close_expected) == (True, False)

@@ -3,22 +3,23 @@
 import pytest
 
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
+from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import LogonReceived
-from gateway.fix.session.session import UnidentifiedConnection
+from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.venue_session import VENUE_DICTIONARIES
 from tests.gateway.fix.wire import ORDER, at, framed, from_client, soh
 
 LOGON = from_client("A", 1, "98=0|108=30|141=Y|553=u1|554=secret|")
 
 
 def read(data: bytes, piece: int, limits: Limits = DEFAULT_LIMITS) -> tuple[LogonReceived | None, str]:
-    connection = UnidentifiedConnection(limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, limits, at(0))
     step = piece or len(data)
     for begin in range(0, len(data), step):
         logon = connection.receive(data[begin : begin + step], at(0))
         if logon is not None:
-            return logon, connection.close_reason
-    assert connection.close_expected == bool(connection.close_reason)
-    return None, connection.close_reason
+            return logon, connection.close_reason.text if connection.close_reason else ""
+    return None, connection.close_reason.text if connection.close_reason else ""
 
 
 NO_LOGON = "NO_LOGON: the first message is not a valid Logon "
@@ -75,11 +76,11 @@ def test_garbage_before_a_logon_is_skipped(piece: int) -> None:
 
 
 def test_connection_without_logon_times_out() -> None:
-    connection = UnidentifiedConnection(DEFAULT_LIMITS, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, DEFAULT_LIMITS, at(0))
     assert connection.next_deadline == at(5).monotonic
     assert connection.receive(LOGON[:-1], at(4)) is None
     connection.on_time(at(4.9))
-    assert not connection.close_expected
+    assert not connection.close_reason
     connection.on_time(at(5))
-    assert (connection.close_expected, connection.close_reason) == (True, "LOGON_OVERDUE: no Logon within 5 s")
+    assert connection.close_reason == (SessionRejectReason.LOGON_OVERDUE, "LOGON_OVERDUE: no Logon within 5 s")
     assert connection.receive(LOGON[-1:], at(6)) is None
