@@ -9,7 +9,7 @@ from typing import Any
 
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
-from exchange.records.platform.session_journal import RunType
+from exchange.records.platform.session_journal import ReportRun
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.trading.user_feed import feed_heartbeat_stream
 from exchange.streams.log_error import HistoryRemovedError
@@ -226,8 +226,8 @@ class DropCopyReplayer(Replayer):
         """Also keep the session from going live while it scans for status responses."""
         return bool(self._drop_copy.pending_requests.read) or super()._is_ahead()
 
-    def _report(self, run: tuple[Any, ...], position: int, fields: tuple[Any, ...], dialect: str) -> Message:
-        return self._drop_copy.feed_state.render_resend(run[1], position, fields, dialect, run[0] == RunType.REPLAYED)
+    def _report(self, run: ReportRun, position: int, fields: tuple[Any, ...], dialect: str) -> Message:
+        return self._drop_copy.feed_state.render_resend(run.stream, position, fields, dialect, run.replayed)
 
     def _next_backlog_feed(self) -> Feed | None:
         for feed in self._feeds():

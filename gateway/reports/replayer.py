@@ -11,7 +11,13 @@ from typing import Any
 
 from exchange.records.codec import decode
 from exchange.records.kinds import Kind
-from exchange.records.platform.session_journal import RunType, StateChangeReason
+from exchange.records.platform.session_journal import (
+    AdministrativeRun,
+    JournalRange,
+    ReportRun,
+    StateChangeReason,
+    StoredRun,
+)
 from exchange.records.positions import StreamPosition
 from exchange.records.trading.order_entry import MassScope
 from exchange.records.trading.trade_tape import MassResponse
@@ -34,7 +40,7 @@ from gateway.reports.recipients import cause_of
 from gateway.reports.removed_messages import RemovedMessages
 from gateway.reports.replay_pacer import ReplayPacer
 from gateway.sessions.context import Connection, OwnedSession, SessionContext
-from gateway.sessions.journal_reader import UNKNOWN, Run, find_first_retained, read_runs_between, read_runs_from
+from gateway.sessions.journal_reader import MissingRun, SentRun, find_first_retained, read_runs_between, read_runs_from
 
 log = logger()
 
@@ -171,7 +177,7 @@ class Replayer:
         owned.fix.end_resend(request.generation, instant())
 
     async def _messages_of(
-        self, runs: AsyncIterator[Run], request: ResendRange
+        self, runs: AsyncIterator[SentRun], request: ResendRange
     ) -> AsyncGenerator[tuple[WireFormat | None, tuple[int, int, bytes, bytes]], None]:
         """Yield (wire format, (MsgSeqNum, original sending time, MsgType, body)) for each message to resend.
 
@@ -182,21 +188,20 @@ class Replayer:
         async for first, sending_time, run, wire_format in runs:
             if first > request.end:
                 break
-            if run[0] == UNKNOWN:
-                lost = RemovedMessages(first, sending_time, min(first + run[1] - 1, request.end))
-            if run[0] in (UNKNOWN, RunType.ADMINISTRATIVE):
+            if isinstance(run, MissingRun):
+                lost = RemovedMessages(first, sending_time, min(first + run.count - 1, request.end))
+            if isinstance(run, MissingRun | AdministrativeRun):
                 continue
-            for msg_seq_num, position in enumerate((None,) if run[0] == RunType.STORED else run[2], first):
-                if not request.begin <= msg_seq_num <= request.end:
-                    continue
-                retained: Message | None = (run[1], run[2])
-                if position is not None:
+            for msg_seq_num in range(max(first, request.begin), min(first + run.count, request.end + 1)):
+                if isinstance(run, ReportRun):
+                    position = run.positions[msg_seq_num - first]
                     retained = await self._render_retained(run, position, wire_format.dialect)
-                if retained is None:
-                    assert position is not None  # stored messages are in the journal itself
-                    lost = lost or RemovedMessages(msg_seq_num, sending_time)
-                    lost.add(msg_seq_num, run[1], position)
-                    continue
+                    if retained is None:
+                        lost = lost or RemovedMessages(msg_seq_num, sending_time)
+                        lost.add(msg_seq_num, run.stream, position)
+                        continue
+                else:
+                    retained = run.msg_type, run.body
                 if lost is not None:
                     yield None, lost.message()
                     lost = None
@@ -204,9 +209,9 @@ class Replayer:
         if lost is not None:
             yield None, lost.message()
 
-    async def _render_retained(self, run: tuple[Any, ...], position: int, dialect: str) -> Message | None:
+    async def _render_retained(self, run: ReportRun, position: int, dialect: str) -> Message | None:
         """Render a report as it was first sent. Return None if its record was removed."""
-        _, stream, _, is_poss_resend = run
+        stream = run.stream
         if position in self._missing.get(stream, ()):
             return None
         payload = self._history(stream).cached(stream, StreamPosition(position))
@@ -219,32 +224,33 @@ class Replayer:
                 self._missing[stream] = range(position, await self._first_retained(stream, position))
                 return None
         msg_type, body = self._report(run, position, decode(payload), dialect)
-        return msg_type, POSS_RESEND + body if is_poss_resend else body
+        return msg_type, POSS_RESEND + body if run.poss_resend else body
 
-    def _report(self, run: tuple[Any, ...], position: int, fields: tuple[Any, ...], dialect: str) -> Message:
+    def _report(self, run: ReportRun, position: int, fields: tuple[Any, ...], dialect: str) -> Message:
         """Render one report of a run, without PossResend(97). Order entry reports do not depend on the dialect."""
-        return render(fields, run[1].partition("/")[0].encode("latin-1"), self._session.name)
+        return render(fields, run.stream.partition("/")[0].encode("latin-1"), self._session.name)
 
     # --- requeued messages and the report backlog
 
-    async def _send_requeued(self, requeued: tuple[int, int]) -> None:
+    async def _send_requeued(self, requeued: JournalRange) -> None:
         """Send the stored messages in a journal range under new sequence numbers."""
         fix, state = self._owned.fix, self._owned.journal.state
         sent = 0
-        async for run, following in read_runs_between(self._journal_client, self._session.name, *requeued):
+        runs = read_runs_between(self._journal_client, self._session.name, requeued.first, requeued.end)
+        async for run, following in runs:
             if state.requeued_range != requeued or not fix.established:
                 return  # another reset extended the range, or the session ended
-            if run[0] == UNKNOWN:
+            if isinstance(run, MissingRun):
                 fix.send_stored(*journal_lost_news(), instant())
-            elif run[0] == RunType.STORED and run[1] not in _NOT_REQUEUED:
-                fix.send_stored(run[1], POSS_RESEND + run[2].removeprefix(POSS_RESEND), instant())
+            elif isinstance(run, StoredRun) and run.msg_type not in _NOT_REQUEUED:
+                fix.send_stored(run.msg_type, POSS_RESEND + run.body.removeprefix(POSS_RESEND), instant())
             else:
                 continue
             sent += 1
             if sent % self._batch_size == 0:
                 # Journal the messages before any state record that counts them as sent.
                 self._connection.flush()
-                state.requeued_range = requeued = (following, requeued[1])
+                state.requeued_range = requeued = JournalRange(following, requeued.end)
                 await self._finish_batch()
                 await self._connection.drained()
                 while (request := fix.next_resend()) is not None:  # the client queues all messages after a gap

@@ -11,16 +11,17 @@ from itertools import groupby
 from typing import Any
 
 from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import (
     STATE_EVERY,
-    NumbersUsed,
-    RunType,
+    AdministrativeRun,
+    JournalRange,
+    MessagesSent,
+    ReportRun,
+    Run,
     SessionState,
     StateChangeReason,
-    numbers_used,
-    run_length,
-    session_state,
+    StoredRun,
+    decode_journal_record,
 )
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
@@ -56,7 +57,7 @@ class JournalState:
     acked_position: int = 0
     poss_resend_below_position: dict[str, int] = field(default_factory=dict)
     poss_resend_below_cause: dict[str, int] = field(default_factory=dict)
-    requeued_range: tuple[int, int] | None = None
+    requeued_range: JournalRange | None = None
     applied_resets: dict[str, int] = field(default_factory=dict)
     cancel_on_disconnect: bool = False
     mass_requests: Sequence[Any] = ()
@@ -67,34 +68,67 @@ class JournalState:
 
     @classmethod
     def of(cls, state: SessionState) -> "JournalState":
-        """Create the state from a record."""
+        """Create the state from a record, sharing its dictionaries."""
         return cls(
-            state.sequence_index, state.next_out, state.last_application, state.settled_inbound_seq_num,
-            state.acked_seq_num, dict(state.read), dict(state.acked_read), state.acked_position,
-            dict(state.poss_resend_below_position), dict(state.poss_resend_below_cause), state.requeued_range,
-            dict(state.applied_resets), state.cancel_on_disconnect, state.mass_requests, WireFormat(*state.wire_format),
-            state.drop_copy_state, state.mass_requests_seq_num, dict(state.announced_resets),
-        )  # fmt: skip
+            sequence_index=state.sequence_index,
+            next_out=state.next_out,
+            last_application=state.last_application,
+            settled_inbound_seq_num=state.settled_inbound_seq_num,
+            acked_seq_num=state.acked_seq_num,
+            read=state.read,
+            acked_read=state.acked_read,
+            acked_position=state.acked_position,
+            poss_resend_below_position=state.poss_resend_below_position,
+            poss_resend_below_cause=state.poss_resend_below_cause,
+            requeued_range=state.requeued_range,
+            applied_resets=state.applied_resets,
+            announced_resets=state.announced_resets,
+            wire_format=WireFormat(state.begin_string, state.dialect, state.time_decimals),
+            cancel_on_disconnect=state.cancel_on_disconnect,
+            mass_requests=decode(state.mass_requests),
+            mass_requests_seq_num=state.mass_requests_seq_num,
+            drop_copy_state=decode(state.drop_copy_state),
+        )
 
     def to_record(self, reason: StateChangeReason, partition_epoch: int) -> SessionState:
-        """Return the state as a record."""
-        return session_state(
-            int(reason), partition_epoch, self.sequence_index, self.next_out, self.last_application,
-            self.settled_inbound_seq_num, self.acked_seq_num, _to_pairs(self.read), _to_pairs(self.acked_read),
-            self.acked_position, _to_pairs(self.poss_resend_below_position), _to_pairs(self.poss_resend_below_cause),
-            self.requeued_range, _to_pairs(self.applied_resets), self.cancel_on_disconnect, self.mass_requests,
-            self.wire_format, self.drop_copy_state, self.mass_requests_seq_num, _to_pairs(self.announced_resets),
-        )  # fmt: skip
+        """Return the state as a record. Encode it before the state changes, because they share dictionaries."""
+        return SessionState(
+            reason=reason,
+            partition_epoch=partition_epoch,
+            sequence_index=self.sequence_index,
+            next_out=self.next_out,
+            last_application=self.last_application,
+            settled_inbound_seq_num=self.settled_inbound_seq_num,
+            acked_seq_num=self.acked_seq_num,
+            read=self.read,
+            acked_read=self.acked_read,
+            acked_position=self.acked_position,
+            poss_resend_below_position=self.poss_resend_below_position,
+            poss_resend_below_cause=self.poss_resend_below_cause,
+            requeued_range=self.requeued_range,
+            applied_resets=self.applied_resets,
+            announced_resets=self.announced_resets,
+            begin_string=self.wire_format.begin_string,
+            dialect=self.wire_format.dialect,
+            time_decimals=self.wire_format.decimals,
+            cancel_on_disconnect=self.cancel_on_disconnect,
+            mass_requests=encode(self.mass_requests),
+            mass_requests_seq_num=self.mass_requests_seq_num,
+            drop_copy_state=encode(self.drop_copy_state),
+        )
 
-    def apply(self, record: NumbersUsed) -> None:
-        """Update the state from a NumbersUsed record."""
+    def apply(self, record: MessagesSent) -> dict[str, int]:
+        """Update the state from a record. Return the position after its last report in each user stream."""
         self.settled_inbound_seq_num = record.settled_inbound_seq_num
+        ends: dict[str, int] = {}
         for run in record.runs:
-            self.next_out += run_length(run)
-            if run[0] == RunType.REPORTS:
-                self.read[run[1]] = max(run[2][-1] + 1, self.read.get(run[1], 0))
-            if run[0] != RunType.ADMINISTRATIVE:
+            self.next_out += run.count
+            if isinstance(run, ReportRun) and not run.replayed:
+                end = ends[run.stream] = run.positions[-1] + 1
+                self.read[run.stream] = max(end, self.read.get(run.stream, 0))
+            if not isinstance(run, AdministrativeRun):
                 self.last_application = self.next_out - 1
+        return ends
 
     def mark_resets_applied(self, resets: Resets) -> None:
         """Mark resets as applied, including those that predate the session."""
@@ -124,14 +158,12 @@ def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool
     Return the resulting state, the last SessionState, and whether that is the final record.
     """
     state, last_state, last = JournalState(), None, False
-    for payload in payloads:
-        fields = decode(payload)
-        last = fields[0] == Kind.SESSION_STATE
-        if last:
-            last_state = SessionState(*fields)
-            state = JournalState.of(last_state)
+    for record in map(decode_journal_record, payloads):
+        if isinstance(record, SessionState):
+            state, last_state, last = JournalState.of(record), record, True
         else:
-            state.apply(NumbersUsed(*fields))
+            state.apply(record)
+            last = False
     assert last_state is not None, "a journal begins with a state"
     return state, last_state, last
 
@@ -186,14 +218,14 @@ class SessionJournal:
             for runs in (all_runs,) if len(all_runs) == 1 else _split_runs(all_runs):
                 if self.position % STATE_EVERY == 0:
                     payloads.append(self.record_state(StateChangeReason.UPDATED))
-                record = numbers_used(self.state.next_out, sending_time, self.state.settled_inbound_seq_num, runs)
+                record = MessagesSent(self.state.next_out, sending_time, self.state.settled_inbound_seq_num, runs)
                 payloads.append(encode(record))
-                self.state.apply(record)
                 self.position += 1
-                self._track_unacked({run[1]: run[2][-1] + 1 for run in runs if run[0] == RunType.REPORTS})
+                self._track_unacked(self.state.apply(record))
         return payloads
 
-    def _reset(self, began: Any) -> bytes:
+    def _reset(self, began: SentEntry) -> bytes:
+        assert isinstance(began, SeqNumsReset)
         self.acknowledge(began.acked_seq_num)
         return self.reset(began.sequence_index, self.state.settled_inbound_seq_num)
 
@@ -248,9 +280,9 @@ class SessionJournal:
             first = (
                 state.acked_position
                 if state.requeued_range is None
-                else min(state.acked_position, state.requeued_range[0])
+                else min(state.acked_position, state.requeued_range.first)
             )
-            state.requeued_range = (first, self.position)
+            state.requeued_range = JournalRange(first, self.position)
             state.read = {stream: state.acked_read.get(stream, 0) for stream in state.read}
 
 
@@ -259,38 +291,32 @@ def _sending_time(used: SentEntry) -> int | None:
     return None if isinstance(used, SeqNumsReset) else used.sending_time
 
 
-def _runs_of(used: Iterable[SentEntry], feeds: Sequence[str]) -> list[tuple[Any, ...]]:
-    runs: list[tuple[Any, ...]] = []
-    for numbers in used:
-        if isinstance(numbers, ReportsSent):
-            run_type = RunType.REPLAYED if numbers.replayed else RunType.REPORTS
-            runs.append((int(run_type), feeds[numbers.stream], tuple(numbers.positions), numbers.poss_resend))
-        elif isinstance(numbers, StoredMessageSent):
-            runs.append((int(RunType.STORED), numbers.msg_type, numbers.body))
-        elif runs and runs[-1][0] == RunType.ADMINISTRATIVE:
-            runs[-1] = (int(RunType.ADMINISTRATIVE), runs[-1][1] + 1)
+def _runs_of(used: Iterable[SentEntry], feeds: Sequence[str]) -> list[Run]:
+    runs: list[Run] = []
+    for sent in used:
+        if isinstance(sent, ReportsSent):
+            runs.append(ReportRun(feeds[sent.stream], tuple(sent.positions), sent.poss_resend, sent.replayed))
+        elif isinstance(sent, StoredMessageSent):
+            runs.append(StoredRun(sent.msg_type, sent.body))
+        elif runs and isinstance(runs[-1], AdministrativeRun):
+            runs[-1] = AdministrativeRun(runs[-1].count + 1)
         else:
-            runs.append((int(RunType.ADMINISTRATIVE), 1))
+            runs.append(AdministrativeRun(1))
     return runs
 
 
-def _split_runs(runs: Iterable[tuple[Any, ...]]) -> Iterator[list[tuple[Any, ...]]]:
+def _split_runs(runs: Iterable[Run]) -> Iterator[list[Run]]:
     """Split runs into groups that fit in a record. Thousands of orders may be rejected or canceled at once."""
-    group: list[tuple[Any, ...]] = []
+    group: list[Run] = []
     size = 0
     for run in runs:
-        run_bytes = (
-            0
-            if run[0] == RunType.ADMINISTRATIVE
-            else len(run[2]) * (1 if run[0] == RunType.STORED else _POSITION_BYTES)
-        )
+        if isinstance(run, ReportRun):
+            run_bytes = len(run.positions) * _POSITION_BYTES
+        else:
+            run_bytes = len(run.body) if isinstance(run, StoredRun) else 0
         if size + run_bytes > _MAX_RUNS_BYTES and group:
             yield group
             group, size = [], 0
         group.append(run)
         size += run_bytes
     yield group
-
-
-def _to_pairs(positions: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
-    return tuple(positions.items())

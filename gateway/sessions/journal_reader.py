@@ -2,13 +2,18 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import STATE_EVERY, NumbersUsed, SessionState, run_length
+from exchange.records.platform.session_journal import (
+    STATE_EVERY,
+    MessagesSent,
+    Run,
+    SessionState,
+    decode_journal_record,
+)
 from exchange.records.positions import StreamPosition
 from exchange.streams.local.client import StreamClient, retry_until_connected
 from exchange.streams.log_error import HistoryRemovedError, RecordsLostError
@@ -18,21 +23,25 @@ from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 _RETRY_S = 0.02
 """Retry interval for records that must first be republished by their owner or recovered by the sequencer."""
 
-
-UNKNOWN = -1
-"""A pseudo RunType: (UNKNOWN, count) covers sequence numbers whose journal records are removed or lost."""
 _ALL_REMAINING = 2**63
 
 
-class Run(NamedTuple):
-    """Consecutive sequence numbers from `first`. `run` is an entry of NumbersUsed.runs, or has type UNKNOWN.
+@dataclass(frozen=True, slots=True)
+class MissingRun:
+    """`count` sequence numbers whose journal records are removed or lost."""
+
+    count: int
+
+
+class SentRun(NamedTuple):
+    """A run whose first message has MsgSeqNum `first`.
 
     `wire_format` is the format in which the messages were first sent.
     """
 
     first: int
     sending_time: int
-    run: tuple[Any, ...]
+    run: Run | MissingRun
     wire_format: WireFormat
 
 
@@ -61,7 +70,7 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
         payloads: list[bytes] = []
         reached = 0
         async for position, payload in _read_retained(client, session, start, stop):
-            if payload is not None and decode(payload)[0] == Kind.SESSION_STATE:
+            if payload is not None and isinstance(decode_journal_record(payload), SessionState):
                 payloads, reached = [payload], position + 1
             elif payload is not None and payloads and position == reached:
                 payloads.append(payload)
@@ -76,7 +85,7 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
 
 async def read_runs_from(
     client: StreamClient, session: str, end: int, sequence_index: int, number: int
-) -> AsyncIterator[Run]:
+) -> AsyncIterator[SentRun]:
     """Yield the runs of one sequence index, starting with the run that contains MsgSeqNum `number`."""
     position = await _find_state_before(client, session, end, sequence_index, number)
     state: SessionState | None = None
@@ -85,35 +94,35 @@ async def read_runs_from(
         if payload is None:
             is_removed = True  # keep `state`: if it has the current sequence index, the gap contains no reset
             continue
-        fields = decode(payload)
-        if fields[0] == Kind.SESSION_STATE:
-            state = SessionState(*fields)
+        record = decode_journal_record(payload)
+        if isinstance(record, SessionState):
+            state = record
         elif state is not None and state.sequence_index == sequence_index:
-            for run in _runs(NumbersUsed(*fields), WireFormat(*state.wire_format)):
+            for run in _runs(record, WireFormat(state.begin_string, state.dialect, state.time_decimals)):
                 if is_removed and run.first > number:
-                    yield Run(number, run.sending_time, (UNKNOWN, run.first - number), run.wire_format)
+                    yield SentRun(number, run.sending_time, MissingRun(run.first - number), run.wire_format)
                 is_removed = False
-                following = run.first + run_length(run.run)
+                following = run.first + run.run.count
                 if following > number:
                     yield run
                     number = following
     if is_removed:
-        yield Run(number, instant().wall, (UNKNOWN, _ALL_REMAINING), CANONICAL)
+        yield SentRun(number, instant().wall, MissingRun(_ALL_REMAINING), CANONICAL)
 
 
 async def read_runs_between(
     client: StreamClient, session: str, first: int, end: int
-) -> AsyncIterator[tuple[tuple[Any, ...], int]]:
+) -> AsyncIterator[tuple[Run | MissingRun, int]]:
     """Yield the runs in journal records [first, end), regardless of sequence index.
 
-    Each comes with the journal position from which to read the remaining runs. Missing records are one UNKNOWN run.
+    Each comes with the journal position from which to read the remaining runs. Missing records are one MissingRun.
     """
     async for position, payload in _read_retained(client, session, first, end):
         if payload is None:
-            yield (UNKNOWN, 0), position + 1
+            yield MissingRun(0), position + 1
             continue
-        fields = decode(payload)
-        runs = NumbersUsed(*fields).runs if fields[0] == Kind.NUMBERS_USED else ()
+        record = decode_journal_record(payload)
+        runs = record.runs if isinstance(record, MessagesSent) else []
         for number, run in enumerate(runs, 1):
             yield run, position + (number == len(runs))
 
@@ -167,7 +176,8 @@ async def _find_state_before(client: StreamClient, session: str, end: int, seque
         position = block * STATE_EVERY
         try:
             async for payload in read_records(client, SESSION, session, position, position + 1):
-                state = SessionState(*decode(payload))
+                state = decode_journal_record(payload)
+                assert isinstance(state, SessionState)
                 if (state.sequence_index, state.next_out) <= (sequence_index, number):
                     return position
         except RecordsLostError:
@@ -178,9 +188,9 @@ async def _find_state_before(client: StreamClient, session: str, end: int, seque
     return 0
 
 
-def _runs(record: NumbersUsed, wire_format: WireFormat) -> list[Run]:
-    runs, first = [], record.first
+def _runs(record: MessagesSent, wire_format: WireFormat) -> list[SentRun]:
+    runs, first = [], record.first_seq_num
     for run in record.runs:
-        runs.append(Run(first, record.sending_time, run, wire_format))
-        first += run_length(run)
+        runs.append(SentRun(first, record.sending_time, run, wire_format))
+        first += run.count
     return runs

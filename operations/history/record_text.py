@@ -5,7 +5,9 @@ from datetime import UTC, datetime
 from enum import IntEnum
 from typing import Any
 
-from exchange.records.codec import MalformedPayloadError, decode_fields
+import msgspec
+
+from exchange.records.codec import MalformedPayloadError, Payload, decode_fields
 from exchange.records.decimal_text import decimal_text
 from exchange.records.kinds import Kind
 from exchange.records.platform import (
@@ -19,6 +21,7 @@ from exchange.records.platform import (
     session_journal,
 )
 from exchange.records.record import Record
+from exchange.records.registry import SCHEMAS, decode_record
 from exchange.records.trading import (
     connection_state,
     heartbeat,
@@ -45,7 +48,7 @@ def _class_of(kind: Kind) -> Any:
     return next(getattr(module, name) for module in _MODULES if hasattr(module, name))
 
 
-_CLASSES: Mapping[Kind, Any] = {kind: _class_of(kind) for kind in Kind if kind is not Kind.TICK}
+_CLASSES: Mapping[Kind, Any] = {kind: _class_of(kind) for kind in Kind if kind not in (Kind.TICK, *SCHEMAS)}
 
 
 def _names_of(enumeration: type[IntEnum]) -> Mapping[int, str]:
@@ -75,12 +78,35 @@ def describe_payload(payload: bytes) -> tuple[str, dict[str, Any]]:
     decoded too, and starts with its `kind`.
     """
     try:
-        kind, named = _describe(decode_fields(payload))
-    except (MalformedPayloadError, ValueError, TypeError, IndexError):
+        fields = decode_fields(payload)
+        if fields[0] in SCHEMAS:
+            record = decode_record(payload)
+            return record.kind.name.lower(), _describe_struct(record)
+        kind, named = _describe(fields)
+    except (msgspec.DecodeError, MalformedPayloadError, ValueError, TypeError, IndexError):
         return "unreadable", {"bytes": payload.hex()}
     if kind == "poss_dup_request":
         named["request"] = _describe_request(named["request"])
     return kind, named
+
+
+def _describe_struct(struct: msgspec.Struct) -> dict[str, object]:
+    return {name: _describe_value(name, value) for name, value in msgspec.structs.asdict(struct).items()}
+
+
+def _describe_value(name: str, value: object) -> object:
+    """Convert the value of field `name` to types that JSON supports."""
+    if name == "password_hash":
+        return HIDDEN
+    if isinstance(value, Payload):
+        return {"kind": value.kind.name.lower()} | _describe_struct(value)
+    if isinstance(value, msgspec.Struct):
+        return _describe_struct(value)
+    if isinstance(value, tuple | list):
+        return tuple(_describe_value(name, item) for item in value)
+    if isinstance(value, bytes):
+        return value.decode("latin-1").replace("\x01", "|") if name == "route" else value.hex()
+    return value
 
 
 def _describe(fields: tuple[Any, ...]) -> tuple[str, dict[str, Any]]:
@@ -166,8 +192,10 @@ def value_text(name: str, value: Any) -> str:
     """Format a field value, with enums by name and text escaped by `printable`."""
     if value is None:
         return "-"
+    if isinstance(value, IntEnum):
+        return value.name
     if isinstance(value, dict):
-        return "{" + " ".join(f"{inner}={value_text(inner, item)}" for inner, item in value.items()) + "}"
+        return "{" + " ".join(f"{printable(inner)}={value_text(inner, item)}" for inner, item in value.items()) + "}"
     if isinstance(value, tuple | list):
         return ",".join(value_text("", item) for item in value)
     return _NAMES[name].get(value, str(value)) if name in _NAMES else printable(str(value))

@@ -4,17 +4,17 @@ The journal records the use of each outbound sequence number and how much inboun
 any gateway to resume the session (architecture, sessions: journal).
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable
 from enum import IntEnum
-from typing import Any, NamedTuple
+from typing import ClassVar
 
+import msgspec
+
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 STATE_EVERY = 256
 """Every multiple of this stream position holds a SessionState, so any sequence number is found in a few reads."""
-
-Positions = Sequence[tuple[str, int]]
-"""Pairs of (stream or partition, position or end)."""
 
 
 class StateChangeReason(IntEnum):
@@ -34,10 +34,18 @@ class StateChangeReason(IntEnum):
     """The previous owner's last records may be lost, so the new owner skipped every number it could have used."""
 
 
-class SessionState(NamedTuple):
+class JournalRange(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The journal positions [first, end)."""
+
+    first: int
+    end: int
+
+
+class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     """The complete state of a session.
 
     `partition_epoch`: the epoch of the session partition in which the sequence numbers were valid.
+    `last_application`: the MsgSeqNum of the last outbound application message.
     `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are settled in their partitions.
     `acked_seq_num`: the last outbound MsgSeqNum that the member has acknowledged.
     `read`: the first unread position of each user stream.
@@ -45,79 +53,86 @@ class SessionState(NamedTuple):
     `acked_position`: the journal position at which the unacknowledged messages start.
     `poss_resend_below_position`: by user stream. Earlier reports may be duplicates and carry PossResend(97)=Y.
     `poss_resend_below_cause`: the same, by symbol partition and position of the report's cause.
-    `requeued_range`: the journal range [first, end) whose stored messages must be sent under new sequence numbers.
+    `requeued_range`: the journal records whose stored messages must be sent under new sequence numbers.
     `applied_resets`: by cause (gateway.sessions.journal.Resets), the value below which resets have been applied.
     `announced_resets`: resets for which the member was logged out. The next owner applies them regardless of its clock.
+    `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.
     `cancel_on_disconnect`: whether the last connection had cancel on disconnect enabled.
-    `mass_requests`: the open requests (gateway.sessions.mass_requests), up to inbound MsgSeqNum
+    `mass_requests`: the encoded open requests (gateway.sessions.mass_requests), up to inbound MsgSeqNum
     `mass_requests_seq_num`.
-    `wire_format`: (BeginString, dialect, timestamp decimals) of subsequent messages.
-    `drop_copy_state`: the state of a drop copy feed (gateway.drop_copy.feed_state); empty for other sessions.
+    `drop_copy_state`: the encoded state of a drop copy feed (gateway.drop_copy.feed_state).
     """
 
-    kind: int
-    reason: int
+    reason: StateChangeReason
     partition_epoch: int
     sequence_index: int
     next_out: int
     last_application: int
     settled_inbound_seq_num: int
     acked_seq_num: int
-    read: Positions
-    acked_read: Positions
+    read: dict[str, int]
+    acked_read: dict[str, int]
     acked_position: int
-    poss_resend_below_position: Positions
-    poss_resend_below_cause: Positions
-    requeued_range: tuple[int, int] | None
-    applied_resets: Positions
+    poss_resend_below_position: dict[str, int]
+    poss_resend_below_cause: dict[str, int]
+    requeued_range: JournalRange | None
+    applied_resets: dict[str, int]
+    announced_resets: dict[str, int]
+    begin_string: str
+    dialect: str
+    time_decimals: int
     cancel_on_disconnect: bool
-    mass_requests: Sequence[Any]
-    wire_format: tuple[str, str, int]
-    drop_copy_state: tuple[Any, ...] = ()
-    mass_requests_seq_num: int = 0
-    announced_resets: Positions = ()
+    mass_requests: bytes
+    mass_requests_seq_num: int
+    drop_copy_state: bytes
 
 
-class RunType(IntEnum):
-    """The type of a run of outbound sequence numbers: the first field of each entry in NumbersUsed.runs."""
+class AdministrativeRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=0):
+    """Session-level messages, which a resend replaces with a gap fill."""
 
-    ADMINISTRATIVE = 0
-    """(type, count): messages that are never resent."""
-    REPORTS = 1
-    """(type, user stream, stream positions, PossResend flag): one sequence number per position."""
-    STORED = 2
-    """(type, MsgType, body): one message that cannot be rendered from any other record."""
-    REPLAYED = 3
-    """Like REPORTS, for a replay requested by a drop copy. It does not move read positions and is never requeued."""
+    count: int
 
 
-class NumbersUsed(NamedTuple):
-    """The use of consecutive outbound sequence numbers from `first`, sent at `sending_time` (nanoseconds UTC).
+class ReportRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1):
+    """Reports that a resend renders again from user stream `stream`, one per stream position.
+
+    `replayed` marks a replay requested by a drop copy, which does not move read positions and is never requeued.
+    """
+
+    stream: str
+    positions: tuple[int, ...]
+    poss_resend: bool
+    replayed: bool
+
+    @property
+    def count(self) -> int:
+        """The number of messages."""
+        return len(self.positions)
+
+
+class StoredRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=2):
+    """One message that cannot be rendered from any other record."""
+
+    count: ClassVar[int] = 1
+    msg_type: bytes
+    body: bytes
+
+
+Run = AdministrativeRun | ReportRun | StoredRun
+"""`count` messages with consecutive outbound sequence numbers."""
+
+
+class MessagesSent(Payload, frozen=True, tag=Kind.MESSAGES_SENT.value):
+    """Consecutive outbound messages from MsgSeqNum `first_seq_num`, sent at `sending_time` (nanoseconds UTC).
 
     See SessionState for `settled_inbound_seq_num`.
     """
 
-    kind: int
-    first: int
+    first_seq_num: int
     sending_time: int
     settled_inbound_seq_num: int
-    runs: Sequence[tuple[Any, ...]]
+    runs: list[Run]
 
 
-def session_state(*fields: Any) -> SessionState:
-    """Create a SessionState record."""
-    return SessionState(Kind.SESSION_STATE, *fields)
-
-
-def numbers_used(
-    first: int, sending_time: int, settled_inbound_seq_num: int, runs: Sequence[tuple[Any, ...]]
-) -> NumbersUsed:
-    """Create a NumbersUsed record."""
-    return NumbersUsed(Kind.NUMBERS_USED, first, sending_time, settled_inbound_seq_num, runs)
-
-
-def run_length(run: Sequence[Any]) -> int:
-    """Return how many sequence numbers a run covers."""
-    if run[0] == RunType.ADMINISTRATIVE:
-        return int(run[1])
-    return 1 if run[0] == RunType.STORED else len(run[2])
+JournalRecord = SessionState | MessagesSent
+decode_journal_record: Callable[[bytes], JournalRecord] = msgspec.msgpack.Decoder(JournalRecord).decode

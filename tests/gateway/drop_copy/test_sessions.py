@@ -4,10 +4,9 @@ import re
 from dataclasses import replace
 from zlib import crc32
 
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import SessionState, StateChangeReason
+from exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
 from exchange.records.trading.order_entry import mass_status_request
 from exchange.records.trading.reference_data import (
     CONFIG,
@@ -80,8 +79,8 @@ async def test_every_report_is_copied_across_two_user_partitions() -> None:
 
 def last_state_change(running: Venue) -> int | None:
     """Return the state change reason of the session partition's last record, or None if it is not a state record."""
-    fields = decode(running.settled(SESSION)[-1].payload)
-    return SessionState(*fields).reason if fields[0] == Kind.SESSION_STATE else None
+    record = decode_journal_record(running.settled(SESSION)[-1].payload)
+    return record.reason if isinstance(record, SessionState) else None
 
 
 def as_resent(frames: list[str]) -> list[str]:

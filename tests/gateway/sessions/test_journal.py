@@ -1,8 +1,6 @@
 """The size of session journal records."""
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
-from exchange.records.platform.session_journal import NumbersUsed
+from exchange.records.platform.session_journal import MessagesSent, decode_journal_record
 from gateway.fix.session.sent_messages import ReportsSent
 from gateway.sessions.journal import JournalState, SessionJournal, recover
 
@@ -14,8 +12,8 @@ def test_large_report_batch_is_split_across_records() -> None:
     sent = [ReportsSent(1 + start, 5, 0, range(2**40 + start, 2**40 + start + 4_000), False) for start in starts]
     payloads = journal.record_used(sent, ["sym-1/ACME"])
     assert max(map(len, payloads)) < 70_000
-    records = [NumbersUsed(*decode(payload)) for payload in payloads if decode(payload)[0] == Kind.NUMBERS_USED]
-    positions = [position for record in records for _, _, of_run, _ in record.runs for position in of_run]
+    records = [record for record in map(decode_journal_record, payloads) if isinstance(record, MessagesSent)]
+    positions = [position for record in records for run in record.runs for position in run.positions]
     assert positions == list(range(2**40, 2**40 + 100_000))
     state, _, _ = recover(payloads)
     assert (state.next_out, state.read) == (100_001, {"sym-1/ACME": 2**40 + 100_000})

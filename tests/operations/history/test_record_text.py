@@ -4,9 +4,10 @@ import json
 
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
-from exchange.records.platform.session_journal import RunType, numbers_used
+from exchange.records.platform.session_journal import AdministrativeRun, MessagesSent, StoredRun
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
+from exchange.records.registry import SCHEMAS
 from exchange.records.trading.operator_commands import instrument_halted
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order, poss_dup_request
 from exchange.records.trading.reject_reasons import RejectReason
@@ -51,15 +52,13 @@ def test_text_line_has_the_same_values_as_json() -> None:
 
 
 def test_json_shows_nested_bytes_in_hex() -> None:
-    made = encode(
-        numbers_used(7, TIME, 3, [(int(RunType.STORED), b"j", b"45=3\x01"), (int(RunType.ADMINISTRATIVE), 1)])
-    )
+    made = encode(MessagesSent(7, TIME, 3, [StoredRun(b"j", b"45=3\x01"), AdministrativeRun(1)]))
     payload = json.loads(json.dumps(record_to_json(record("ACME-1", made))))["payload"]
     assert payload == {
-        "first": 7,
+        "first_seq_num": 7,
         "sending_time": TIME,
         "settled_inbound_seq_num": 3,
-        "runs": [[2, "6a", "34353d3301"], [0, 1]],
+        "runs": [{"msg_type": "6a", "body": "34353d3301"}, {"count": 1}],
     }
 
 
@@ -141,7 +140,7 @@ def test_every_kind_has_field_names() -> None:
         " side=SELL order_type=MARKET time_in_force=FILL_OR_KILL quantity=9 price=- cumulative=4 leaves=5 notional=40 "
         "ord_status=PARTLY_FILLED"
     )
-    for kind in set(Kind) - {Kind.TICK}:
+    for kind in set(Kind) - {Kind.TICK, *SCHEMAS}:
         # Each kind is readable when the field count matches its class.
         payloads = [encode((int(kind), *range(count))) for count in range(1, 30)]
         assert {describe_payload(payload)[0] for payload in payloads} == {"unreadable", kind.name.lower()}

@@ -1,0 +1,21 @@
+"""The schema of every record kind, for tools that read arbitrary streams.
+
+A reader of one stream uses that stream's decoder instead, which rejects the kinds that do not belong there.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import get_args
+
+import msgspec
+
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.platform.session_journal import JournalRecord
+
+AnyRecord = JournalRecord
+
+SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
+"""The schema of each kind except TICK, whose payload is empty."""
+
+decode_record: Callable[[bytes], AnyRecord] = msgspec.msgpack.Decoder(AnyRecord).decode
+"""Decode a record of any kind except TICK. Raises one of DECODE_ERRORS for a malformed payload."""
