@@ -17,9 +17,8 @@ from exchange.records.trading.reference_data import (
     SessionRemoved,
     Units,
 )
+from exchange.streams.api import ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SETTLED
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadGapError, ReadRun
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.log import logger
@@ -44,12 +43,9 @@ class OperatorReader:
     def __init__(
         self, partition: str, client: StreamClient, on_changed: OnSession, on_reset: Callable[[], None]
     ) -> None:
-        self.level = SETTLED
-        self.streams: tuple[str, ...] | None = (operator_commands.STREAM, reference_data.STREAM)
         self._partition = partition
         self._on_changed = on_changed
         self._on_reset = on_reset
-        self.block_reader = BlockReader(partition, Position(0))
         self.instruments: dict[str, Units] = {}
         self.participants: dict[str, str] = {}
         self.sessions: dict[str, SessionAdded] = {}
@@ -66,7 +62,7 @@ class OperatorReader:
         self.changed = asyncio.Event()
         self._initial_end: int | None = None
         self._commands_read = 0
-        client.subscribe(self)
+        client.subscribe(partition, self, SETTLED, Position(0), (operator_commands.STREAM, reference_data.STREAM))
 
     @property
     def caught_up(self) -> bool:
@@ -82,7 +78,7 @@ class OperatorReader:
         self.commands_end = current_end if self.commands_end is None else min(self.commands_end, current_end)
         self.changed.set()
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         """Fail, because settled records are never truncated."""
         raise AssertionError(f"{self._partition}: settled records cut at {cut}")
 

@@ -7,18 +7,15 @@ from exchange.decoding.decisions import Decision, decode_decision
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM
 from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
+from exchange.streams.api import ReadRun, StreamClient
 
 
 class DecisionsReader:
     """After `read`, `history` lists the settled decisions in order. `on_decision` is called for each later one."""
 
     def __init__(self, client: StreamClient, settle_level: int, on_decision: Callable[[Decision], None]) -> None:
-        self.level = settle_level
-        self.streams: tuple[str, ...] | None = (STREAM,)
-        self.block_reader = BlockReader(COMMAND, Position(0))
         self._client = client
+        self._level = settle_level
         self._on_decision = on_decision
         self._target_end = StreamEnd(0)
         self._caught_up = asyncio.Event()
@@ -26,7 +23,7 @@ class DecisionsReader:
 
     async def read(self) -> None:
         """Read all existing decisions, continuing across sequencer reconnects."""
-        self._client.subscribe(self)
+        self._client.subscribe(COMMAND, self, self._level, Position(0), (STREAM,))
         await self._caught_up.wait()
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
@@ -34,9 +31,9 @@ class DecisionsReader:
         self._target_end = ends.get(STREAM, StreamEnd(0))
         self._check_caught_up()
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         """Resume at the truncation point. Settled decisions always survive a new epoch."""
-        self.block_reader = BlockReader(COMMAND, cut)
+        return cut
 
     def on_records(self, run: ReadRun) -> None:
         """Store settled decisions, skipping any that a new epoch delivers again."""

@@ -1,4 +1,4 @@
-"""Drives a decoder in a process: reads blocks through a stream client and publishes the output."""
+"""Drives a decoder in a process: reads its input through a stream client and publishes the output."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -14,9 +14,7 @@ from exchange.decoding.quarantine import under_quarantine
 from exchange.decoding.runner import DecoderCrashedError, Runner
 from exchange.records.platform.decoder_commands import PositionQuarantined
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
-from exchange.streams.local.stream_writer import StreamWriter
+from exchange.streams.api import Publication, ReadRun, StreamClient
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
 
@@ -43,18 +41,16 @@ class DecoderDriver:
         limits: CheckpointLimits,
         encode: Encode = encode_in_child,
     ) -> None:
-        self.level = level
-        self.streams: tuple[str, ...] | None = None
         self.partition = partition
         self._tag = tag
+        self._level = level
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
         self._decisions = NO_DECISIONS
         self._runner = Runner(self._create_decoder)
         self._checkpointer = Checkpointer(self.decoder.kind, partition, tag, clients, encode)
-        self.block_reader = BlockReader(partition, Position(0))
-        self._writers: dict[tuple[str, str], StreamWriter] = {}
+        self._writers: dict[tuple[str, str], Publication] = {}
         self._input_end = End(0)
         self._received_ns = time.monotonic_ns()
         self._longest_pause_ns = 0
@@ -70,20 +66,26 @@ class DecoderDriver:
         """Resume from the latest checkpoint under the operator's `decisions`. The clients must have been started."""
         self._decisions = decisions
         await self._checkpointer.open(self.decoder.version, decisions.since, self._resume)
-        self._clients[self.partition].subscribe(self)
+        # A rewind replaces the decoder, so the subscription must not hold one of its bound methods.
+        self._subscription = self._clients[self.partition].subscribe(
+            self.partition, self, self._level, self._resumed_at, wants=self._reads
+        )
+
+    def _reads(self, stream: str) -> bool:
+        return self.decoder.reads(stream)
 
     def _resume(self, resume_point: ResumePoint) -> None:
         cut, parts = resume_point
         self._runner.resume(cut, decompress_parts(parts))
         self._stopped = ""
         self._schedule = CutSchedule(self._limits.checkpoint_records, self._limits.checkpoint_s)
-        self.block_reader = BlockReader(self.partition, Position(cut.end), wants=self.decoder.reads)
+        self._resumed_at = Position(cut.end)
         log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Do nothing: a new or resumed subscription needs no preparation."""
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         """Rewind to the latest checkpoint after the partition was truncated."""
         log.warning(
             "decoder rewinding to its checkpoint", partition=self.partition, applied=self._runner.applied, cut=cut
@@ -93,6 +95,7 @@ class DecoderDriver:
         self._resume(self._checkpointer.latest)
         for destination, writer in self._writers.items():
             writer.restart(StreamPosition(self._runner.emitted.get(destination, 0)))
+        return self._resumed_at
 
     def on_records(self, run: ReadRun) -> None:
         """Apply the next run of input records, first starting a checkpoint if one is due."""
@@ -136,17 +139,18 @@ class DecoderDriver:
         self._input_end = max(self._input_end, end)
         self._received_ns = time.monotonic_ns()
         if not self._stopped:
-            self._runner.advance_to(self.block_reader.end)
+            self._runner.advance_to(self._subscription.end)
             self._publish()
 
     def _publish(self) -> None:
         for partition, stream, first, payloads in self._runner.to_publish():
-            client = self._clients[partition]
             writer = self._writers.get((partition, stream))
             if writer is None:
-                writer = self._writers[partition, stream] = client.writer(partition, stream, self._tag)
+                writer = self._writers[partition, stream] = self._clients[partition].publication(
+                    partition, stream, self._tag
+                )
                 writer.restart(first)
-            client.stage(writer, payloads)
+            writer.stage(payloads)
 
     def is_affected_by(self, decision: Decision) -> bool:
         """Whether an operator decision made after start-up affects this replica."""

@@ -11,7 +11,7 @@ from exchange.decoding.cut import Cut
 from exchange.decoding.decoder import Decoder
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Destination
-from exchange.streams.local.protocol.block_reader import ReadRun
+from exchange.streams.api import ReadRun
 from exchange.telemetry.reasons import kind_and_reason
 
 _NO_DESTINATION: Destination = ("", "")

@@ -4,7 +4,7 @@ import asyncio
 import time
 
 from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
-from exchange.streams.local.client import StreamClient
+from exchange.streams.api import StreamClient
 from exchange.symbol_partition.clock_pair import TICK_INTERVAL_MS, Clock
 from exchange.telemetry.status import ProcessStatus
 
@@ -17,9 +17,8 @@ class ClockDriver:
     def __init__(self, partition: str, tag: str, client: StreamClient) -> None:
         self._partition = partition
         self._tag = tag
-        self._client = client
         self._clock = Clock()
-        self._writer = client.writer(partition, STREAM, tag)
+        self._writer = client.publication(partition, STREAM, tag)
         self._ticked_ns = time.monotonic_ns()
         self._loop = asyncio.get_running_loop()
         self._schedule()
@@ -31,7 +30,7 @@ class ClockDriver:
 
     def _on_half_interval(self, is_tick: bool) -> None:
         self._schedule()
-        if self._writer.number is None:
+        if not self._writer.is_open:
             return  # ticks are not queued while the sequencer is unreachable
         if not is_tick:
             self._clock.between_ticks(self._writer.end)
@@ -40,7 +39,7 @@ class ClockDriver:
         if position is not None:
             self._ticked_ns = time.monotonic_ns()
             self._writer.continue_from(position)
-            self._client.stage(self._writer, [TICK_PAYLOAD])
+            self._writer.stage([TICK_PAYLOAD])
 
     def status(self) -> ProcessStatus:
         """Return the clock's status. `position` is the end of its stream."""

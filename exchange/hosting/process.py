@@ -15,10 +15,10 @@ import uvloop
 
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.streams.api import LogError, StreamClient
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.storage.disk import Disk
-from exchange.streams.log_error import LogError
 from exchange.telemetry.log import last_error, logger, set_up_logging
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import ProcessStatus, serve_status
@@ -150,7 +150,7 @@ def stream_limits(config: ProcessConfig) -> StreamLimits:
 def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
     """Create a client for each partition. Partitions on the same sequencer share one client and connection."""
     limits = stream_limits(config)
-    by_sequencer = {name: StreamClient(address, config.name, limits) for name, address in config.sequencers.items()}
+    by_sequencer = {name: LocalClient(address, config.name, limits) for name, address in config.sequencers.items()}
     return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
 

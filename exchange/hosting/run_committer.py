@@ -6,10 +6,10 @@ from pathlib import Path
 
 from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.api import LogError
 from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.scrubber import Scrubber
-from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.unix_sockets import listen_unix

@@ -22,8 +22,8 @@ from exchange.hosting.process import (
 )
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.records.partitions import COMMAND
+from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
-from exchange.streams.local.client import StreamClient
 from exchange.symbol_partition.decoders import decoders_with
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger

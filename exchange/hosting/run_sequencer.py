@@ -12,6 +12,7 @@ from exchange.records.partitions import COMMAND, is_symbol_partition
 from exchange.records.platform.checkpoints import STREAMS
 from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.access import AccessTable
+from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.accepted_loss import delete_accepted_loss, load_accepted_loss
@@ -24,7 +25,6 @@ from exchange.streams.local.storage.log_reader import log_directory
 from exchange.streams.local.storage.retainer import Retainer
 from exchange.streams.local.storage.retention import Retention
 from exchange.streams.local.storage.scrubber import Scrubber
-from exchange.streams.log_error import LogError
 from exchange.streams.tls import streams_context, watch_handshakes
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of

@@ -12,9 +12,7 @@ from exchange.records.platform.session_journal import StateChangeReason
 from exchange.records.positions import Nanoseconds
 from exchange.records.trading.order_entry import order_stream
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.streams.local.client import ClaimRejectedError, StreamClient
-from exchange.streams.local.stream_writer import OwnedWriter
-from exchange.streams.log_error import LogError
+from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import create_application_replay
 from gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher, DropCopyReplayer
@@ -69,7 +67,7 @@ class DropCopySessionAcquirer(SessionAcquirer):
 
     async def _claim_order_writers(
         self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
-    ) -> dict[str, OwnedWriter]:
+    ) -> dict[str, ExclusivePublication]:
         return {}
 
     def _has_changed_participant(self, entry: SessionEntry, state: JournalState) -> bool:
@@ -155,7 +153,7 @@ class DropCopyConnection(FixConnection):
         self._publish_task: asyncio.Task[None] | None = None
         self._status_requests: deque[_StatusRequest] = deque()
         """Status requests not yet published."""
-        self._last_published: dict[OwnedWriter, tuple[int, int]] = {}
+        self._last_published: dict[ExclusivePublication, tuple[int, int]] = {}
         """For each stream in `OwnedSession.orders`, the key of its last request when it was claimed."""
 
     def _handle_events(self, session: SessionContext, owned: OwnedSession, events: list[Event], now: Instant) -> None:
@@ -173,9 +171,7 @@ class DropCopyConnection(FixConnection):
     def _journal(self, owned: OwnedSession) -> None:
         super()._journal(owned)
         if self._session is not None and self._acceptor.get_dispatcher(self._session).feed_state.pop_state_due():
-            self._acceptor.journal_client.stage(
-                owned.journal_writer, [owned.journal.record_state(StateChangeReason.UPDATED)]
-            )
+            owned.journal_writer.stage([owned.journal.record_state(StateChangeReason.UPDATED)])
 
     def _detach(self, reason: str) -> None:
         if self._feed_heartbeat_timer is not None:
@@ -289,8 +285,7 @@ class DropCopyConnection(FixConnection):
                     drop_copy.feed_state.mass_status.discard_status_request(request.key)
                     continue
                 for writer in writers:
-                    client = self._acceptor.clients[writer.partition]
-                    client.stage(writer, [request.payload], Nanoseconds(instant().wall))
+                    writer.stage([request.payload], Nanoseconds(instant().wall))
                 session.in_flight += 1  # count it only now: an unpublished request gets no response
                 drop_copy.on_status_request(request.key, request.participant)
                 if not session.live:
@@ -299,11 +294,11 @@ class DropCopyConnection(FixConnection):
 
     async def _order_stream(
         self, session: SessionContext, owned: OwnedSession, request: _StatusRequest, target: str
-    ) -> OwnedWriter:
+    ) -> ExclusivePublication:
         key = f"{target}/{request.participant}"
         if key not in owned.orders:
             client, stream = self._acceptor.clients[target], order_stream(request.participant, session.name)
-            writer = await client.own(target, stream, owned.journal_writer.fencing_token)
+            writer = await client.claim(target, stream, owned.journal_writer.fencing_token)
             self._last_published[writer] = await _read_last_request_key(client, writer)
             owned.orders[key] = writer
         return owned.orders[key]
@@ -326,7 +321,7 @@ class DropCopyConnection(FixConnection):
             self.flush()
 
 
-async def _read_last_request_key(client: StreamClient, writer: OwnedWriter) -> tuple[int, int]:
+async def _read_last_request_key(client: StreamClient, writer: ExclusivePublication) -> tuple[int, int]:
     """Return the sequence index and MsgSeqNum of an order stream's last record, or (0, 0) if there is none."""
     end = int(writer.next)
     with suppress(LogError):  # removed or corrupt

@@ -12,7 +12,7 @@ from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import ReportRun
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.trading.user_feed import feed_heartbeat_stream
-from exchange.streams.log_error import HistoryRemovedError
+from exchange.streams.api import HistoryRemovedError
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies
 from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState

@@ -8,7 +8,7 @@ from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.platform.session_journal import StateChangeReason
-from exchange.streams.local.stream_writer import OwnedWriter
+from exchange.streams.api import ExclusivePublication
 from gateway.echo.replies import SeenOrders, echo_reply
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.instant import Instant
@@ -33,11 +33,11 @@ class EchoSessionAcquirer(SessionAcquirer):
 
     async def _claim_order_writers(
         self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
-    ) -> dict[str, OwnedWriter]:
+    ) -> dict[str, ExclusivePublication]:
         return {}
 
     async def _recover_state(
-        self, entry: SessionEntry, writer: OwnedWriter, start_positions: Mapping[str, int]
+        self, entry: SessionEntry, writer: ExclusivePublication, start_positions: Mapping[str, int]
     ) -> tuple[JournalState, StateChangeReason]:
         state, reason = await super()._recover_state(entry, writer, start_positions)
         if entry.comp_id not in self._reset_on_logon or not writer.next:

@@ -10,8 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from exchange.records.codec import encode
 from exchange.records.trading.connection_state import gateway_alive, gateway_stream
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.stream_writer import OwnedWriter
+from exchange.streams.api import ExclusivePublication, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import Fields
 from gateway.reports.dispatcher import ReportDispatcher
@@ -84,9 +83,9 @@ class CancelOnDisconnect:
 
     def _complete(self, owned: OwnedSession, connection_state: SessionConnectionState, timed_out: bool = False) -> None:
         for partition, payload in connection_state.completions(*owned.last_received, timed_out):
-            self._clients[partition].stage(owned.orders[partition], [payload])
+            owned.orders[partition].stage([payload])
 
-    def extend(self, owned: OwnedSession, added: Mapping[str, OwnedWriter]) -> None:
+    def extend(self, owned: OwnedSession, added: Mapping[str, ExclusivePublication]) -> None:
         """Publish the connect to symbol partitions that were added after the logon."""
         if owned.connection_state is None:
             return
@@ -94,7 +93,7 @@ class CancelOnDisconnect:
         payload = owned.connection_state.begin(self._gateway, self._instance_id, *owned.last_received)
         for partition, writer in added.items():
             owned.connection_state.extend(partition)
-            self._clients[partition].stage(writer, [payload])
+            writer.stage([payload])
 
     def end(self, owned: OwnedSession, end: ConnectionEnd) -> None:
         """Publish the disconnect."""
@@ -102,8 +101,8 @@ class CancelOnDisconnect:
             self._write(owned, owned.connection_state.end(end, *owned.last_received))
 
     def _write(self, owned: OwnedSession, payload: bytes) -> None:
-        for partition, writer in owned.orders.items():
-            self._clients[partition].stage(writer, [payload])
+        for writer in owned.orders.values():
+            writer.stage([payload])
 
     def _start_heartbeats(self, partitions: Iterable[str]) -> None:
         for partition in partitions:
@@ -115,10 +114,10 @@ class CancelOnDisconnect:
     async def _send_heartbeats(self, partition: str) -> None:
         """Send heartbeats to one partition. Each has its own task, so one sequencer outage cannot block the others."""
         client, payload = self._clients[partition], encode(gateway_alive(self._instance_id))
-        writer = client.writer(partition, gateway_stream(self._gateway), None, from_end=True)
+        writer = client.publication(partition, gateway_stream(self._gateway), None, from_end=True)
         while True:
-            await client.opened(writer)
-            client.stage(writer, [payload])
+            await writer.wait_open()
+            writer.stage([payload])
             await asyncio.sleep(_HEARTBEAT_INTERVAL_S)
 
     def close(self) -> None:

@@ -17,9 +17,8 @@ from exchange.records.codec import decode
 from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading.user_feed import ALL_PARTICIPANTS, FeedHeartbeat, feed_heartbeat_stream, user_stream
+from exchange.streams.api import ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SEQUENCED
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadGapError, ReadRun
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
@@ -100,10 +99,7 @@ class ReportDispatcher:
 
     def __init__(self, partition: str, client: StreamClient, feed_names: list[str], stalls: StallDetector) -> None:
         self.stalls = stalls
-        self.level = SEQUENCED
-        self.streams: tuple[str, ...] | None = None
         self.partition = partition
-        self.block_reader = BlockReader(partition, None)
         self.ready = asyncio.Event()
         self.client = client
         self.last_ticks: dict[str, int] = {}
@@ -118,7 +114,7 @@ class ReportDispatcher:
         self._feeds_of: dict[str, list[Feed]] = {}
         self._feed_names = feed_names
         self._touched: dict[SessionContext, None] = {}
-        client.subscribe(self)
+        self._subscription = client.subscribe(partition, self, SEQUENCED, None)
 
     # --- subscription callbacks
 
@@ -130,9 +126,9 @@ class ReportDispatcher:
             self.ready.set()
         self._notify_update()
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         """Resume from the cut in a new epoch. Republished records are skipped by stream position."""
-        self.block_reader = BlockReader(self.partition, cut)
+        return cut
 
     def on_records(self, run: ReadRun) -> None:
         """Deliver records of one participant's stream to its live sessions."""
@@ -246,7 +242,7 @@ class ReportDispatcher:
 
     def status(self) -> dict[str, int]:
         """Return the end position read in the user partition."""
-        return {"position": self.block_reader.end}
+        return {"position": self._subscription.end}
 
 
 def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:

@@ -4,8 +4,7 @@ import asyncio
 from typing import Protocol
 
 from exchange.records.positions import StreamPosition
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import ReadGapError
+from exchange.streams.api import StreamClient
 
 _EMPTY_RANGE: tuple[StreamPosition, list[bytes]] = (StreamPosition(0), [])
 
@@ -47,11 +46,9 @@ class HistoryReader:
         while True:
             updated = self._read.next_update()
             try:
-                runs, _ = await self._client.read_stream(self._read.partition, stream, first)
+                payloads, _ = await self._client.read_stream(self._read.partition, stream, first)
             except ConnectionError:
-                runs = []
-            if runs:
-                if runs[0][0] != first:
-                    raise ReadGapError(f"{self._read.partition} {stream}: {runs[0][0]} read at {first}")
-                return [payload for _, payloads in runs for payload in payloads]
+                payloads = []
+            if payloads:
+                return payloads
             await asyncio.wait((updated,))

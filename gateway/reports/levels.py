@@ -3,26 +3,21 @@
 from collections.abc import Mapping
 
 from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
+from exchange.streams.api import ReadRun, StreamClient
 
 
 class PartitionLevel:
     """Tracks one level of one partition without reading its records. `end` is 0 until it is known."""
 
     def __init__(self, partition: str, level: int, client: StreamClient) -> None:
-        self.level = level
-        self.streams: tuple[str, ...] | None = ()
-        self.block_reader = BlockReader(partition, None)
         self.end = 0
-        client.subscribe(self)
+        client.subscribe(partition, self, level, None, streams=())
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Do nothing: a level never moves backwards."""
 
     def on_truncated(self, cut: Position) -> None:
         """Restart at the live edge. No records were read, so none are lost."""
-        self.block_reader = BlockReader(self.block_reader.partition, None)
 
     def on_records(self, run: ReadRun) -> None:
         """Ignore the records, which are only stream bindings."""

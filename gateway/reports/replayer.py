@@ -21,8 +21,7 @@ from exchange.records.platform.session_journal import (
 from exchange.records.positions import StreamPosition
 from exchange.records.trading.order_entry import MassScope
 from exchange.records.trading.trade_tape import MassResponse
-from exchange.streams.local.client import StreamClient
-from exchange.streams.log_error import HistoryRemovedError, LogError
+from exchange.streams.api import HistoryRemovedError, LogError, StreamClient
 from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
@@ -261,7 +260,7 @@ class Replayer:
             if fix.established:
                 writer, journal = self._owned.journal_writer, self._owned.journal
                 # Without this record, the next owner would send them again.
-                self._journal_client.stage(writer, [journal.record_state(StateChangeReason.UPDATED)])
+                writer.stage([journal.record_state(StateChangeReason.UPDATED)])
 
     def _has_requeued_reports(self) -> bool:
         """Return whether requeued reports remain. They must precede the stored messages that summarize them."""

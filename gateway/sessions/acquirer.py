@@ -15,10 +15,14 @@ from exchange.records.partitions import SESSION
 from exchange.records.platform.session_journal import SessionState, StateChangeReason
 from exchange.records.positions import Epoch
 from exchange.records.trading.order_entry import MassRequest, is_request, order_stream
-from exchange.streams.local.client import ClaimRejectedError, StreamClient, retry_until_connected
-from exchange.streams.local.protocol.wire import ClaimRejectReason
-from exchange.streams.local.stream_writer import OwnedWriter
-from exchange.streams.log_error import HistoryRemovedError
+from exchange.streams.api import (
+    ClaimRejectedError,
+    ClaimRejectReason,
+    ExclusivePublication,
+    HistoryRemovedError,
+    StreamClient,
+    retry_until_connected,
+)
 from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
@@ -73,13 +77,13 @@ class SessionAcquirer:
         try:
             return await self._recover(entry, writer, start_positions, resets, begin_string)
         except BaseException:
-            self._clients[SESSION].yield_stream(writer)
+            writer.release()
             raise
 
     async def _recover(
         self,
         entry: SessionEntry,
-        writer: OwnedWriter,
+        writer: ExclusivePublication,
         start_positions: Mapping[str, int],
         resets: Resets,
         begin_string: str,
@@ -94,7 +98,7 @@ class SessionAcquirer:
         orders = await self._claim_order_writers(entry, writer.fencing_token, self.symbol_partitions)
         recent = {name: await self._read_sequenced_requests(name, orders[name], state) for name in orders}
         journal = SessionJournal(state, writer.next, self._epoch)
-        self._clients[SESSION].stage(writer, [journal.record_state(reason)])
+        writer.stage([journal.record_state(reason)])
         writer.on_resumed = partial(self._resume, journal)
         sequenced = {fields[2] for records in recent.values() for fields in records}
         requests = MassRequests(entry.comp_id, self._limits.mass_timeout_s)
@@ -129,17 +133,17 @@ class SessionAcquirer:
         """Return the application message types that the session accepts."""
         return self._application_types
 
-    def _resume(self, journal: SessionJournal, writer: OwnedWriter) -> None:
+    def _resume(self, journal: SessionJournal, writer: ExclusivePublication) -> None:
         """Record that the journal was republished in a new epoch, so its sequence numbers are still valid."""
         if journal.partition_epoch < self._epoch:
             journal.partition_epoch = self._epoch
-            self._clients[SESSION].stage(writer, [journal.record_state(StateChangeReason.RESUMED)])
+            writer.stage([journal.record_state(StateChangeReason.RESUMED)])
 
     @property
     def _epoch(self) -> Epoch:
         return self._clients[SESSION].epoch(SESSION) or Epoch(0)
 
-    async def _claim(self, name: str, is_wanted: bool) -> OwnedWriter:
+    async def _claim(self, name: str, is_wanted: bool) -> ExclusivePublication:
         """Claim a session's journal, retrying while another gateway may be releasing it.
 
         After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it.
@@ -147,7 +151,7 @@ class SessionAcquirer:
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
         while True:
             try:
-                return await self._clients[SESSION].own(SESSION, name, acknowledged=True, is_wanted=is_wanted)
+                return await self._clients[SESSION].claim(SESSION, name, acknowledged=True, is_wanted=is_wanted)
             except ClaimRejectedError as error:
                 is_releasing = (
                     error.reject_reason == ClaimRejectReason.HELD and asyncio.get_running_loop().time() <= deadline
@@ -157,7 +161,7 @@ class SessionAcquirer:
             await asyncio.sleep(_CLAIM_RETRY_S)
 
     async def _recover_state(
-        self, entry: SessionEntry, writer: OwnedWriter, start_positions: Mapping[str, int]
+        self, entry: SessionEntry, writer: ExclusivePublication, start_positions: Mapping[str, int]
     ) -> tuple[JournalState, StateChangeReason]:
         payloads, lost = await tail(self._clients[SESSION], entry.comp_id, writer.next)
         if lost:
@@ -201,7 +205,7 @@ class SessionAcquirer:
         """Send reports of all events so far with PossResend(97)=Y: the journal may not list all that were sent."""
         for partition in self.symbol_partitions:
             fetch_state = partial(self._clients[partition].state, partition, ())
-            _, state.poss_resend_below_cause[partition], _, _ = await retry_until_connected(fetch_state)
+            state.poss_resend_below_cause[partition] = (await retry_until_connected(fetch_state)).settled
 
     def _has_changed_participant(self, entry: SessionEntry, state: JournalState) -> bool:
         """Return whether the session last belonged to another participant, whose reports must never be resent."""
@@ -215,7 +219,7 @@ class SessionAcquirer:
         # The epoch is 0 while the sequencer is down, and it is then unknown whether records were lost.
         return 0 < self._epoch <= state.partition_epoch or (is_last and state.reason == StateChangeReason.YIELDED)
 
-    async def claim_order_streams(self, entry: SessionEntry, owned: OwnedSession) -> dict[str, OwnedWriter]:
+    async def claim_order_streams(self, entry: SessionEntry, owned: OwnedSession) -> dict[str, ExclusivePublication]:
         """Claim a session's order streams in the symbol partitions where it has none yet, and return them."""
         missing = [name for name in self.symbol_partitions if name not in owned.orders]
         added = await self._claim_order_writers(entry, owned.journal_writer.fencing_token, missing)
@@ -224,9 +228,9 @@ class SessionAcquirer:
 
     async def _claim_order_writers(
         self, entry: SessionEntry, fencing_token: int, partitions: Sequence[str]
-    ) -> dict[str, OwnedWriter]:
+    ) -> dict[str, ExclusivePublication]:
         stream = order_stream(entry.participant, entry.comp_id)
-        claims = (self._clients[name].own(name, stream, fencing_token) for name in partitions)
+        claims = (self._clients[name].claim(name, stream, fencing_token) for name in partitions)
         return dict(zip(partitions, await asyncio.gather(*claims), strict=True))
 
     async def _complete_mass_requests(
@@ -234,7 +238,7 @@ class SessionAcquirer:
         requests: MassRequests,
         journalled_seq_num: int,
         recent: Mapping[str, Sequence[tuple[Any, ...]]],
-        orders: Mapping[str, OwnedWriter],
+        orders: Mapping[str, ExclusivePublication],
     ) -> None:
         """Publish partly delivered mass requests to their remaining partitions, ahead of any newer request.
 
@@ -253,13 +257,13 @@ class SessionAcquirer:
                 requests.track(payload, instant().monotonic)
             for partition in fields[_TARGETS]:
                 if partition not in partitions:
-                    self._clients[partition].stage(orders[partition], [payload])
+                    orders[partition].stage([payload])
                     missing.add(partition)
         for partition in missing:
-            await self._clients[partition].finished(orders[partition])
+            await orders[partition].drain()
 
     async def _read_sequenced_requests(
-        self, partition: str, writer: OwnedWriter, state: JournalState
+        self, partition: str, writer: ExclusivePublication, state: JournalState
     ) -> list[tuple[Any, ...]]:
         """Return the requests in an order stream that follow `settled_inbound_seq_num`, searching from the end."""
         messages: list[tuple[Any, ...]] = []
@@ -292,14 +296,14 @@ class SessionAcquirer:
 
         The session is released even if one of these steps fails.
         """
-        client, journal, writer = self._clients[SESSION], owned.journal, owned.journal_writer
+        journal, writer = owned.journal, owned.journal_writer
         try:
             for orders in tuple(owned.orders.values()):  # a reload may add partitions during the loop
-                await self._clients[orders.partition].finished(orders)
+                await orders.drain()
             owned.update_settled_inbound()
             reset = journal.apply_resets(resets)
             if reset:
                 log.info("session reset", session=writer.name, sequence_index=journal.state.sequence_index)
-            client.stage(writer, [*reset, journal.record_state(StateChangeReason.YIELDED)])
+            writer.stage([*reset, journal.record_state(StateChangeReason.YIELDED)])
         finally:
-            client.yield_stream(writer)
+            writer.release()

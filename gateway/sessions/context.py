@@ -15,7 +15,7 @@ from exchange.records.codec import encode
 from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import StateChangeReason
 from exchange.records.trading.order_entry import MassScope, mass_status_request
-from exchange.streams.local.stream_writer import OwnedWriter
+from exchange.streams.api import ExclusivePublication
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
 from gateway.fix.reject_reasons import Reason
@@ -66,7 +66,7 @@ class _UnsettledBatch(NamedTuple):
 
     sequence_index: int
     first_number: int
-    writer: OwnedWriter
+    writer: ExclusivePublication
     end: int
 
 
@@ -105,8 +105,8 @@ class OwnedSession:
         self,
         fix: Session,
         journal: SessionJournal,
-        journal_writer: OwnedWriter,
-        orders: dict[str, OwnedWriter],
+        journal_writer: ExclusivePublication,
+        orders: dict[str, ExclusivePublication],
         sequenced: set[int],
         mass_requests: MassRequests,
     ) -> None:
@@ -132,7 +132,7 @@ class OwnedSession:
             self.fix.next_in - 1, *self.sequenced, 0
         ) if self.sequenced else self.fix.next_in - 1
 
-    def on_published(self, sequence_index: int, first_number: int, writer: OwnedWriter) -> None:
+    def on_published(self, sequence_index: int, first_number: int, writer: ExclusivePublication) -> None:
         """Track a batch staged for an order stream, starting at MsgSeqNum `first_number`."""
         self._unsettled.append(_UnsettledBatch(sequence_index, first_number, writer, writer.next))
 

@@ -15,8 +15,7 @@ from exchange.records.platform.session_journal import (
     decode_journal_record,
 )
 from exchange.records.positions import StreamPosition
-from exchange.streams.local.client import StreamClient, retry_until_connected
-from exchange.streams.log_error import HistoryRemovedError, RecordsLostError
+from exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
 from gateway.clock import instant
 from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 
@@ -48,14 +47,13 @@ class SentRun(NamedTuple):
 async def read_records(client: StreamClient, partition: str, stream: str, first: int, end: int) -> AsyncIterator[bytes]:
     """Yield a stream's records [first, end), which must have been published. Retries across sequencer restarts."""
     while first < end:
-        runs, _ = await retry_until_connected(
+        payloads, _ = await retry_until_connected(
             partial(client.read_stream, partition, stream, StreamPosition(first), end - first)
         )
-        for _, payloads in runs:
-            for payload in payloads[: end - first]:
-                yield payload
-                first += 1
-        if not runs:
+        for payload in payloads[: end - first]:
+            yield payload
+            first += 1
+        if not payloads:
             await asyncio.sleep(_RETRY_S)
 
 

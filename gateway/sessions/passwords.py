@@ -9,8 +9,7 @@ from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import decode, encode
 from exchange.records.partitions import SESSION
 from exchange.records.platform.passwords import PasswordSet, password_set, password_stream
-from exchange.streams.local.client import ClaimRejectedError, StreamClient, retry_until_connected
-from exchange.streams.local.stream_writer import OwnedWriter
+from exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
 from gateway.sessions.journal_reader import read_records
 
 _CLAIM_RETRY_S = 0.02
@@ -39,9 +38,9 @@ class Passwords:
 
     async def _last(self, session: str) -> PasswordSet | None:
         stream = password_stream(session)
-        _, _, epochs, streams = await retry_until_connected(lambda: self._client.state(SESSION, (stream,)))
-        end = next((end for _, _, end, _ in streams), 0)
-        version = epochs[-1:], end
+        state = await retry_until_connected(lambda: self._client.state(SESSION, (stream,)))
+        end = state.stream_ends.get(stream, 0)
+        version = state.epoch, end
         known, changed = self._known.get(session, (None, None))
         if known != version:  # cached, so that unauthenticated Logons cannot cause disk reads
             changed = None  # the stream may have been lost with a disk
@@ -55,16 +54,16 @@ class Passwords:
         writer = await claim_passwords(self._client, entry.comp_id)
         try:
             record = password_set(entry.comp_id, password_hash, first_password(entry), entry.comp_id, _AT_LOGON)
-            self._client.stage(writer, [encode(record)])
-            await self._client.settled(writer)
+            writer.stage([encode(record)])
+            await writer.wait_settled()
         finally:
-            self._client.yield_stream(writer)
+            writer.release()
 
 
-async def claim_passwords(client: StreamClient, session: str) -> OwnedWriter:
+async def claim_passwords(client: StreamClient, session: str) -> ExclusivePublication:
     """Claim a session's password stream, retrying until it is free. Writers hold it only briefly."""
     while True:
         try:
-            return await client.own(SESSION, password_stream(session))
+            return await client.claim(SESSION, password_stream(session))
         except ClaimRejectedError:
             await asyncio.sleep(_CLAIM_RETRY_S)

@@ -13,7 +13,7 @@ from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.partitions import SESSION
-from exchange.streams.local.client import ClaimRejectedError, StreamClient
+from exchange.streams.api import ClaimRejectedError, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
@@ -288,7 +288,7 @@ class Acceptor:
                 continue
             resets = self._resets_of(session.entry)
             if not owned.journal.has_applied_resets(resets):
-                self.journal_client.stage(owned.journal_writer, [owned.journal.announce_resets(resets)])
+                owned.journal_writer.stage([owned.journal.announce_resets(resets)])
                 session.connection.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
 
     def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:

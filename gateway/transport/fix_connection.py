@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
 from exchange.records.positions import Nanoseconds
-from exchange.streams.local.client import ClaimRejectedError
+from exchange.streams.api import ClaimRejectedError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from gateway.clock import instant
@@ -291,7 +291,7 @@ class FixConnection(asyncio.Protocol):
         owned.journal.state.wire_format = owned.fix.wire_format
         self._journal(owned)
         # The state must be durable before the reply, because another gateway may answer the next Logon.
-        await self._acceptor.journal_client.settled(owned.journal_writer)
+        await owned.journal_writer.wait_settled()
         self._owned = owned
         owned.journal_writer.on_appended = self._write_journalled
         now = instant()
@@ -326,8 +326,8 @@ class FixConnection(asyncio.Protocol):
         owned.fix.reject_logon(reject_reason, instant())
         self._journal(owned)
         if has_unacked_reports and requires_logout:
-            self._acceptor.journal_client.stage(owned.journal_writer, [owned.journal.requeue_unacked()])
-        await self._acceptor.journal_client.settled(owned.journal_writer)
+            owned.journal_writer.stage([owned.journal.requeue_unacked()])
+        await owned.journal_writer.wait_settled()
         self._write(owned.fix.data_to_send())
 
     async def _reset_in_session(self, session: SessionContext, owned: OwnedSession) -> None:
@@ -338,14 +338,14 @@ class FixConnection(asyncio.Protocol):
         reply.
         """
         for writer in tuple(owned.orders.values()):
-            await self._acceptor.clients[writer.partition].finished(writer)
+            await writer.drain()
         if self._owned is not owned:
             return
         self._reset_unsettled = True
         now = instant()
         self._handle_events(session, owned, owned.fix.accept_logon(now), now)
         self.flush()
-        await self._acceptor.journal_client.finished(owned.journal_writer)
+        await owned.journal_writer.drain()
         self._reset_unsettled = False
         if self._owned is owned:
             # Process pipelined orders only now that their sequence index is durable.
@@ -467,7 +467,7 @@ class FixConnection(asyncio.Protocol):
         self._acceptor.requests += len(payloads)
         writer = owned.orders[partition]
         received = self._stalls(session).receive_time(partition, now.wall)
-        self._acceptor.clients[partition].stage(writer, payloads, Nanoseconds(received))
+        writer.stage(payloads, Nanoseconds(received))
         owned.on_published(first.sequence_index, first.msg_seq_num, writer)
 
     def _on_session_event(self, session: SessionContext, owned: OwnedSession, event: Event) -> None:
@@ -519,9 +519,9 @@ class FixConnection(asyncio.Protocol):
         if session is None or owned is None:
             return
         payload = owned.request_order_list(instant())
-        for partition, writer in owned.orders.items():
+        for writer in owned.orders.values():
             session.in_flight += 1
-            self._acceptor.clients[partition].stage(writer, [payload])
+            writer.stage([payload])
 
     # --- stalled partitions
 
@@ -621,7 +621,7 @@ class FixConnection(asyncio.Protocol):
             await self._journalled.wait()
         await self._writable.wait()
         if self._owned is not None and self._is_journal_lagging(self._owned):
-            await self._acceptor.journal_client.finished(self._owned.journal_writer)
+            await self._owned.journal_writer.drain()
         self.resume_reading("unsettled_seq_nums")
 
     # --- output
@@ -669,7 +669,7 @@ class FixConnection(asyncio.Protocol):
     def _journal(self, owned: OwnedSession) -> None:
         payloads = owned.journal_used_numbers(self._acceptor.feed_names)
         if payloads:
-            self._acceptor.journal_client.stage(owned.journal_writer, payloads)
+            owned.journal_writer.stage(payloads)
 
     def _write_journalled(self) -> None:
         """Send the output whose journal records are sequenced. Complete a pending close once all of it is sent."""

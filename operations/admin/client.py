@@ -35,11 +35,11 @@ from exchange.records.trading.reference_data import (
     session_removed,
 )
 from exchange.records.trading.reject_reasons import RejectReason
+from exchange.streams.api import LogError
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_accepted_loss
 from exchange.streams.local.replication.repair import load_log_state
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_reader import log_directory
-from exchange.streams.log_error import LogError
 from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from exchange.symbol_partition.reference_data import ReferenceData
 from exchange.telemetry.status import ProcessStatus

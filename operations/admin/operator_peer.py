@@ -15,10 +15,8 @@ from exchange.records.codec import decode_fields
 from exchange.records.partitions import SESSION
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading import trade_tape
+from exchange.streams.api import ForeignRecordsError, Publication, ReadRun, StreamClient, StreamClientError
 from exchange.streams.levels import SETTLED
-from exchange.streams.local.client import StreamClient, StreamClientError
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
-from exchange.streams.local.stream_writer import ForeignRecordsError, StreamWriter
 from gateway.sessions.passwords import claim_passwords
 from operations.config.process_plan import OPERATOR, peer_config
 from operations.config.venue import Venue
@@ -29,13 +27,10 @@ TIMEOUT_S = 10.0
 _POLL_S = 0.01
 
 
-class Publication:
+class Confirmation:
     """Subscribes before records are published, to collect their positions and the matcher's response."""
 
-    def __init__(self, writer: StreamWriter, count: int, await_matcher: bool) -> None:
-        self.level = SETTLED
-        self.streams: tuple[str, ...] | None = (writer.name, trade_tape.STREAM) if await_matcher else (writer.name,)
-        self.block_reader = BlockReader(writer.partition, None)
+    def __init__(self, writer: Publication, count: int, await_matcher: bool) -> None:
         self.reading = False
         self.positions: list[Position] = []
         """Partition positions of the settled records, in order."""
@@ -60,9 +55,9 @@ class Publication:
         """Mark the subscription as active, so that it is safe to publish."""
         self.reading = True
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         """Restart at `cut`, because the subscription began beyond it. Settled records are never truncated."""
-        self.block_reader = BlockReader(self.block_reader.partition, cut)
+        return cut
 
     def on_records(self, run: ReadRun) -> None:
         """Collect the positions of the published records, then the response that follows them."""
@@ -85,7 +80,7 @@ class OperatorPeer:
     def __init__(self, venue: Venue, data_dir: Path) -> None:
         self._venue = venue
         self._clients = stream_clients(peer_config(venue, data_dir, OPERATOR))
-        self._writers: dict[tuple[str, str], StreamWriter] = {}
+        self._writers: dict[tuple[str, str], Publication] = {}
 
     @property
     def distinct_clients(self) -> list[StreamClient]:
@@ -97,7 +92,7 @@ class OperatorPeer:
         for client in self.distinct_clients:
             client.start()
         for client in self.distinct_clients:
-            await _wait_until(lambda client=client: client.connected, client)  # type: ignore[misc]
+            await _wait_connected(client)
 
     async def close(self) -> None:
         """Disconnect, which releases the streams to other writers."""
@@ -107,9 +102,9 @@ class OperatorPeer:
     async def open(self, partition: str, stream: str) -> None:
         """Become a stream's exclusive writer. Raise UnreachableError if another operator holds it for too long."""
         client = self._clients[partition]
-        writer = self._writers[partition, stream] = client.writer(partition, stream, None, from_end=True)
+        writer = self._writers[partition, stream] = client.publication(partition, stream, None, from_end=True)
         try:
-            await _wait_until(lambda: writer.number is not None, client)
+            await _wait_until(lambda: writer.is_open, client)
         except TimeoutError:
             if not client.connected:
                 raise
@@ -133,12 +128,12 @@ class OperatorPeer:
         while not last:
             try:
                 async with asyncio.timeout(TIMEOUT_S):
-                    runs, last = await self._clients[partition].read_stream(
+                    payloads, last = await self._clients[partition].read_stream(
                         partition, stream, StreamPosition(len(collected))
                     )
             except TimeoutError:
                 raise _timeout_error(partition) from None
-            collected += [payload for _, payloads in runs for payload in payloads]
+            collected += payloads
         return collected
 
     def end(self, partition: str, stream: str) -> int:
@@ -147,7 +142,7 @@ class OperatorPeer:
 
     async def publish(
         self, partition: str, stream: str, payloads: Sequence[bytes], await_matcher: bool = False
-    ) -> Publication:
+    ) -> Confirmation:
         """Publish records and wait until they are settled.
 
         With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
@@ -155,25 +150,26 @@ class OperatorPeer:
         UnreachableError if the sequencer stops responding before anything is sent.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
-        publication = Publication(writer, len(payloads), await_matcher)
+        confirmation = Confirmation(writer, len(payloads), await_matcher)
         if not payloads:
-            return publication
-        client.subscribe(publication)
+            return confirmation
+        streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)
+        client.subscribe(partition, confirmation, SETTLED, None, streams)
         try:
-            await _wait_until(lambda: publication.reading, client)
+            await _wait_until(lambda: confirmation.reading, client)
         except TimeoutError:
             raise _timeout_error(partition) from None
         try:
-            client.stage(writer, list(payloads))
-            await _wait_until(lambda: publication.done, client)
+            writer.stage(list(payloads))
+            await _wait_until(lambda: confirmation.done, client)
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
-            raise CheckFailedError(self._describe_incomplete(writer, publication, error)) from error
-        return publication
+            raise CheckFailedError(self._describe_incomplete(writer, confirmation, error)) from error
+        return confirmation
 
-    def _describe_incomplete(self, writer: StreamWriter, publication: Publication, error: Exception) -> str:
+    def _describe_incomplete(self, writer: Publication, confirmation: Confirmation, error: Exception) -> str:
         partition, tail = writer.partition, f"ordinal tail {self._venue.file} {writer.partition}"
-        if publication.settled:
-            position = publication.positions[0]
+        if confirmation.settled:
+            position = confirmation.positions[0]
             return (
                 f"{partition} position {position}: published, but no matcher responded in {TIMEOUT_S:g} s. It will "
                 f"be applied when one runs. Do not repeat it; check {tail} --stream tape --from {position}"
@@ -201,6 +197,10 @@ async def operator_peer(venue: Venue, data_dir: Path) -> AsyncIterator[OperatorP
 def _timeout_error(partition: str) -> UnreachableError:
     text = f"the sequencer did not respond within {TIMEOUT_S:g} s; nothing was published there"
     return UnreachableError(f"{partition}: {text}")
+
+
+async def _wait_connected(client: StreamClient) -> None:
+    await _wait_until(lambda: client.connected, client)
 
 
 async def _wait_until(reached: Callable[[], bool], client: StreamClient) -> None:

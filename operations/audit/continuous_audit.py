@@ -15,9 +15,9 @@ import uvloop
 from exchange.records.partitions import COMMAND, VENUE_PARTITIONS
 from exchange.records.platform.decoder_commands import STREAM as DECISIONS
 from exchange.records.positions import End, StreamEnd
+from exchange.streams.api import LogError
 from exchange.streams.levels import level_name
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more
-from exchange.streams.log_error import LogError
 from exchange.symbol_partition.projection import ProjectionEntry
 from exchange.telemetry.status import ProcessStatus
 from operations.audit.replay import (

@@ -22,7 +22,7 @@ from rich.progress import TaskID
 
 from exchange.records.positions import End
 from exchange.records.record import Record
-from exchange.streams.log_error import LogError
+from exchange.streams.api import LogError
 from exchange.telemetry.log import set_up_logging
 from exchange.telemetry.reasons import system_reason_of
 from gateway.sessions.credentials import hashed_password

@@ -9,9 +9,9 @@ from exchange.records.record import Record
 from exchange.records.trading import reference_data
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import InstrumentAdded, Units
+from exchange.streams.api import LogError
 from exchange.streams.local.storage.log_reader import LogReader, RecordLog, load_log, log_directory
 from exchange.streams.local.storage.log_table import PartitionTable
-from exchange.streams.log_error import LogError
 from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import ProcessStatus

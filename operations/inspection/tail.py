@@ -9,9 +9,8 @@ from pathlib import Path
 from exchange.hosting.process import stream_clients
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.record import Record
+from exchange.streams.api import ReadRun, StreamClientError
 from exchange.streams.levels import SEQUENCED, level_name, parse_level
-from exchange.streams.local.client import StreamClientError
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from exchange.streams.local.storage.log_reader import RecordLog
 from operations.config.process_plan import OBSERVER, peer_config
 from operations.config.venue import Venue
@@ -135,9 +134,6 @@ class _Follower:
     def __init__(
         self, venue: Venue, data_dir: Path, query: TailQuery, level: int, stop: End | None, show: Show
     ) -> None:
-        self.level = level
-        self.streams: tuple[str, ...] | None = None
-        self.block_reader = BlockReader(query.partition, Position(query.first))
         self._query = query
         ends = [end for end in (stop, query.end) if end is not None]
         self._stop = min(ends) if ends else None
@@ -145,9 +141,9 @@ class _Follower:
         self._data_dir = data_dir
         self._client = stream_clients(peer_config(venue, data_dir, OBSERVER))[query.partition]
         self._finished = asyncio.Event()
+        self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first))
 
     async def run(self) -> None:
-        self._client.subscribe(self)
         self._client.start()
         if self._stop is not None and self._query.first >= self._stop:
             self._finished.set()
@@ -172,9 +168,9 @@ class _Follower:
         if not self._query.follow:
             _check_stream(self._query, ends)
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         """Resume at the truncation point: the records shown from there on were lost when their epoch ended."""
-        self.block_reader = BlockReader(self._query.partition, cut)
+        return cut
 
     def on_records(self, run: ReadRun) -> None:
         """Show the selected records."""
@@ -186,7 +182,7 @@ class _Follower:
 
     def on_level(self, end: End) -> None:
         """Finish once all records below the stop position have been shown."""
-        if self._stop is not None and self.block_reader.end >= self._stop:
+        if self._stop is not None and self._subscription.end >= self._stop:
             self._finished.set()
 
 

@@ -35,9 +35,10 @@ from exchange.records.trading.reference_data import (
     participant_added,
 )
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.api import StreamClient
 from exchange.streams.levels import COMMITTED_1, SEQUENCED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.repair import open_own_log
 from exchange.streams.local.sequencer import Sequencer
@@ -189,7 +190,7 @@ class Venue:
     # --- decoders
 
     def _client(self, process: str) -> StreamClient:
-        client = self._clients[process] = StreamClient(self._address, process, StreamLimits())
+        client = self._clients[process] = LocalClient(self._address, process, StreamLimits())
         client.start()
         return client
 
@@ -237,9 +238,9 @@ class Venue:
     async def command(self, partition: str, stream: str, records: list[bytes]) -> int:
         """Publish records as the operator, wait for them to settle, and return the stream's end."""
         operator = self._clients["operator"]
-        writer = operator.writer(partition, stream, None, from_end=True)
-        await operator.opened(writer)
-        operator.stage(writer, records)
+        writer = operator.publication(partition, stream, None, from_end=True)
+        await writer.wait_open()
+        writer.stage(records)
         await until(lambda: writer.settled == writer.next)
         return writer.next
 

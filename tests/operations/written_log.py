@@ -6,7 +6,7 @@ from pathlib import Path
 
 from exchange.streams.access import Access, AccessTable
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.repair import open_own_log
 from exchange.streams.local.sequencer import Sequencer
@@ -24,12 +24,12 @@ async def write_log(data_dir: Path, writes: Writes) -> None:
     sequencer = Sequencer(log, partitions, AccessTable(access), StreamLimits(), None)
     path = data_dir / "s.sock"
     server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(sequencer), str(path))
-    client = StreamClient(SequencerAddress(unix_path=str(path)), "author", StreamLimits())
+    client = LocalClient(SequencerAddress(unix_path=str(path)), "author", StreamLimits())
     client.start()
     try:
         for partition, stream, tag, payloads in writes:
-            writer = client.writer(partition, stream, tag)
-            client.stage(writer, payloads)
+            writer = client.publication(partition, stream, tag)
+            writer.stage(payloads)
             async with asyncio.timeout(60):
                 while writer.settled < writer.next:  # noqa: ASYNC110 - no event signals this level
                     await asyncio.sleep(0.001)

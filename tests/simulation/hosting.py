@@ -29,7 +29,8 @@ from exchange.decoding.snapshot import Part
 from exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig, Role
-from exchange.streams.local.client import StreamClient
+from exchange.streams.api import StreamClient
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.storage.disk import Disk
 from exchange.symbol_partition.matching import connection_tracker
@@ -130,7 +131,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return world.running
 
     def client(*arguments: Any) -> StreamClient:
-        return StreamClient(*arguments, wall_clock=running().clock.time_ns)
+        return LocalClient(*arguments, wall_clock=running().clock.time_ns)
 
     def encode(parts: Iterable[Part], known: Container[str]) -> asyncio.Future[list[EncodedPart]]:
         """Simulate a forked child: deliver the current state after a delay, or fail as if killed."""
@@ -170,7 +171,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (run_committer, "Path", _SocketPath),
-        (process, "StreamClient", client),
+        (process, "LocalClient", client),
         (process, "handle_hangup", lambda _: None),
         (run_decoders, "DecoderDriver", Driver),
         (gateway.run_gateway, "Gateway", SimulatedGateway),

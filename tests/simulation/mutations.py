@@ -54,9 +54,8 @@ def no_republish(_: World) -> Iterator[Replacement]:
 def stale_epoch(_: World) -> Iterator[Replacement]:
     """Skip the decoder's rewind, so that output derived in an ended epoch is published in the next."""
 
-    def on_truncated(self: DecoderDriver, cut: Position) -> None:
-        self.block_reader.next = cut
-        self.block_reader._ends = {}
+    def on_truncated(self: DecoderDriver, cut: Position) -> Position:
+        return cut
 
     yield DecoderDriver, "on_truncated", on_truncated
 
@@ -95,8 +94,8 @@ def unsettled_checkpoint(_: World) -> Iterator[Replacement]:
     """Let a checkpoint refer to unsettled output."""
 
     async def without_waiting(self: Checkpointer, partition: str, least: End, ends: Mapping[Any, Any]) -> End:
-        sequenced, *_ = await self._clients[partition].state(partition, ())
-        return max(sequenced, least)
+        state = await self._clients[partition].state(partition, ())
+        return max(state.end, least)
 
     yield Checkpointer, "_settled_end", without_waiting
 

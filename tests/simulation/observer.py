@@ -6,7 +6,7 @@ It asserts that a settled record never changes, whichever processes have failed 
 from exchange.hosting.process import Stop, stream_clients
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
+from exchange.streams.api import ReadRun
 from tests.simulation.checkers.evidence import ObservedRecord
 
 Settled = dict[str, dict[int, ObservedRecord]]
@@ -15,17 +15,14 @@ Settled = dict[str, dict[int, ObservedRecord]]
 class Observation:
     """One observer instance's subscription to one partition."""
 
-    def __init__(self, partition: str, level: int, observed: dict[int, ObservedRecord]) -> None:
-        self.level = level
-        self.streams: tuple[str, ...] | None = None
-        self.block_reader = BlockReader(partition, Position(0))
+    def __init__(self, partition: str, observed: dict[int, ObservedRecord]) -> None:
         self._partition = partition
         self._observed = observed
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Nothing to prepare."""
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         raise AssertionError(f"{self._partition}: settled records truncated at {cut}")
 
     def on_records(self, run: ReadRun) -> None:
@@ -43,7 +40,9 @@ async def observe(config: ProcessConfig, stop: Stop, settled: Settled) -> int:
     """Read all partitions until the process is stopped."""
     clients = stream_clients(config)
     for partition, client in clients.items():
-        client.subscribe(Observation(partition, config.settle_level, settled.setdefault(partition, {})))
+        client.subscribe(
+            partition, Observation(partition, settled.setdefault(partition, {})), config.settle_level, Position(0)
+        )
     distinct = list(dict.fromkeys(clients.values()))
     for client in distinct:
         client.start()

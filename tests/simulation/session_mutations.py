@@ -17,7 +17,6 @@ from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.connection_state import SessionConnectionState
 from gateway.sessions.context import OwnedSession
 from gateway.sessions.journal import JournalState, SessionJournal
-from gateway.transport import fix_connection
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 
@@ -44,7 +43,7 @@ def fencing_tokens_lost(_: World) -> Iterator[Replacement]:
 
 def fenced_owner_reclaims(_: World) -> Iterator[Replacement]:
     """Make a fenced writer reclaim its stream from the new owner."""
-    original = client.StreamClient._on_claim_reply
+    original = client.LocalClient._on_claim_reply
 
     def claimed(self: Any, writer: OwnedWriter, answer: Any, kind: Any, fields: Any) -> None:
         if answer is None and kind == client.FrameType.FAILED:
@@ -53,7 +52,7 @@ def fenced_owner_reclaims(_: World) -> Iterator[Replacement]:
         else:
             original(self, writer, answer, kind, fields)
 
-    yield client.StreamClient, "_on_claim_reply", claimed
+    yield client.LocalClient, "_on_claim_reply", claimed
 
 
 def stale_session_state(_: World) -> Iterator[Replacement]:
@@ -122,17 +121,11 @@ def jump_without_poss_resend(_: World) -> Iterator[Replacement]:
 
 def unsettled_logon(_: World) -> Iterator[Replacement]:
     """Answer a Logon before the journal is settled up to it."""
-    original = fix_connection.FixConnection._accept_logon
 
     async def without_waiting(*_: Any) -> None:
         """Return immediately."""
 
-    async def accept_logon(self: Any, session: Any, logon: Any) -> None:
-        journal = self._acceptor.journal_client
-        journal.settled = without_waiting.__get__(journal)
-        await original(self, session, logon)
-
-    yield fix_connection.FixConnection, "_accept_logon", accept_logon
+    yield OwnedWriter, "wait_settled", without_waiting
 
 
 def reset_drops_unacked(_: World) -> Iterator[Replacement]:
@@ -180,12 +173,12 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
 
     async def read_range(self: HistoryReader, stream: str, first: StreamPosition) -> list[bytes]:
         try:
-            runs, _ = await self._client.read_stream(self._read.partition, stream, first)
+            payloads, _ = await self._client.read_stream(self._read.partition, stream, first)
         except ConnectionError:
-            runs = []
-        if not runs:
+            payloads = []
+        if not payloads:
             raise _NotRepublishedError
-        return [payload for _, payloads in runs for payload in payloads]
+        return payloads
 
     yield Replayer, "_messages_of", messages_of
     yield HistoryReader, "_read_range", read_range

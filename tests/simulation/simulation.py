@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
+from exchange.streams.api import LogError
 from exchange.streams.local.protocol.block import DamagedBlockError
 from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
-from exchange.streams.log_error import LogError
 from exchange.telemetry.log import structlog
 from tests.simulation.checkers import (
     books,

@@ -35,8 +35,7 @@ from exchange.records.platform.checkpoints import (
 )
 from exchange.records.positions import End, StreamEnd, StreamPosition
 from exchange.records.record import Destination
-from exchange.streams.local.client import StreamClient
-from exchange.streams.log_error import LogError
+from exchange.streams.api import LogError, StreamClient
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import ProcessStatus
@@ -70,8 +69,10 @@ class Checkpointer:
         self._replica = (kind, partition, tag)
         self._clients = clients
         self._encode = encode
-        self._checkpoints = clients[COMMAND].writer(COMMAND, checkpoint_stream(*self._replica), None, from_end=True)
-        self._snapshots = clients[STATE].writer(STATE, snapshot_stream(*self._replica), None, from_end=True)
+        self._checkpoints = clients[COMMAND].publication(
+            COMMAND, checkpoint_stream(*self._replica), None, from_end=True
+        )
+        self._snapshots = clients[STATE].publication(STATE, snapshot_stream(*self._replica), None, from_end=True)
         self._stored: dict[str, StoredPart] = {}
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
@@ -91,8 +92,8 @@ class Checkpointer:
         The digests of this `version`'s earlier checkpoints are reloaded, for comparison with the other replica.
         """
         while True:
-            await self._clients[COMMAND].opened(self._checkpoints)
-            await self._clients[STATE].opened(self._snapshots)
+            await self._checkpoints.wait_open()
+            await self._snapshots.wait_open()
             try:
                 await self._resume_from_best(version, since, resume)
                 return
@@ -120,10 +121,12 @@ class Checkpointer:
         return record.tag == self._replica[2]
 
     async def _read_recent_of_other_replicas(self) -> list[Checkpoint]:
-        *_, streams = await self._clients[COMMAND].state(COMMAND)
+        state = await self._clients[COMMAND].state(COMMAND)
         pair = checkpoint_stream(*self._replica[:2], "")
         replicas = [
-            (name, end) for _, name, end, _ in streams if name.startswith(pair) and name != self._checkpoints.name
+            (name, end)
+            for name, end in state.stream_ends.items()
+            if name.startswith(pair) and name != self._checkpoints.name
         ]
         return [record for name, end in replicas for record in await self._read_recent(name, end)]
 
@@ -133,16 +136,16 @@ class Checkpointer:
         position = StreamPosition(max(0, end - _DIGESTS_KEPT))
         while position < end:
             try:
-                runs, _ = await self._clients[COMMAND].read_stream(COMMAND, name, position)
+                payloads, _ = await self._clients[COMMAND].read_stream(COMMAND, name, position)
             except LogError as error:
                 # This record or an adjacent one is corrupt. Later checkpoints may be intact.
                 self._log.warning("checkpoint rejected", checkpoint=position, reason=reason_of(error))
                 position = StreamPosition(position + 1)
                 continue
-            if not runs:
+            if not payloads:
                 break
-            found += [Checkpoint(*decode(payload)) for _, payloads in runs for payload in payloads]
-            position = StreamPosition(runs[-1][0] + len(runs[-1][1]))
+            found += [Checkpoint(*decode(payload)) for payload in payloads]
+            position = StreamPosition(position + len(payloads))
         return found
 
     async def _load(self, record: Checkpoint, version: str) -> ResumePoint:
@@ -196,8 +199,8 @@ class Checkpointer:
             stored = [await self._store(part) for part in parts]
             contents = contents_records(stored)
             contents_at = self._snapshots.next
-            self._clients[STATE].stage(self._snapshots, contents)
-            await self._clients[STATE].settled(self._snapshots)
+            self._snapshots.stage(contents)
+            await self._snapshots.wait_settled()
             entries = await self._settled_entries(cut)
         except (ChildFailedError, ConnectionError) as error:
             self._log.warning("checkpoint failed", position=cut.end, reason=reason_of(error))
@@ -207,7 +210,7 @@ class Checkpointer:
             record = checkpoint(
                 *self._replica, version, SOURCE_DIGEST, entries, parts_from, contents_at, len(contents), digest
             )
-            self._clients[COMMAND].stage(self._checkpoints, [encode(record)])
+            self._checkpoints.stage([encode(record)])
             previous = self.latest.parts
             data = {part.name: previous[part.name] if part.data is None else part.data for part in parts}
             self.latest = ResumePoint(cut, data)
@@ -220,9 +223,9 @@ class Checkpointer:
         if part.data is None:
             return self._stored[part.name]
         at, records = self._snapshots.next, split_into_records(part.name, part.data)
-        self._clients[STATE].stage(self._snapshots, records)
+        self._snapshots.stage(records)
         if self._snapshots.retained_bytes > _MAX_UNSETTLED_BYTES:
-            await self._clients[STATE].settled(self._snapshots)
+            await self._snapshots.wait_settled()
         return StoredPart(part.name, part.digest, at, len(records))
 
     async def _settled_entries(self, cut: Cut) -> list[CutEntry]:
@@ -245,10 +248,10 @@ class Checkpointer:
         """Wait for a settled partition end that is at least `minimum` and covers all the stream `ends`. Return it."""
         names = tuple(stream for _, stream in ends)
         while True:
-            _, settled, _, streams = await self._clients[partition].state(partition, names)
-            reached = {(partition, name): end for _, name, _, end in streams}
-            if settled >= minimum and all(reached.get(stream, 0) >= end for stream, end in ends.items()):
-                return settled
+            state = await self._clients[partition].state(partition, names)
+            reached = state.settled_stream_ends
+            if state.settled >= minimum and all(reached.get(name, 0) >= end for (_, name), end in ends.items()):
+                return state.settled
             await asyncio.sleep(_POLL_INTERVAL_S)
 
     def _record_digest(self, end: End, digest: bytes) -> None:

@@ -14,8 +14,8 @@ from exchange.records.partitions import COMMAND, STATE
 from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, Checkpoint, checkpoint_stream, snapshot_stream
 from exchange.records.positions import End, StreamPosition
 from exchange.records.record import Record
+from exchange.streams.api import LogError
 from exchange.streams.local.storage.log_reader import RecordLog
-from exchange.streams.log_error import LogError
 
 DecoderT = TypeVar("DecoderT", bound=Decoder)
 

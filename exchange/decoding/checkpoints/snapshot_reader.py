@@ -6,8 +6,7 @@ from exchange.decoding.checkpoints.stored_snapshot import StoredPart, UnusableSn
 from exchange.records.partitions import STATE
 from exchange.records.platform.checkpoints import Checkpoint
 from exchange.records.positions import StreamPosition
-from exchange.streams.local.client import StreamClient
-from exchange.streams.log_error import LogError
+from exchange.streams.api import LogError, ReadGapError, StreamClient
 
 
 class SnapshotReader:
@@ -37,12 +36,11 @@ class SnapshotReader:
         while self._first + len(self._payloads) < at + count:
             next_position = StreamPosition(self._first + len(self._payloads))
             try:
-                runs, _ = await self._client.read_stream(STATE, self._stream, next_position)
-            except LogError as error:
+                payloads, _ = await self._client.read_stream(STATE, self._stream, next_position)
+            except (LogError, ReadGapError) as error:
                 raise UnusableSnapshotError(str(error)) from error
-            if not runs or runs[0][0] != next_position:
+            if not payloads:
                 raise UnusableSnapshotError(f"{STATE} {self._stream} has no position {next_position}")
-            for _, payloads in runs:
-                self._payloads += payloads
+            self._payloads += payloads
         start = at - self._first
         return self._payloads[start : start + count]

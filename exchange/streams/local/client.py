@@ -9,23 +9,35 @@ iteration and one PUBLISH frame per partition.
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeVar, cast
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, cast
 
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from exchange.records.positions import Epoch, Position, StreamPosition
+from exchange.streams.api import (
+    NEXT_TOKEN,
+    ClaimRejectedError,
+    ClaimRejectReason,
+    HistoryRemovedError,
+    LogError,
+    PartitionState,
+    ReadGapError,
+    RecordsLostError,
+    StreamBatch,
+    StreamClientError,
+    SubscriptionHandler,
+)
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_header, parse_runs
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
+from exchange.streams.local.protocol.block_reader import BlockReader
 from exchange.streams.local.protocol.wire import (
     BLOCK_BODY,
     HISTORY_DAMAGED,
     HISTORY_LOST,
     HISTORY_REMOVED,
-    NEXT_TOKEN,
     PROTOCOL_VERSION,
     RECORDS_BODY,
-    ClaimRejectReason,
     FrameSplitter,
     FrameType,
     ProtocolError,
@@ -35,7 +47,6 @@ from exchange.streams.local.protocol.wire import (
     publish_frame,
 )
 from exchange.streams.local.stream_writer import OwnedWriter, StreamWriter
-from exchange.streams.log_error import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.tls import streams_context
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, reason_of
@@ -46,46 +57,24 @@ _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
 _LINGER_S = 2.0
-_Result = TypeVar("_Result")
 _ClaimReply = asyncio.Future[tuple[ClaimRejectReason, str] | None]
 _CLAIM_REJECTIONS = frozenset(map(str, ClaimRejectReason))
 log = logger()
 
 
-class StreamClientError(Exception):
-    """The sequencer rejected a request that this process depends on. The message is one line."""
+@dataclass(slots=True)
+class _Reader:
+    """One subscription. `ignored_sent` counts the ignored streams that the sequencer knows about."""
 
-
-class ClaimRejectedError(Exception):
-    """A claim to a stream was rejected for `reject_reason`."""
-
-    def __init__(self, reject_reason: ClaimRejectReason, reason: str) -> None:
-        super().__init__(reason)
-        self.reject_reason = reject_reason
-
-
-class Reader(Protocol):
-    """A subscriber to a partition. `block_reader` tracks its position."""
-
+    handler: SubscriptionHandler
     level: int
     streams: tuple[str, ...] | None
     block_reader: BlockReader
-
-    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Handle a new or renewed subscription. `ends` are the current stream ends at the sequencer."""
-
-    def on_truncated(self, cut: Position) -> None:
-        """Reset `block_reader` to a resume position: its epoch ended at `cut`, below the position already read."""
-
-    def on_records(self, run: ReadRun) -> None:
-        """Handle the next records, in order."""
-
-    def on_level(self, end: End) -> None:
-        """Handle the subscribed level reaching `end`."""
+    ignored_sent: int = 0
 
 
-class StreamClient(asyncio.Protocol):
-    """Connects one process to one sequencer. `failed` completes with any error that is fatal to the process."""
+class LocalClient(asyncio.Protocol):
+    """The local engine's `StreamClient`: connects one process to one sequencer."""
 
     def __init__(
         self,
@@ -97,7 +86,7 @@ class StreamClient(asyncio.Protocol):
         self._address = address
         self._process = process
         self._limits = limits
-        self._wall_clock = wall_clock
+        self.wall_clock = wall_clock
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self._loop.create_future()
         self._reason = "not connected yet"
@@ -109,11 +98,9 @@ class StreamClient(asyncio.Protocol):
         self._partitions: dict[str, tuple[int, Epoch]] = {}
         self._writers: dict[tuple[str, str], StreamWriter] = {}
         self._open_writers: dict[tuple[int, int], StreamWriter] = {}
-        self._readers: dict[int, Reader] = {}
+        self._readers: dict[int, _Reader] = {}
         self._subscribing: set[int] = set()
-        self._ignored_sent: dict[int, int] = {}
         self._waiting: dict[int, Callable[[FrameType, Any], None]] = {}
-        self._opening: dict[tuple[str, str], asyncio.Future[None]] = {}
         self._progress_waiter: asyncio.Future[None] | None = None
         self._requests = 0
         self._flush_due = False
@@ -175,22 +162,16 @@ class StreamClient(asyncio.Protocol):
             if self._transport is not None:
                 self._transport.abort()
 
-    def writer(self, partition: str, stream: str, tag: str | None, from_end: bool = False) -> StreamWriter:
+    def publication(self, partition: str, stream: str, tag: str | None, from_end: bool = False) -> StreamWriter:
         """Return a stream's writer. The stream is opened once connected and reopened after every reconnect."""
         writer = self._writers.get((partition, stream))
         if writer is None:
-            writer = self._writers[partition, stream] = StreamWriter(partition, stream, tag, from_end)
+            writer = self._writers[partition, stream] = StreamWriter(self, partition, stream, tag, from_end)
             if self.connected:
                 self._open(writer)
         return writer
 
-    async def opened(self, writer: StreamWriter) -> None:
-        """Wait until the sequencer has opened the stream and the writer knows its next position."""
-        if writer.number is None:
-            waiting = self._opening.setdefault((writer.partition, writer.name), self._loop.create_future())
-            await asyncio.shield(waiting)
-
-    async def own(
+    async def claim(
         self,
         partition: str,
         stream: str,
@@ -198,17 +179,11 @@ class StreamClient(asyncio.Protocol):
         acknowledged: bool = False,
         is_wanted: bool = False,
     ) -> OwnedWriter:
-        """Claim a stream and return a writer positioned at its end. All earlier records are settled on return.
-
-        With `is_wanted`, the current owner is notified of a rejected claim so that it can yield an unused stream.
-
-        Retries across sequencer restarts. Raises ClaimRejectedError if another process owns the stream. Any other
-        rejection is fatal to the process, as with `writer`.
-        """
+        """Claim a stream and return a writer positioned at its end. Retries across sequencer restarts."""
         former = self._writers.get((partition, stream))
         if isinstance(former, OwnedWriter):
-            await self.finished(former)
-        writer = OwnedWriter(partition, stream, acknowledged)
+            await former.drain()  # only that writer can republish its records after a sequencer failure
+        writer = OwnedWriter(self, partition, stream, acknowledged)
         while True:
             if not self.connected:
                 await asyncio.sleep(_FIRST_RETRY_S)
@@ -227,67 +202,40 @@ class StreamClient(asyncio.Protocol):
                     raise ClaimRejectedError(*rejected)
                 return writer
 
-    async def finished(self, writer: OwnedWriter) -> None:
-        """Wait until all of an owner's staged records are settled, or the stream is lost.
-
-        The writer must not be replaced earlier, because it republishes those records after a sequencer failure.
-        """
-        while writer.settled < writer.next and not writer.lost:
-            await self._wait_for_progress()
-
-    def yield_stream(self, writer: OwnedWriter) -> None:
-        """Allow other processes to claim a stream. Staged records are still written until one does."""
-        writer.yielded = True
-        if writer.number is not None and not writer.lost:
-            self._flush()
-            self._write_yield(writer)
-
-    def stage(self, writer: StreamWriter, payloads: list[bytes], event_time: Nanoseconds | None = None) -> None:
-        """Queue a stream's next records for publication at the end of this event loop iteration."""
-        writer.stage(payloads, Nanoseconds(self._wall_clock()) if event_time is None else event_time)
-        self._schedule_flush(writer)
-
-    def _schedule_flush(self, writer: StreamWriter) -> None:
+    def schedule_flush(self, writer: StreamWriter) -> None:
+        """Send the writer's unsent runs at the end of this event loop iteration."""
         self._dirty.setdefault(writer.partition, []).append(writer)
         if not self._flush_due:
             self._flush_due = True
             self._loop.call_soon(self._flush)
 
-    async def settled(self, writer: StreamWriter) -> None:
-        """Wait until all records staged so far are settled.
-
-        Raises ClaimRejectedError if the stream has a new owner, in which case the outcome is unknown.
-        """
-        end = writer.next
-        while writer.settled < end and not _is_lost(writer):
-            await self._wait_for_progress()
-        if _is_lost(writer):
-            raise ClaimRejectedError(
-                ClaimRejectReason.FENCED, f"{writer.partition} {writer.name} has been claimed by another owner"
-            )
-
-    async def _wait_for_progress(self) -> None:
+    async def wait_for_progress(self) -> None:
+        """Wait until any writer is opened or lost, or its ends advance."""
         if self._progress_waiter is None:
             self._progress_waiter = self._loop.create_future()
         await asyncio.shield(self._progress_waiter)
 
-    def subscribe(self, reader: Reader) -> None:
-        """Subscribe to a partition indefinitely, from the position of `reader.block_reader`."""
+    def subscribe(
+        self,
+        partition: str,
+        handler: SubscriptionHandler,
+        level: int,
+        first: Position | None,
+        streams: tuple[str, ...] | None = None,
+        wants: Callable[[str], bool] | None = None,
+    ) -> BlockReader:
+        """Subscribe to a partition now if connected, and again after every reconnect."""
         number = self._next_request_id()
-        self._readers[number] = reader
+        reader = self._readers[number] = _Reader(handler, level, streams, BlockReader(partition, first, wants))
         if self._partitions:
             self._subscribe(number, reader)
+        return reader.block_reader
 
     async def read_stream(
-        self, partition: str, stream: str, first: StreamPosition, max_records: int = _NO_LIMIT
-    ) -> tuple[list[tuple[StreamPosition, list[bytes]]], bool]:
-        """Return a batch of a stream's records starting at `first`, and whether it reaches the stream's current end.
-
-        `max_records` is a soft limit on the number of records. Raises ConnectionError if the sequencer is unreachable,
-        HistoryRemovedError if retention has removed `first`, LogError if it is damaged, RecordsLostError if the
-        operator has accepted its loss, and StreamClientError for any other rejection.
-        """
-        kind, body = await self._call(FrameType.READ, partition, stream, first, max_records)
+        self, partition: str, stream: str, first: StreamPosition, max_records: int | None = None
+    ) -> StreamBatch:
+        """Request a batch of a stream's records, starting at `first`."""
+        kind, body = await self._call(FrameType.READ, partition, stream, first, max_records or _NO_LIMIT)
         if kind == FrameType.FAILED and body[1] == HISTORY_REMOVED:
             raise HistoryRemovedError(body[2])
         if kind == FrameType.FAILED and body[1] == HISTORY_DAMAGED:
@@ -297,20 +245,21 @@ class StreamClient(asyncio.Protocol):
         if kind == FrameType.FAILED:
             raise StreamClientError(body[2])
         last, blocks = body
-        return _runs_from(blocks, first), last
+        return StreamBatch(_extract_payloads(blocks, partition, stream, first), last)
 
-    async def state(
-        self, partition: str, streams: tuple[str, ...] | None = None
-    ) -> tuple[End, End, list[tuple[Epoch, Position]], list[tuple[int, str, int, int]]]:
-        """Return a partition's (sequenced end, settled end, epochs, streams as (number, name, end, settled)).
-
-        `streams` restricts the result to those names. Unbound names are omitted.
-        """
+    async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
+        """Request the current ends of a partition and its streams."""
         kind, fields = await self._call(FrameType.STATE, partition, streams)
         if kind == FrameType.FAILED:
             raise StreamClientError(fields[2])
         _, sequenced, settled, epochs, rows = fields
-        return sequenced, settled, epochs, rows
+        return PartitionState(
+            epochs[-1][0],
+            sequenced,
+            settled,
+            {name: end for _, name, end, _ in rows},
+            {name: end for _, name, _, end in rows},
+        )
 
     async def _call(self, kind: FrameType, *fields: Any) -> tuple[FrameType, Any]:
         if self._transport is None or not self._partitions:
@@ -446,7 +395,7 @@ class StreamClient(asyncio.Protocol):
 
     # --- reading
 
-    def _subscribe(self, number: int, reader: Reader) -> None:
+    def _subscribe(self, number: int, reader: _Reader) -> None:
         assert self._transport is not None
         self._subscribing.add(number)
         self._waiting[number] = lambda kind, fields: self._on_subscribe_reply(number, reader, kind, fields)
@@ -463,21 +412,21 @@ class StreamClient(asyncio.Protocol):
             )
         )
 
-    def _on_subscribe_reply(self, number: int, reader: Reader, kind: FrameType, fields: Any) -> None:
+    def _on_subscribe_reply(self, number: int, reader: _Reader, kind: FrameType, fields: Any) -> None:
         if kind == FrameType.FAILED:
             raise StreamClientError(fields[2])
         _, _, epoch, cut, start, streams = fields
         if cut is not None:
             log.warning("read past the end of an epoch", partition=reader.block_reader.partition, cut=cut)
-            reader.on_truncated(cut)
+            reader.block_reader.restart(reader.handler.on_truncated(cut))
             reader.block_reader.epoch = epoch
             self._subscribe(number, reader)
             return
         reader.block_reader.on_subscribed(epoch, start, streams)
-        reader.on_subscribed({name: end for _, name, end in streams})
+        reader.handler.on_subscribed({name: end for _, name, end in streams})
         self._subscribing.discard(number)
-        self._ignored_sent[number] = 0
-        self._send_ignored(number, reader.block_reader)
+        reader.ignored_sent = 0
+        self._send_ignored(number, reader)
         self._open_when_subscribed()
 
     def _on_block(self, body: bytes) -> None:
@@ -485,15 +434,15 @@ class StreamClient(asyncio.Protocol):
         reader = self._readers[number]
         block_reader = reader.block_reader
         for run in block_reader.read(body[BLOCK_BODY.size :], since):
-            reader.on_records(run)
-        reader.on_level(block_reader.end)
-        if len(block_reader.ignored) > self._ignored_sent[number]:
-            self._send_ignored(number, block_reader)
+            reader.handler.on_records(run)
+        reader.handler.on_level(block_reader.end)
+        if len(block_reader.ignored) > reader.ignored_sent:
+            self._send_ignored(number, reader)
 
-    def _send_ignored(self, number: int, block_reader: BlockReader) -> None:
+    def _send_ignored(self, number: int, reader: _Reader) -> None:
         """Send the ignored streams to the sequencer, so that blocks containing only those do not wake this process."""
-        ignored = list(block_reader.ignored)[self._ignored_sent[number] :]
-        self._ignored_sent[number] += len(ignored)
+        ignored = list(reader.block_reader.ignored)[reader.ignored_sent :]
+        reader.ignored_sent += len(ignored)
         if ignored and self._transport is not None:
             self._transport.write(control_frame(FrameType.IGNORE, number, ignored))
 
@@ -502,7 +451,7 @@ class StreamClient(asyncio.Protocol):
         for number, end, since, position in rows:
             reader = self._readers[number]
             reader.block_reader.skip_range(since, position)
-            reader.on_level(end)
+            reader.handler.on_level(end)
 
     def _on_records(self, body: bytes) -> None:
         request, last = RECORDS_BODY.unpack_from(body)
@@ -544,10 +493,10 @@ class StreamClient(asyncio.Protocol):
         self._open_writers[self._partitions[writer.partition][0], number] = writer
         writer.opened(number, end, settled)
         if writer.yielded or (reply is not None and reply.cancelled()):
-            self.yield_stream(writer)
+            writer.release()
         elif reply is not None:
             reply.set_result(None)
-        self._schedule_flush(writer)
+        self.schedule_flush(writer)
         if reply is None and writer.on_resumed is not None:
             writer.on_resumed(writer)
         self._wake_waiters()
@@ -578,7 +527,9 @@ class StreamClient(asyncio.Protocol):
                 if writer.on_appended is not None:
                     writer.on_appended()
 
-    def _write_yield(self, writer: OwnedWriter) -> None:
+    def send_yield(self, writer: OwnedWriter) -> None:
+        """Send all unsent runs, then a YIELD for the writer's stream."""
+        self._flush()
         assert self._transport is not None
         partition = self._partitions[writer.partition][0]
         self._transport.write(control_frame(FrameType.YIELD, partition, writer.number, writer.fencing_token))
@@ -608,11 +559,8 @@ class StreamClient(asyncio.Protocol):
             return
         writer.opened(number, end, settled)
         self._open_writers[self._partitions[writer.partition][0], number] = writer
-        self._schedule_flush(writer)
+        self.schedule_flush(writer)
         self._wake_waiters()
-        waiting = self._opening.pop((writer.partition, writer.name), None)
-        if waiting is not None:
-            waiting.set_result(None)
 
     def _flush(self) -> None:
         self._flush_due = False
@@ -649,19 +597,6 @@ class StreamClient(asyncio.Protocol):
         )
 
 
-async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Result:
-    """Return the result of a request, retrying for as long as the sequencer is unreachable."""
-    while True:
-        try:
-            return await call()
-        except ConnectionError:
-            await asyncio.sleep(_FIRST_RETRY_S)
-
-
-def _is_lost(writer: StreamWriter) -> bool:
-    return isinstance(writer, OwnedWriter) and writer.lost
-
-
 def _with_stream_number(run: Run, writer: StreamWriter) -> bytes:
     assert writer.number is not None
     return run.data if run.stream == writer.number else writer.number.to_bytes(4, "little") + run.data[4:]
@@ -682,13 +617,17 @@ def publish_frames(partition: int, epoch: int, runs: list[bytes], frame_bytes: i
     return frames
 
 
-def _runs_from(blocks: bytes, first: StreamPosition) -> list[tuple[StreamPosition, list[bytes]]]:
-    runs, start = [], 0
+def _extract_payloads(blocks: bytes, partition: str, stream: str, first: StreamPosition) -> list[bytes]:
+    """Return the payloads from position `first` in blocks of a single stream. Raises ReadGapError."""
+    payloads: list[bytes] = []
+    start = 0
     while start < len(blocks):
         header = parse_header(blocks, start)
         for run in parse_runs(blocks[start : start + header.size], HEADER_SIZE):
-            skip = max(0, first - run.first)
-            if skip < run.record_count:
-                runs.append((StreamPosition(run.first + skip), run.payloads()[skip:]))
+            expected = first + len(payloads)
+            if run.first > expected:
+                raise ReadGapError(f"{partition} {stream}: got position {run.first}, expected {expected}")
+            if run.end > expected:
+                payloads += run.payloads()[expected - run.first :]
         start += header.size
-    return runs
+    return payloads

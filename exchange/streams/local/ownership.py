@@ -11,8 +11,8 @@ import math
 from collections.abc import Iterable
 
 from exchange.records.positions import End, Nanoseconds
+from exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
 from exchange.streams.local.appender import Appender, Stream, Writer
-from exchange.streams.local.protocol.wire import NEXT_TOKEN, ClaimRejectReason
 
 
 def claim(

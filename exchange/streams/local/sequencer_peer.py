@@ -12,6 +12,7 @@ from hmac import compare_digest
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from exchange.records.positions import Position, StreamPosition
+from exchange.streams.api import NEXT_TOKEN, ClaimRejectReason, HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.levels import SETTLED
 from exchange.streams.local.appender import Appender, Stream
 from exchange.streams.local.ownership import claim
@@ -20,10 +21,8 @@ from exchange.streams.local.protocol.wire import (
     HISTORY_DAMAGED,
     HISTORY_LOST,
     HISTORY_REMOVED,
-    NEXT_TOKEN,
     PROTOCOL_VERSION,
     PUBLISH_BODY,
-    ClaimRejectReason,
     FrameSplitter,
     FrameType,
     ProtocolError,
@@ -34,7 +33,6 @@ from exchange.streams.local.protocol.wire import (
     typed_fields,
 )
 from exchange.streams.local.subscription import Subscription
-from exchange.streams.log_error import HistoryRemovedError, LogError, RecordsLostError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 

@@ -6,8 +6,10 @@ long as the writers survive.
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import Protocol
 
 from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, ForeignRecordsError
 from exchange.streams.local.protocol.block import Run, make_run, tail_of_run
 
 _RUN_RECORDS = 4096
@@ -18,18 +20,30 @@ class LostRecordsError(AssertionError):
     """A stream ends below the settled end reported to this writer: the log has lost settled records."""
 
 
-class ForeignRecordsError(AssertionError):
-    """A single-writer stream ends beyond its writer's position: another process has written to it."""
+class WriterConnection(Protocol):
+    """The connection that performs a writer's I/O."""
+
+    wall_clock: Callable[[], int]
+
+    def schedule_flush(self, writer: "StreamWriter") -> None:
+        """Send the writer's unsent runs at the end of this event loop iteration."""
+
+    def send_yield(self, writer: "OwnedWriter") -> None:
+        """Send all unsent runs, then a YIELD for the writer's stream."""
+
+    async def wait_for_progress(self) -> None:
+        """Wait until any writer is opened or lost, or its ends advance."""
 
 
 class StreamWriter:
-    """Stages records at the next positions of a stream and tracks the runs to send.
+    """The local engine's `Publication`: stages records as runs and tracks the runs to send.
 
     With `from_end`, the writer starts at the end found on first open and cannot stage before then. If it is untagged,
     it must be the only writer from that point. Runs staged before the stream is open get their stream number when sent.
     """
 
     __slots__ = (
+        "_connection",
         "_from_end",
         "_identical_records",
         "_retained",
@@ -45,7 +59,10 @@ class StreamWriter:
         "tag",
     )
 
-    def __init__(self, partition: str, name: str, tag: str | None, from_end: bool = False) -> None:
+    def __init__(
+        self, connection: WriterConnection, partition: str, name: str, tag: str | None, from_end: bool = False
+    ) -> None:
+        self._connection = connection
         self._identical_records = False
         self._from_end = from_end
         self._sole_writer = False
@@ -66,6 +83,11 @@ class StreamWriter:
         return self.next - self._retained[0].first if self._retained else 0
 
     @property
+    def is_open(self) -> bool:
+        """Whether the sequencer has opened the stream on the current connection."""
+        return self.number is not None
+
+    @property
     def starts_at_end(self) -> bool:
         """Whether the next open determines this writer's start position."""
         return self._from_end
@@ -83,19 +105,33 @@ class StreamWriter:
         self._unsent = []
         self.retained_bytes = 0
 
-    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds) -> None:
+    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
         """Stage the next records. A batch below the settled end would be absorbed and is not sent."""
         assert not self._from_end, "staged before the end was known"
         first = self.next
         self.next = StreamPosition(first + len(payloads))
         if self.next <= self.settled:
             return
+        if event_time is None:
+            event_time = Nanoseconds(self._connection.wall_clock())
         for start in range(0, len(payloads), _RUN_RECORDS):
             piece = payloads[start : start + _RUN_RECORDS]
             run = make_run(self.number or 0, StreamPosition(first + start), event_time, piece)
             self._retained.append(run)
             self._unsent.append(run)
             self.retained_bytes += len(run.data)
+        self._connection.schedule_flush(self)
+
+    async def wait_open(self) -> None:
+        """Wait until the sequencer has opened the stream."""
+        while self.number is None:
+            await self._connection.wait_for_progress()
+
+    async def wait_settled(self) -> None:
+        """Wait until all records staged so far are settled."""
+        end = self.next
+        while self.settled < end:
+            await self._connection.wait_for_progress()
 
     def take_unsent(self) -> list[Run]:
         """Dequeue the runs to send. Returns none while the stream is not open."""
@@ -140,20 +176,15 @@ class StreamWriter:
 
 
 class OwnedWriter(StreamWriter):
-    """A writer that owns its stream until it is claimed with a higher `fencing_token`.
-
-    The stream is then `lost`: nothing more is sent, and recovering unsettled records is up to the new owner. With
-    `acknowledged`, `appended` is updated after every append. `on_resumed` is called after a reconnect, once retained
-    records are queued again. `on_wanted` is called when another process's claim is rejected.
-    """
+    """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover unsettled records."""
 
     __slots__ = (
         "acknowledged", "appended", "fencing_token", "lost", "on_appended", "on_lost", "on_resumed", "on_wanted",
         "yielded",
     )  # fmt: skip
 
-    def __init__(self, partition: str, name: str, acknowledged: bool) -> None:
-        super().__init__(partition, name, None, from_end=True)
+    def __init__(self, connection: WriterConnection, partition: str, name: str, acknowledged: bool) -> None:
+        super().__init__(connection, partition, name, None, from_end=True)
         self.yielded = False
         self.acknowledged = acknowledged
         self.fencing_token = 0
@@ -161,8 +192,7 @@ class OwnedWriter(StreamWriter):
         self.lost = False
         self.on_appended: Callable[[], None] | None = None
         self.on_lost: Callable[[], None] | None = None
-        self.on_resumed: Callable[[OwnedWriter], None] | None = None
-        """Receives the writer: a callback that stored it would form a reference cycle, which is never collected."""
+        self.on_resumed: Callable[[ExclusivePublication], None] | None = None
         self.on_wanted: Callable[[], None] | None = None
 
     def opened(self, number: int, end: StreamEnd, settled: StreamEnd) -> None:
@@ -173,6 +203,26 @@ class OwnedWriter(StreamWriter):
             self.mark_lost()
         self.appended = end
 
+    async def wait_settled(self) -> None:
+        """Wait until all records staged so far are settled. Raises ClaimRejectedError if the stream is lost."""
+        end = self.next
+        while self.settled < end and not self.lost:
+            await self._connection.wait_for_progress()
+        if self.lost:
+            reason = f"{self.partition} {self.name} has been claimed by another owner"
+            raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
+
+    async def drain(self) -> None:
+        """Wait until no staged record is unsettled, or the stream is lost."""
+        while self.settled < self.next and not self.lost:
+            await self._connection.wait_for_progress()
+
+    def release(self) -> None:
+        """Allow other processes to claim the stream."""
+        self.yielded = True
+        if self.number is not None and not self.lost:
+            self._connection.send_yield(self)
+
     def mark_lost(self) -> None:
         """Mark the stream as lost to another owner and discard staged records."""
         if self.lost:
@@ -182,7 +232,7 @@ class OwnedWriter(StreamWriter):
         if self.on_lost is not None:
             self.on_lost()
 
-    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds) -> None:
+    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
         """Stage the next records, unless the stream is lost."""
         if not self.lost:
             super().stage(payloads, event_time)

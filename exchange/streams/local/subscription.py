@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from exchange.records.positions import End, Position
+from exchange.streams.api import LogError
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.local.appender import Appender, DeliveryBlock
 from exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
 from exchange.streams.local.protocol.wire import block_frame
 from exchange.streams.local.storage.log_reader import LogReader
-from exchange.streams.log_error import LogError
 
 if TYPE_CHECKING:
     from exchange.streams.local.sequencer_peer import Peer

@@ -12,15 +12,15 @@ from exchange.decoding.limits import CheckpointLimits
 from exchange.records.codec import decode, encode
 from exchange.records.platform.checkpoints import Checkpoint
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.api import Publication, StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.repair import open_own_log
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer
 from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.stream_writer import StreamWriter
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.streams.local.harness import until
 
@@ -35,33 +35,33 @@ class EchoVenue:
     def __init__(self, data: Path, running: Sequencer) -> None:
         self.sequencer = running
         self._address = SequencerAddress(unix_path=str(data / "s.sock"))
-        self.operator = StreamClient(self._address, "operator", StreamLimits())
+        self.operator = LocalClient(self._address, "operator", StreamLimits())
 
     def client(self) -> StreamClient:
         """Return a new client with the decoder process's identity."""
-        return StreamClient(self._address, "decoder", StreamLimits())
+        return LocalClient(self._address, "decoder", StreamLimits())
 
     async def write_checkpoints(self, *checkpoints: Checkpoint, names: str = CHECKPOINT_STREAM) -> None:
         """Write checkpoint records on behalf of the replica, which must not be running."""
         client = self.client()
         client.start()
-        writer = client.writer("command", names, None, from_end=True)
-        await client.opened(writer)
-        client.stage(writer, [*map(encode, checkpoints)])
-        await client.settled(writer)
+        writer = client.publication("command", names, None, from_end=True)
+        await writer.wait_open()
+        writer.stage([*map(encode, checkpoints)])
+        await writer.wait_settled()
         await client.close()
 
-    async def sequence(self, payload: bytes) -> StreamWriter:
+    async def sequence(self, payload: bytes) -> Publication:
         """Publish one input record without waiting for it to settle."""
-        writer = self.operator.writer("sym-1", "in", None, from_end=True)
-        await self.operator.opened(writer)
-        self.operator.stage(writer, [payload])
+        writer = self.operator.publication("sym-1", "in", None, from_end=True)
+        await writer.wait_open()
+        writer.stage([payload])
         return writer
 
     async def publish(self, count: int, payload: bytes = b"x") -> None:
         """Publish `count` input records, waiting for each to settle."""
         for _ in range(count):
-            await self.operator.settled(await self.sequence(payload))
+            await (await self.sequence(payload)).wait_settled()
 
     def payloads(self, partition: str, stream: str) -> list[bytes]:
         """Return a stream's payloads on disk."""

@@ -70,9 +70,9 @@ async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
         async with echo_replica(venue):
             await venue.publish(25, bytes(INDEX_GRAIN))
             await until(lambda: len(venue.checkpoints()) == 2)
-        other = venue.operator.writer("state", "other", None, from_end=True)
-        await venue.operator.opened(other)  # from here on the snapshot is read from the disk
-        await venue.operator.settled(other)
+        other = venue.operator.publication("state", "other", None, from_end=True)
+        await other.wait_open()  # from here on the snapshot is read from the disk
+        await other.wait_settled()
         log = venue.sequencer.log.reader
         state = log.partitions["state"]
         stream = state.stream("echo/sym-1/a")

@@ -6,7 +6,7 @@ from exchange.decoding.rederive import Derived, rederive
 from exchange.decoding.runner import DecoderCrashedError, Output, Runner
 from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.streams.local.protocol.block_reader import ReadRun
+from exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
 
 

@@ -286,7 +286,7 @@ async def test_gateway_heartbeats_continue_while_another_partition_is_down(
         session_with(running, cancel_on_disconnect=True)
         await running.logged_on()
         stream = "gateways/gateway-1"
-        running.gateway.acceptor.clients["sym-1"].writer("sym-1", stream, None).closed()
+        running.gateway.acceptor.clients["sym-1"].publication("sym-1", stream, None).closed()
         received = running.sequencer.appenders["sym-2"].stream(stream)
         so_far = received.end
         await until(lambda: received.end > so_far + 10)
@@ -299,9 +299,9 @@ async def test_partial_mass_cancel_is_completed_before_the_logon_reply() -> None
         owned = running.session().owned
         assert owned is not None
         request = mass_cancel(owned.fix.sequence_index, client.number, "M1", 7, None, None, False, SYMBOL_PARTITIONS)
-        sequencer, writer = running.gateway.acceptor.clients["sym-1"], owned.orders["sym-1"]
-        sequencer.stage(writer, [encode(request)])
-        await sequencer.settled(writer)
+        writer = owned.orders["sym-1"]
+        writer.stage([encode(request)])
+        await writer.wait_settled()
         await running.stop_gateway()
         await running.start_gateway()
         owned = await running.gateway.acceptor.acquirer.acquire(running.session().entry, {}, {})
@@ -316,14 +316,14 @@ async def test_mass_cancel_completes_despite_a_mid_session_reset_and_failover() 
     async with venue() as running:
         client = await running.logged_on()
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 GAMA 9.90")
-        owned, journal = running.session().owned, running.gateway.acceptor.journal_client
+        owned = running.session().owned
         assert owned is not None
         owned.orders["sym-2"].closed()  # nothing reaches that partition any more
         cancel = client.frame("q", f"11=M1|530=7|60={utc_now()}|")
         client.number = 1
         await client.send(cancel + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
         await until(lambda: owned.orders["sym-1"].settled == 2)
-        await journal.settled(owned.journal_writer)
+        await owned.journal_writer.wait_settled()
         await running.stop_gateway()
         await running.start_gateway()
         client = await running.connect()

@@ -15,12 +15,13 @@ from gateway.reports.dispatcher import Batch, Feed, send_reports
 from gateway.sessions.context import OwnedSession, SessionContext
 from gateway.sessions.journal import JournalState, SessionJournal
 from gateway.sessions.mass_requests import MassRequests
+from tests.exchange.streams.local.harness import IdleConnection
 
 FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})
 
 
 def make_session(state: JournalState) -> SessionContext:
-    journal, writer = SessionJournal(state, 0, 1), OwnedWriter("session", "ACME-1", True)
+    journal, writer = SessionJournal(state, 0, 1), OwnedWriter(IdleConnection(), "session", "ACME-1", True)
     owned = OwnedSession(
         create_session(b"ORDINAL", b"ACME-1", frozenset()), journal, writer, {}, set(), MassRequests("ACME-1")
     )

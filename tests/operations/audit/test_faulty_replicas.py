@@ -87,10 +87,10 @@ async def enter(venue: EchoVenue, number: int, side: Side, price: int) -> None:
 
 
 async def publish(venue: EchoVenue, stream: str, payloads: list[bytes], partition: str = "sym-1") -> None:
-    writer = venue.operator.writer(partition, stream, None, from_end=True)
-    await venue.operator.opened(writer)
-    venue.operator.stage(writer, payloads)
-    await venue.operator.settled(writer)
+    writer = venue.operator.publication(partition, stream, None, from_end=True)
+    await writer.wait_open()
+    writer.stage(payloads)
+    await writer.wait_settled()
 
 
 def state_differences(drivers: Replicas) -> list[StateDifference]:

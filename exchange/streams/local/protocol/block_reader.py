@@ -1,26 +1,11 @@
 """Parses a partition's blocks for a reader, tracking positions and stream names. Sans-I/O."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple
 
 from exchange.records.platform.bindings import StreamBound, decode_binding
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
+from exchange.streams.api import ReadGapError, ReadRun
 from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, parse_header, parse_runs
-
-
-class ReadRun(NamedTuple):
-    """Consecutive records of one stream, as delivered to a reader."""
-
-    stream: str
-    position: Position
-    first: StreamPosition
-    event_time: Nanoseconds
-    sequencing_time: Nanoseconds
-    payloads: list[bytes]
-
-
-class ReadGapError(Exception):
-    """A block or run is out of sequence, so the reader must stop (architecture, rule 13)."""
 
 
 class BlockReader:
@@ -33,8 +18,12 @@ class BlockReader:
     def __init__(self, partition: str, first: Position | None, wants: Callable[[str], bool] | None = None) -> None:
         self.partition = partition
         self.epoch = Epoch(0)
-        self.next = first
         self._wants = wants
+        self.restart(first)
+
+    def restart(self, first: Position | None) -> None:
+        """Discard all positions and stream names, and continue at `first`."""
+        self.next = first
         self._names: dict[int, str] = {}
         self._ends: dict[int, int] = {}
         self.ignored: dict[int, None] = {}

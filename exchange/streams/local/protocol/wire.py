@@ -6,7 +6,7 @@ Control frames carry one msgpack array; PUBLISH, BLOCK, RECORDS, LOG and BLOCKS 
 import hashlib
 import hmac
 import struct
-from enum import IntEnum, StrEnum
+from enum import IntEnum
 from typing import Any
 
 import msgpack
@@ -31,23 +31,6 @@ HISTORY_LOST = "history_lost"
 """FAILED code for a READ of records whose loss was accepted. A fourth field is the position to resume at."""
 HISTORY_DAMAGED = "history_damaged"
 """FAILED code for a READ of records that are damaged on disk."""
-
-
-NEXT_TOKEN = 0
-"""Sent instead of a fencing token to have the sequencer issue the next one."""
-
-
-class ClaimRejectReason(StrEnum):
-    """FAILED codes for a rejected claim."""
-
-    HELD = "held"
-    """Another process owns the stream and has not yielded it."""
-    RETURNING = "returning"
-    """The sequencer has just started and a possible owner has not reconnected yet. Retry later."""
-    FENCED = "fenced"
-    """The stream has since been claimed with a higher fencing token."""
-    TAGGED = "tagged"
-    """The stream is written by decoder replicas and cannot be owned."""
 
 
 class FrameType(IntEnum):

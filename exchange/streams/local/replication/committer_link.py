@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Protocol, cast
 
 from exchange.records.positions import End
+from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.wire import (
     LOG_BATCH_BYTES,
@@ -21,7 +22,6 @@ from exchange.streams.local.protocol.wire import (
     typed_fields,
 )
 from exchange.streams.local.storage.lineage import LogState, SequencerStart, shared_end
-from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of, system_reason_of
 from exchange.telemetry.status import ProcessStatus

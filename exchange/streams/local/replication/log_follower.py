@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import cast
 
 from exchange.records.positions import End
+from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import DamagedBlockError, split_blocks
 from exchange.streams.local.protocol.wire import (
@@ -23,7 +24,6 @@ from exchange.streams.local.protocol.wire import (
 from exchange.streams.local.storage.committer import Committed, write_file
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
-from exchange.streams.log_error import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import ProcessStatus
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from exchange.streams.api import HistoryRemovedError, LogError
 from exchange.streams.local.protocol.block import MAGIC, BlockHeader, DamagedBlockError
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import Disk
@@ -16,7 +17,6 @@ from exchange.streams.local.storage.segment import (
     read_blocks,
     segment_header,
 )
-from exchange.streams.log_error import HistoryRemovedError, LogError
 from exchange.telemetry.reasons import reason_of
 
 _SEARCH_BYTES = 64 * 1024

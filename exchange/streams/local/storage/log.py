@@ -6,6 +6,7 @@ from pathlib import Path
 import msgpack
 
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
+from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
 from exchange.streams.local.storage.committer import (
@@ -28,7 +29,6 @@ from exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
-from exchange.streams.log_error import LogError
 
 RESTORING_MARKER = "filling"
 """A marker file that exists while a log is being restored from another disk."""

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
+from exchange.streams.api import LogError, RecordsLostError
 from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
@@ -26,7 +27,6 @@ from exchange.streams.local.storage.segment import (
     load_index,
     read_blocks,
 )
-from exchange.streams.log_error import LogError, RecordsLostError
 from exchange.telemetry.reasons import reason_of
 
 _INDEXES_CACHED = 8

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgpack
 
+from exchange.streams.api import LogError
 from exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     MAGIC,
@@ -24,7 +25,6 @@ from exchange.streams.local.protocol.block import (
 from exchange.streams.local.storage.archive import Archive
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_table import LogTable, SegmentIndex
-from exchange.streams.log_error import LogError
 
 SEGMENT_VERSION = 4
 _INDEX_VERSION = 5

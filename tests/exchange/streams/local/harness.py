@@ -7,10 +7,10 @@ from pathlib import Path
 
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.api import ReadRun, StreamClient
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.protocol.address import SequencerAddress
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadRun
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
@@ -90,26 +90,38 @@ async def committer(
         await asyncio.sleep(0)
 
 
+class IdleConnection:
+    """The connection of a writer whose runs the test collects itself."""
+
+    def schedule_flush(self, writer: object) -> None:
+        pass
+
+
 class Recorder:
     """A reader that stores every record it receives."""
 
     def __init__(self, level: int, first: Position | None = None, streams: tuple[str, ...] | None = None) -> None:
         self.level = level
         self.streams = streams
-        self.block_reader = BlockReader("sym-1", first)
+        self.first = first
         self.records: list[tuple[int, str, int, bytes]] = []
+        self.wants: Callable[[str], bool] | None = None
         self.cuts: list[int] = []
         self.ends: dict[str, StreamEnd] = {}
         self._moved = asyncio.Event()
+
+    def subscribe(self, client: StreamClient, partition: str = "sym-1") -> "Recorder":
+        self.subscription = client.subscribe(partition, self, self.level, self.first, self.streams, self.wants)
+        return self
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         self.ends = ends
         self._moved.set()
 
-    def on_truncated(self, cut: Position) -> None:
+    def on_truncated(self, cut: Position) -> Position:
         self.cuts.append(cut)
         self.records = [record for record in self.records if record[0] < cut]
-        self.block_reader = BlockReader("sym-1", cut)
+        return cut
 
     def on_records(self, run: ReadRun) -> None:
         for offset, payload in enumerate(run.payloads):
@@ -130,7 +142,7 @@ class Recorder:
 @asynccontextmanager
 async def client(data_dir: Path, process: str) -> AsyncIterator[StreamClient]:
     """Run a client that connects to the sequencer of `data_dir`."""
-    connected = StreamClient(address(data_dir), process, StreamLimits())
+    connected = LocalClient(address(data_dir), process, StreamLimits())
     connected.start()
     try:
         yield connected

@@ -9,9 +9,8 @@ from exchange.records.codec import decode
 from exchange.records.platform.epochs import epoch_began
 from exchange.records.positions import Position
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.api import StreamClient
 from exchange.streams.levels import COMMITTED_1
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until
@@ -22,10 +21,10 @@ EXTENDED_ACCESS = AccessTable(
 
 
 async def write(writer: StreamClient, partition: str, *payloads: bytes) -> None:
-    stream = writer.writer(partition, "tape", None)
-    await writer.opened(stream)
-    writer.stage(stream, list(payloads))
-    await writer.settled(stream)
+    stream = writer.publication(partition, "tape", None)
+    await stream.wait_open()
+    stream.stage(list(payloads))
+    await stream.wait_settled()
 
 
 def read_records(data_dir: Path, partition: str) -> list[tuple[int, str, bytes]]:
@@ -42,14 +41,12 @@ async def test_added_partition_is_usable_on_existing_connections(tmp_path: Path,
             client(data_dir, "writer") as writer,
         ):
             await write(writer, "sym-1", b"1")
-            early = writer.writer("sym-2", "early", None)
+            early = writer.publication("sym-2", "early", None)
             await running.begin(("sym-1", "sym-2"), EXTENDED_ACCESS)
             await write(writer, "sym-1", b"2")
             await write(writer, "sym-2", b"a", b"b")
-            await writer.opened(early)
-            recorder = Recorder(COMMITTED_1)
-            recorder.block_reader = BlockReader("sym-2", Position(0))
-            writer.subscribe(recorder)
+            await early.wait_open()
+            recorder = Recorder(COMMITTED_1, Position(0)).subscribe(writer, "sym-2")
             assert [payload for *_, payload in await recorder.until(4)][-2:] == [b"a", b"b"]
             assert writer.connections == 1
             epochs = {name: appender.epoch for name, appender in running.appenders.items()}

@@ -6,15 +6,14 @@ from pathlib import Path
 import pytest
 
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamPosition
+from exchange.streams.api import Publication, ReadGapError, StreamClient
 from exchange.streams.levels import COMMITTED_1, SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.appender import Appender
-from exchange.streams.local.client import StreamClient
 from exchange.streams.local.protocol.block import make_run
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadGapError
+from exchange.streams.local.protocol.block_reader import BlockReader
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_table import PartitionTable
-from exchange.streams.local.stream_writer import StreamWriter
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 TAPE = "tape"
@@ -27,16 +26,16 @@ async def test_slow_reader_misses_nothing_across_a_segment_roll(tmp_path: Path) 
         client(tmp_path, "writer") as writer,
         client(tmp_path, "observer") as observer,
     ):
-        tape = writer.writer("sym-1", TAPE, None)
+        tape = writer.publication("sym-1", TAPE, None)
         await publish(writer, tape, 150)  # most of the active segment
         reader = Recorder(COMMITTED_1, Position(0))
-        observer.subscribe(reader)
+        reader.subscribe(observer)
         await reader.until(2)
         observer._transport.pause_reading()  # type: ignore[union-attr]
         await publish(writer, tape, 250)
         assert len(running.log.reader.segments) == 2
         observer._transport.resume_reading()  # type: ignore[union-attr]
-        await until(lambda: reader.block_reader.end == 401)
+        await until(lambda: reader.subscription.end == 401)
         assert [record[2] for record in reader.records if record[1] == TAPE] == list(range(400))
         assert (observer.connections, running.rejected_peers) == (1, 0)
 
@@ -62,57 +61,57 @@ async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_p
         client(tmp_path, "writer") as writer,
         client(tmp_path, "observer") as observer,
     ):
-        tape = writer.writer("sym-1", TAPE, None)
+        tape = writer.publication("sym-1", TAPE, None)
         await publish(writer, tape, 20)
         disk.free.clear()
         try:
             for _ in range(40):
                 end = tape.next + 1
-                writer.stage(tape, [b"y" * 9_000])
+                tape.stage([b"y" * 9_000])
                 await until(lambda: running.appenders["sym-1"].streams[1].end == end)  # noqa: B023 (awaited in the same turn)
             assert len(running.log.reader.segments) == 20
             settled = running.appenders["sym-1"].settled
             readers = [Recorder(COMMITTED_1, Position(0)) for _ in range(3)]
             for reader in readers:
-                observer.subscribe(reader)
-            await until(lambda: all(reader.block_reader.end == settled for reader in readers))
+                reader.subscribe(observer)
+            await until(lambda: all(reader.subscription.end == settled for reader in readers))
             assert running.rejected_peers == 0
         finally:
             disk.free.set()
-        await until(lambda: all(reader.block_reader.end == 61 for reader in readers))
+        await until(lambda: all(reader.subscription.end == 61 for reader in readers))
         assert (observer.connections, running.rejected_peers) == (1, 0)
 
 
-async def publish(writer: StreamClient, stream: StreamWriter, count: int) -> None:
+async def publish(writer: StreamClient, stream: Publication, count: int) -> None:
     """Publish `count` large records, one per block."""
     for _ in range(count):
         end = stream.next + 1
-        writer.stage(stream, [b"y" * 9_000])
+        stream.stage([b"y" * 9_000])
         await until(lambda: stream.settled == end)  # noqa: B023 (awaited in the same turn)
 
 
 async def test_reader_of_an_idle_stream_does_not_rewind_if_nothing_was_lost(tmp_path: Path) -> None:
     """The reader's records are in epoch 1, it skips those of epoch 2, and then epoch 3 begins."""
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", TAPE, None)
-        writer.stage(tape, [b"trade"])
+        tape = writer.publication("sym-1", TAPE, None)
+        tape.stage([b"trade"])
         await until(lambda: tape.settled == 1)
-        orders = writer.writer("sym-1", "orders/A/1", None)
-        writer.stage(orders, [b"order"])
+        orders = writer.publication("sym-1", "orders/A/1", None)
+        orders.stage([b"order"])
         await until(lambda: orders.settled == 1)
     async with client(tmp_path, "writer") as writer, client(tmp_path, "observer") as observer:
         reader = Recorder(COMMITTED_1, Position(0), streams=("orders/A/1",))
         async with sequencer(tmp_path):
-            observer.subscribe(reader)
-            tape = writer.writer("sym-1", TAPE, None, from_end=True)
-            await writer.opened(tape)
+            reader.subscribe(observer)
+            tape = writer.publication("sym-1", TAPE, None, from_end=True)
+            await tape.wait_open()
             await publish(writer, tape, 5)
-            await until(lambda: reader.block_reader.end == 9)
+            await until(lambda: reader.subscription.end == 9)
         await until(lambda: not observer.connected)
         async with sequencer(tmp_path):
             await until(lambda: observer.connected and observer.connections == 2)
             assert reader.cuts == []
-            assert reader.block_reader.epoch == 3
+            assert reader.subscription.epoch == 3
             assert not observer.failed.done()
         assert [record for record in reader.records if record[1] != "streams"] == [(3, "orders/A/1", 0, b"order")]
 
@@ -166,10 +165,10 @@ async def test_blocked_peer_is_sent_nothing_until_it_resumes(tmp_path: Path) -> 
         client(tmp_path, "writer") as writer,
         client(tmp_path, "replica") as replica,
     ):
-        tape = writer.writer("sym-1", TAPE, "a")
+        tape = writer.publication("sym-1", TAPE, "a")
         reader = Recorder(SEQUENCED, Position(0))
-        replica.subscribe(reader)
-        replica_tape = replica.writer("sym-1", TAPE, "b")
+        reader.subscribe(replica)
+        replica_tape = replica.publication("sym-1", TAPE, "b")
         await until(lambda: replica_tape.number is not None and tape.number is not None)
         (peer,) = (peer for peer in running.peers if peer.process == "replica")
         replica._transport.pause_reading()  # type: ignore[union-attr]
@@ -180,5 +179,5 @@ async def test_blocked_peer_is_sent_nothing_until_it_resumes(tmp_path: Path) -> 
         await until(lambda: not running._progress_due)
         assert peer._transport.get_write_buffer_size() == buffered  # type: ignore[union-attr]
         replica._transport.resume_reading()  # type: ignore[union-attr]
-        await until(lambda: reader.block_reader.end == tape.next + 1)
+        await until(lambda: reader.subscription.end == tape.next + 1)
         await until(lambda: replica_tape.settled == tape.next)

@@ -7,18 +7,16 @@ import pytest
 from structlog.testing import capture_logs
 
 from exchange.records.positions import Position
+from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import ClaimRejectedError, StreamClient
-from exchange.streams.local.protocol.wire import ClaimRejectReason
-from exchange.streams.local.stream_writer import OwnedWriter
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 STREAM = "orders/ACME/ACME-1"
 
 
-async def own(connection: StreamClient, fencing_token: int = 0) -> OwnedWriter:
-    return await connection.own("sym-1", STREAM, fencing_token, acknowledged=True)
+async def own(connection: StreamClient, fencing_token: int = 0) -> ExclusivePublication:
+    return await connection.claim("sym-1", STREAM, fencing_token, acknowledged=True)
 
 
 async def reject_reason(connection: StreamClient, fencing_token: int = 0) -> ClaimRejectReason:
@@ -27,7 +25,7 @@ async def reject_reason(connection: StreamClient, fencing_token: int = 0) -> Cla
     return rejected.value.reject_reason
 
 
-async def own_with_retry(connection: StreamClient) -> OwnedWriter:
+async def own_with_retry(connection: StreamClient) -> ExclusivePublication:
     async with asyncio.timeout(30):
         while True:
             try:
@@ -47,22 +45,22 @@ def link_socket(data_dir: Path) -> Path:
 
 async def read_payloads(connection: StreamClient, count: int) -> list[bytes]:
     recorder = Recorder(SEQUENCED, Position(0))
-    connection.subscribe(recorder)
+    recorder.subscribe(connection)
     return [payload for _, stream, _, payload in await recorder.until(count) if stream == STREAM]
 
 
 async def test_claim_is_rejected_until_the_live_owner_yields(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
         first = await own(one)
-        one.stage(first, [b"order 1"])
+        first.stage([b"order 1"])
         assert await reject_reason(other) == ClaimRejectReason.HELD
-        one.stage(first, [b"order 2"])
-        one.yield_stream(first)
+        first.stage([b"order 2"])
+        first.release()
         second = await own(other)
         assert (first.fencing_token, second.fencing_token, second.next) == (1, 2, 2)
         await until(lambda: first.lost)
-        one.stage(first, [b"too late"])
-        other.stage(second, [b"order 3"])
+        first.stage([b"too late"])
+        second.stage([b"order 3"])
         assert await read_payloads(other, 6) == [b"order 1", b"order 2", b"order 3"]
         assert await reject_reason(one, 1) == ClaimRejectReason.FENCED
         assert one.connections == other.connections == 1
@@ -83,8 +81,8 @@ async def test_higher_fencing_token_preempts_a_live_owner(tmp_path: Path) -> Non
         first = await own(one, 7)
         second = await own(other, 9)
         await until(lambda: first.lost)
-        one.stage(first, [b"too late"])
-        other.stage(second, [b"order"])
+        first.stage([b"too late"])
+        second.stage([b"order"])
         assert await read_payloads(other, 4) == [b"order"]
 
 
@@ -94,11 +92,11 @@ async def test_waiting_for_settled_raises_when_fenced(tmp_path: Path) -> None:
         assert one._transport is not None
         one._transport.pause_reading()  # delays the notification of the new owner
         await own(other, 9)
-        one.stage(first, [b"too late"])
-        waiting = asyncio.ensure_future(one.settled(first))
+        first.stage([b"too late"])
+        waiting = asyncio.ensure_future(first.wait_settled())
         await asyncio.sleep(0)
         one._transport.resume_reading()
-        for waits in (waiting, one.settled(first)):
+        for waits in (waiting, first.wait_settled()):
             with pytest.raises(ClaimRejectedError, match="sym-1 orders/ACME/ACME-1 has been claimed by another owner"):
                 await asyncio.wait_for(waits, 10)
 
@@ -106,7 +104,7 @@ async def test_waiting_for_settled_raises_when_fenced(tmp_path: Path) -> None:
 async def test_disconnected_owner_releases_its_stream(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as other:
         async with client(tmp_path, "gateway") as one:
-            one.stage(await own(one), [b"order 1"])
+            (await own(one)).stage([b"order 1"])
         second = await own(other)
         assert (second.fencing_token, second.next) == (2, 1)
 
@@ -116,14 +114,14 @@ async def test_ownership_survives_a_sequencer_restart(tmp_path: Path) -> None:
         async with sequencer(tmp_path):
             first = await own(one)
             second = await own(other, 5)
-            other.stage(second, [b"order 1"])
-            await other.settled(second)
+            second.stage([b"order 1"])
+            await second.wait_settled()
         await until(lambda: not other.connected)
         async with sequencer(tmp_path):
             assert await reject_reason(one, 4) == ClaimRejectReason.FENCED
             assert first.lost
-            other.stage(second, [b"order 2"])
-            await other.settled(second)
+            second.stage([b"order 2"])
+            await second.wait_settled()
             assert (second.fencing_token, second.lost, second.next) == (5, False, 2)
             assert await read_payloads(other, 5) == [b"order 1", b"order 2"]
 
@@ -139,8 +137,8 @@ async def test_live_owner_keeps_its_stream_if_a_rival_reconnects_first(tmp_path:
             link.symlink_to(tmp_path / link.name)
             await until(lambda: first.number is not None)
             assert await reject_reason(other) == ClaimRejectReason.HELD
-            one.stage(first, [b"order"])
-            await one.settled(first)
+            first.stage([b"order"])
+            await first.wait_settled()
             assert not first.lost
 
 
@@ -169,7 +167,7 @@ async def test_each_append_is_acknowledged_to_the_owner(tmp_path: Path) -> None:
         acks: asyncio.Queue[int] = asyncio.Queue()
         writer.on_appended = lambda: acks.put_nowait(writer.appended)
         for end in (1, 2, 3):
-            one.stage(writer, [b"order"])
+            writer.stage([b"order"])
             assert await asyncio.wait_for(acks.get(), 10) == end
 
 
@@ -200,6 +198,6 @@ async def test_late_reply_to_a_cancelled_claim_does_not_yield_a_newer_claim(tmp_
         await until(lambda: stream.fencing_token == 2)
         one._transport.resume_reading()
         assert (await again).fencing_token == 2
-        one.stage(await again, [b"order"])
-        await one.settled(await again)  # any YIELD has been processed by now
+        (await again).stage([b"order"])
+        await (await again).wait_settled()  # any YIELD has been processed by now
         assert await reject_reason(other) == ClaimRejectReason.HELD

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
+from exchange.streams.api import ForeignRecordsError, StreamClientError
 from exchange.streams.levels import COMMITTED_1, SEQUENCED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClientError
 from exchange.streams.local.protocol.block import make_run
 from exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
@@ -23,7 +23,6 @@ from exchange.streams.local.protocol.wire import (
 )
 from exchange.streams.local.sequencer_peer import Peer
 from exchange.streams.local.storage.disk import Disk
-from exchange.streams.local.stream_writer import ForeignRecordsError
 from tests.exchange.streams.local.harness import Recorder, address, client, sequencer, until
 
 BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
@@ -33,10 +32,10 @@ BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
 async def test_replicas_write_one_stream_and_readers_get_it_once(tmp_path: Path, level: int) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as a, client(tmp_path, "replica") as b:
         recorder = Recorder(level, Position(0))
-        a.subscribe(recorder)
+        recorder.subscribe(a)
         for index in range(50):
             for replica, tag in ((a, "a"), (b, "b")):
-                replica.stage(replica.writer("sym-1", "tape", tag), [b"%d" % index, b"more"])
+                replica.publication("sym-1", "tape", tag).stage([b"%d" % index, b"more"])
             await asyncio.sleep(0)
         records = await recorder.until(101)
     payloads = [payload for index in range(50) for payload in (b"%d" % index, b"more")]
@@ -51,7 +50,7 @@ async def test_disconnected_client_always_has_a_reason(tmp_path: Path) -> None:
         async with sequencer(tmp_path):
             await until(lambda: reader.connected)
             assert reader.reason == ""
-            reader.subscribe(Recorder(SEQUENCED, Position(0)))
+            Recorder(SEQUENCED, Position(0)).subscribe(reader)
             assert (reader.connected, reader.reason) == (False, "waiting for the sequencer to confirm subscriptions")
             await until(lambda: reader.connected)
         await until(lambda: not reader.connected)
@@ -63,11 +62,11 @@ async def test_disconnected_client_always_has_a_reason(tmp_path: Path) -> None:
 async def test_records_sent_on_close_are_sequenced_if_the_sequencer_writes_first(tmp_path: Path) -> None:
     async def publish_and_close(opened: threading.Event, is_busy: threading.Event) -> None:
         async with client(tmp_path, "writer") as leaving:
-            orders = leaving.writer("sym-1", "orders/A", None)
-            await leaving.opened(orders)
+            orders = leaving.publication("sym-1", "orders/A", None)
+            await orders.wait_open()
             opened.set()
             is_busy.wait(10)
-            leaving.stage(orders, [b"final record"])
+            orders.stage([b"final record"])
 
     async with sequencer(tmp_path) as running:
         opened, is_busy = threading.Event(), threading.Event()
@@ -88,30 +87,30 @@ async def test_records_sent_on_close_are_sequenced_if_the_sequencer_writes_first
 
 async def test_a_reader_may_begin_at_any_position_and_at_the_end(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", "tape", None)
-        writer.stage(tape, [b"%d" % index for index in range(10)])
+        tape = writer.publication("sym-1", "tape", None)
+        tape.stage([b"%d" % index for index in range(10)])
         first = Recorder(SEQUENCED, Position(0))
-        writer.subscribe(first)
+        first.subscribe(writer)
         await first.until(11)
         for begin in range(1, 11):
             recorder = Recorder(SEQUENCED, Position(begin))
-            writer.subscribe(recorder)
+            recorder.subscribe(writer)
             assert await recorder.until(11 - begin) == first.records[begin:]
         at_end = Recorder(SEQUENCED, None)
-        writer.subscribe(at_end)
+        at_end.subscribe(writer)
         await until(lambda: at_end.ends)
         assert at_end.ends == {"streams": 1, "tape": 10}
-        writer.stage(tape, [b"new"])
+        tape.stage([b"new"])
         assert await at_end.until(1) == [(11, "tape", 10, b"new")]
 
 
 async def test_a_reader_of_named_streams_gets_those_and_no_others(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         recorder = Recorder(SEQUENCED, Position(0), ("orders/A/1",))
-        writer.subscribe(recorder)
+        recorder.subscribe(writer)
         for index in range(3):
-            writer.stage(writer.writer("sym-1", "tape", None), [b"t%d" % index])
-            writer.stage(writer.writer("sym-1", "orders/A/1", None), [b"o%d" % index])
+            writer.publication("sym-1", "tape", None).stage([b"t%d" % index])
+            writer.publication("sym-1", "orders/A/1", None).stage([b"o%d" % index])
             await asyncio.sleep(0.01)
         records = await recorder.until(5)
     assert [(stream, index, payload) for _, stream, index, payload in records if stream != "streams"] == [
@@ -121,15 +120,15 @@ async def test_a_reader_of_named_streams_gets_those_and_no_others(tmp_path: Path
 
 async def test_reads_and_writes_require_permission(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
-        gateway.subscribe(Recorder(SEQUENCED, Position(0), ("tape",)))
+        Recorder(SEQUENCED, Position(0), ("tape",)).subscribe(gateway)
         with pytest.raises(StreamClientError, match=r"gateway may not read \('tape',\) of sym-1"):
             await gateway.failed
     async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
-        gateway.subscribe(Recorder(SEQUENCED, Position(0)))
+        Recorder(SEQUENCED, Position(0)).subscribe(gateway)
         with pytest.raises(StreamClientError, match="gateway may not read all of sym-1"):
             await gateway.failed
     async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
-        gateway.writer("sym-1", "tape", None)
+        gateway.publication("sym-1", "tape", None)
         with pytest.raises(StreamClientError, match="gateway may not write sym-1 tape"):
             await gateway.failed
     async with sequencer(tmp_path), client(tmp_path, "stranger") as stranger:
@@ -140,17 +139,17 @@ async def test_reads_and_writes_require_permission(tmp_path: Path) -> None:
 async def test_overlong_stream_name_is_rejected_and_not_stored(tmp_path: Path) -> None:
     longest = "orders/" + "\xe9" * 60 + "x"
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        writer.stage(writer.writer("sym-1", longest, "a"), [b"first"])
+        writer.publication("sym-1", longest, "a").stage([b"first"])
         recorder = Recorder(SEQUENCED, Position(0))
-        writer.subscribe(recorder)
+        recorder.subscribe(writer)
         await recorder.until(2)
         for name in (longest + "x", "orders/x/" + "x" * 5_000_000):
             async with client(tmp_path, "gateway") as gateway:
-                gateway.writer("sym-1", name, None)
+                gateway.publication("sym-1", name, None)
                 with pytest.raises(StreamClientError) as rejected:
                     await gateway.failed
             assert str(rejected.value) == f"a stream name of {len(name.encode())} bytes exceeds stream_name_bytes 128"
-        writer.stage(writer.writer("sym-1", "tape", "a"), [b"second"])
+        writer.publication("sym-1", "tape", "a").stage([b"second"])
         records = await recorder.until(4)
     async with sequencer(tmp_path) as again:
         assert [stream.name for stream in again.appenders["sym-1"].streams] == ["streams", longest, "tape"]
@@ -161,14 +160,14 @@ async def test_overlong_stream_name_is_rejected_and_not_stored(tmp_path: Path) -
 
 async def test_an_untagged_stream_has_one_live_writer(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as first:
-        writer = first.writer("sym-1", "orders/A/1", None, from_end=True)
+        writer = first.publication("sym-1", "orders/A/1", None, from_end=True)
         recorder = Recorder(SEQUENCED, Position(0))
-        first.subscribe(recorder)
+        recorder.subscribe(first)
         await until(lambda: writer.number is not None)
-        first.stage(writer, [b"first"])
+        writer.stage([b"first"])
         await recorder.until(2)
         async with client(tmp_path, "gateway") as second:
-            waiting = second.writer("sym-1", "orders/A/1", None, from_end=True)
+            waiting = second.publication("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: running.rejected_requests)
             assert waiting.number is None
             await first.close()
@@ -193,13 +192,13 @@ async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> 
     disk = HeldDisk()
     async with sequencer(tmp_path, StreamLimits(inline_sync_bytes=1), disk) as running:
         async with client(tmp_path, "writer") as first:
-            writer = first.writer("sym-1", "orders/A/1", None, from_end=True)
+            writer = first.publication("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: writer.number is not None)
             disk.may_sync.clear()
-            first.stage(writer, [b"unsettled"])
+            writer.stage([b"unsettled"])
             await until(lambda: running.appenders["sym-1"].end == 2)
         async with client(tmp_path, "gateway") as second:
-            following = second.writer("sym-1", "orders/A/1", None, from_end=True)
+            following = second.publication("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: second.connected)
             await second.state("sym-1")  # processed after the OPEN request
             assert following.number is None
@@ -211,18 +210,17 @@ async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> 
 async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> None:
     limits = StreamLimits(recent_bytes=1, segment_bytes=4000, reader_buffer_bytes=500)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", "tape", None)
+        tape = writer.publication("sym-1", "tape", None)
         for index in range(200):
-            writer.stage(tape, [b"%d" % index])
+            tape.stage([b"%d" % index])
             await asyncio.sleep(0)
             await asyncio.sleep(0)
         await until(lambda: tape.settled >= 200)
         assert running.appenders["sym-1"].recent.first > 0
         recorder = Recorder(COMMITTED_1, Position(0))
-        writer.subscribe(recorder)
+        recorder.subscribe(writer)
         assert await recorder.until(201) == [BINDING] + [(n + 1, "tape", n, b"%d" % n) for n in range(200)]
-        runs, last = await writer.read_stream("sym-1", "tape", StreamPosition(150))
-        found = [payload for _, payloads in runs for payload in payloads]
+        found, last = await writer.read_stream("sym-1", "tape", StreamPosition(150))
         assert found == [b"%d" % n for n in range(150, 150 + len(found))]
         assert last is (len(found) == 50)
 
@@ -230,35 +228,34 @@ async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> Non
 async def test_writers_republish_missing_records_in_a_new_epoch(tmp_path: Path) -> None:
     async with client(tmp_path, "writer") as writer:
         recorder = Recorder(SEQUENCED, Position(0))
-        writer.subscribe(recorder)
-        tape = writer.writer("sym-1", "tape", "a")
+        recorder.subscribe(writer)
+        tape = writer.publication("sym-1", "tape", "a")
         async with sequencer(tmp_path):
-            writer.stage(tape, [b"0", b"1", b"2"])
+            tape.stage([b"0", b"1", b"2"])
             await recorder.until(4)
             await until(lambda: tape.settled >= 3)
         await until(lambda: not writer.connected)
-        writer.stage(tape, [b"3"])
+        tape.stage([b"3"])
         async with sequencer(tmp_path):
             records = await recorder.until(5)
             assert recorder.cuts == []
-            assert recorder.block_reader.epoch == 2
+            assert recorder.subscription.epoch == 2
     assert records == [BINDING] + [(n + 1, "tape", n, b"%d" % n) for n in range(4)]
 
 
 async def test_reader_past_its_epoch_end_receives_the_cut(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", "tape", "a")
-        writer.stage(tape, [b"0", b"1"])
+        tape = writer.publication("sym-1", "tape", "a")
+        tape.stage([b"0", b"1"])
         recorder = Recorder(SEQUENCED, Position(0))
-        writer.subscribe(recorder)
+        recorder.subscribe(writer)
         await recorder.until(3)
         await until(lambda: tape.settled >= 2)
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         # As if it had read records in epoch 1 that no disk ever held.
         ahead = Recorder(SEQUENCED, Position(9))
-        ahead.block_reader.epoch = recorder.block_reader.epoch
         ahead.records = [*recorder.records, (3, "tape", 2, b"lost")]
-        writer.subscribe(ahead)
+        ahead.subscribe(writer).subscription.epoch = recorder.subscription.epoch
         await until(lambda: ahead.cuts)
         assert ahead.cuts == [3]
         assert ahead.records == recorder.records
@@ -316,15 +313,15 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
 async def test_protocol_violation_rejects_only_that_peer(tmp_path: Path, sent: bytes, reason: str) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
         recorder = Recorder(SEQUENCED, Position(0))
-        writer.subscribe(recorder)
-        tape = writer.writer("sym-1", "tape", "a")
-        writer.stage(tape, [b"before"])
+        recorder.subscribe(writer)
+        tape = writer.publication("sym-1", "tape", "a")
+        tape.stage([b"before"])
         await recorder.until(2)
         frames = await raw_exchange(tmp_path, sent)
         assert frames[-1][0] == FrameType.REJECTED
         assert control_fields(frames[-1][1], 1) == (reason,)
         assert running.rejected_peers == 1
-        writer.stage(tape, [b"after"])
+        tape.stage([b"after"])
         assert (await recorder.until(3))[1:] == [(1, "tape", 0, b"before"), (2, "tape", 1, b"after")]
         assert writer.connections == 1
 
@@ -332,21 +329,21 @@ async def test_protocol_violation_rejects_only_that_peer(tmp_path: Path, sent: b
 async def test_damaged_history_rejects_only_its_reader_and_gives_the_location(tmp_path: Path) -> None:
     limits = StreamLimits(recent_bytes=1, segment_bytes=4000)
     async with sequencer(tmp_path, limits), client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", "tape", None)
+        tape = writer.publication("sym-1", "tape", None)
         for index in range(200):
-            writer.stage(tape, [b"%d" % index])
+            tape.stage([b"%d" % index])
             await asyncio.sleep(0)
             await asyncio.sleep(0)
         await until(lambda: tape.settled == 200)
         damage(tmp_path / "log" / "segment-00000002.log")
         async with client(tmp_path, "observer") as observer:
-            observer.subscribe(Recorder(COMMITTED_1, Position(0)))
+            Recorder(COMMITTED_1, Position(0)).subscribe(observer)
             with pytest.raises(StreamClientError, match=r"segment-00000002.log: damaged at log offset \d+: a block's"):
                 await observer.failed
         edge = Recorder(COMMITTED_1, None)
-        writer.subscribe(edge)
+        edge.subscribe(writer)
         await until(lambda: edge.ends)
-        writer.stage(tape, [b"new"])
+        tape.stage([b"new"])
         assert await edge.until(1) == [(201, "tape", 200, b"new")]
         assert writer.connections == 1
 
@@ -359,10 +356,10 @@ def damage(path: Path) -> None:
 
 async def test_cached_read_scans_only_the_streams_blocks(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", "tape", None)
-        other = writer.writer("sym-1", "orders/A/1", None)
+        tape = writer.publication("sym-1", "tape", None)
+        other = writer.publication("sym-1", "orders/A/1", None)
         for index in range(50):
-            writer.stage(tape if index % 10 == 0 else other, [b"%d" % index])
+            (tape if index % 10 == 0 else other).stage([b"%d" % index])
             await asyncio.sleep(0.001)
         await until(lambda: tape.settled == 5)
         number = running.appenders["sym-1"].stream("tape")
@@ -370,7 +367,7 @@ async def test_cached_read_scans_only_the_streams_blocks(tmp_path: Path) -> None
         found = running.appenders["sym-1"].recent.of_stream(number.number, StreamPosition(3))
         assert found is not None
         assert len(list(found)) == 2
-        assert await writer.read_stream("sym-1", "tape", StreamPosition(3)) == ([(3, [b"30"]), (4, [b"40"])], True)
+        assert await writer.read_stream("sym-1", "tape", StreamPosition(3)) == ([b"30", b"40"], True)
 
 
 async def test_disconnected_peer_is_freed_without_garbage_collection(tmp_path: Path) -> None:
@@ -380,7 +377,7 @@ async def test_disconnected_peer_is_freed_without_garbage_collection(tmp_path: P
         try:
             for _ in range(5):
                 async with client(tmp_path, "writer") as writer:
-                    writer.subscribe(Recorder(SEQUENCED, Position(0)))
+                    Recorder(SEQUENCED, Position(0)).subscribe(writer)
                     await until(lambda: writer.connected)
                 await until(lambda: not running.peers)
             await asyncio.sleep(0)
@@ -391,8 +388,8 @@ async def test_disconnected_peer_is_freed_without_garbage_collection(tmp_path: P
 
 async def test_process_fails_on_foreign_records_in_its_stream(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running, client(tmp_path, "writer") as writer:
-        orders = writer.writer("sym-1", "orders/A/1", None, from_end=True)
-        await writer.opened(orders)
+        orders = writer.publication("sym-1", "orders/A/1", None, from_end=True)
+        await orders.wait_open()
         appender = running.appenders["sym-1"]
         stream = appender.stream("orders/A/1")
         assert stream is not None

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from exchange.records.positions import End, Epoch, Position, StreamPosition
+from exchange.streams.api import ReadGapError, StreamClient
 from exchange.streams.levels import COMMITTED_1, SEQUENCED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
-from exchange.streams.local.protocol.block_reader import BlockReader, ReadGapError
+from exchange.streams.local.protocol.block_reader import BlockReader
 from exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
     FrameSplitter,
@@ -27,11 +27,11 @@ class OrdersOnlyRecorder(Recorder):
 
     def __init__(self, level: int) -> None:
         super().__init__(level, Position(0))
-        self.block_reader = BlockReader("sym-1", Position(0), wants=lambda stream: stream.startswith("orders/"))
+        self.wants = lambda stream: stream.startswith("orders/")
         self.updates: list[int] = []
 
     def on_level(self, end: End) -> None:
-        self.updates.append(self.block_reader.end)
+        self.updates.append(self.subscription.end)
         super().on_level(end)
 
 
@@ -64,19 +64,19 @@ class RawClient:
 @pytest.mark.parametrize("level", [SEQUENCED, COMMITTED_1])
 async def test_blocks_of_ignored_streams_are_not_sent(tmp_path: Path, level: int) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape, orders = (writer.writer("sym-1", name, None) for name in ("tape", "orders/A/1"))
-        writer.stage(tape, [b"first"])
-        writer.stage(orders, [b"first"])
+        tape, orders = (writer.publication("sym-1", name, None) for name in ("tape", "orders/A/1"))
+        tape.stage([b"first"])
+        orders.stage([b"first"])
         reader = OrdersOnlyRecorder(level)
-        writer.subscribe(reader)
+        reader.subscribe(writer)
         await reader.until(1)
         sent = count_blocks(writer)
         for index in range(10):
-            writer.stage(tape, [b"%d" % index])
+            tape.stage([b"%d" % index])
             await until(lambda index=index: tape.end == index + 2)
-        await until(lambda: reader.block_reader.end == 14)
+        await until(lambda: reader.subscription.end == 14)
         assert sent == []
-        writer.stage(orders, [b"second"])
+        orders.stage([b"second"])
         assert [(stream, n, payload) for _, stream, n, payload in await reader.until(2)] == [
             ("orders/A/1", 0, b"first"),
             ("orders/A/1", 1, b"second"),
@@ -99,14 +99,14 @@ def count_blocks(reading: StreamClient) -> list[bytes]:
 async def test_stream_bound_after_subscribing_is_also_ignored(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         reader = OrdersOnlyRecorder(SEQUENCED)
-        writer.subscribe(reader)
-        tape = writer.writer("sym-1", "tape", None)
-        writer.stage(tape, [b"0"])
-        await until(lambda: reader.block_reader.end == 2)
+        reader.subscribe(writer)
+        tape = writer.publication("sym-1", "tape", None)
+        tape.stage([b"0"])
+        await until(lambda: reader.subscription.end == 2)
         await writer.state("sym-1")  # ensures that the sequencer has received the reader's filter
         sent = count_blocks(writer)
-        writer.stage(tape, [b"1"])
-        await until(lambda: reader.block_reader.end == 3)
+        tape.stage([b"1"])
+        await until(lambda: reader.subscription.end == 3)
         assert sent == []
         assert reader.records == []
 
@@ -150,13 +150,13 @@ async def test_subscription_number_must_fit_32_bits(tmp_path: Path) -> None:
 
 async def write_history(running: Sequencer, writer: StreamClient, count: int) -> None:
     """Write a tape longer than the block cache, with one order at its end."""
-    tape = writer.writer("sym-1", "tape", None)
+    tape = writer.publication("sym-1", "tape", None)
     for index in range(count):
-        writer.stage(tape, [b"%d" % index])
+        tape.stage([b"%d" % index])
         await until(lambda index=index: tape.end == index + 1)
-    order = writer.writer("sym-1", "orders/A/1", None)
-    writer.stage(order, [b"order"])
-    writer.stage(tape, [b"last"])
+    order = writer.publication("sym-1", "orders/A/1", None)
+    order.stage([b"order"])
+    tape.stage([b"last"])
     await until(lambda: tape.settled == count + 1)
     assert running.appenders["sym-1"].recent.first > 0
 
@@ -181,14 +181,14 @@ async def test_sparse_stream_is_read_in_batches(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr("exchange.streams.local.sequencer_peer._READ_SCAN_BYTES", 1)
     limits = StreamLimits(recent_bytes=1, level_interval_ms=1)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
-        order = writer.writer("sym-1", "orders/A/1", None)
-        writer.stage(order, [b"first"])
+        order = writer.publication("sym-1", "orders/A/1", None)
+        order.stage([b"first"])
         await until(lambda: order.end == 1)
         await write_history(running, writer, 30)
-        runs, last = await writer.read_stream("sym-1", "orders/A/1", StreamPosition(0))
-        assert (runs, last) == ([(0, [b"first"])], False)
-        runs, last = await writer.read_stream("sym-1", "orders/A/1", StreamPosition(1))
-        assert (runs, last) == ([(1, [b"order"])], True)
+        payloads, last = await writer.read_stream("sym-1", "orders/A/1", StreamPosition(0))
+        assert (payloads, last) == ([b"first"], False)
+        payloads, last = await writer.read_stream("sym-1", "orders/A/1", StreamPosition(1))
+        assert (payloads, last) == ([b"order"], True)
 
 
 async def test_deferred_block_is_synced_with_the_next_awaited_block(
@@ -196,23 +196,23 @@ async def test_deferred_block_is_synced_with_the_next_awaited_block(
 ) -> None:
     limits = StreamLimits(level_interval_ms=60_000)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
-        orders, tape = (writer.writer("sym-1", name, None) for name in ("orders/A/1", "tape"))
+        orders, tape = (writer.publication("sym-1", name, None) for name in ("orders/A/1", "tape"))
         reader = Recorder(COMMITTED_1, Position(0), ("tape",))
-        writer.subscribe(reader)
+        reader.subscribe(writer)
         await until(lambda: reader.ends and tape.number is not None and orders.number is not None)
         ordered = running.appenders["sym-1"].stream("orders/A/1")
         assert ordered is not None
-        writer.stage(orders, [b"order"])
+        orders.stage([b"order"])
         await until(lambda: ordered.end == 1)
         await writer.state("sym-1")
         assert ordered.settled == 0
-        writer.stage(tape, [b"trade"])
+        tape.stage([b"trade"])
         await until(lambda: b"trade" in [payload for *_, payload in reader.records])
         assert ordered.settled == 1
 
 
 async def test_deferred_block_is_eventually_synced(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape = writer.writer("sym-1", "tape", None)
-        writer.stage(tape, [b"trade"])
+        tape = writer.publication("sym-1", "tape", None)
+        tape.stage([b"trade"])
         await until(lambda: tape.settled == 1)

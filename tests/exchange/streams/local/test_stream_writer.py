@@ -3,14 +3,16 @@
 import pytest
 
 from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from exchange.streams.api import ForeignRecordsError
 from exchange.streams.local.protocol.block import Run
-from exchange.streams.local.stream_writer import ForeignRecordsError, LostRecordsError, StreamWriter
+from exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
+from tests.exchange.streams.local.harness import IdleConnection
 
 NOW = Nanoseconds(1)
 
 
 def opened_writer(end: int = 0, settled: int = 0) -> StreamWriter:
-    writer = StreamWriter("sym-1", "tape", "a")
+    writer = StreamWriter(IdleConnection(), "sym-1", "tape", "a")
     writer.opened(4, StreamEnd(end), StreamEnd(settled))
     return writer
 
@@ -20,7 +22,7 @@ def sent(runs: list[Run]) -> list[tuple[int, list[bytes]]]:
 
 
 def test_records_staged_before_open_are_sent_on_open() -> None:
-    writer = StreamWriter("sym-1", "tape", "a")
+    writer = StreamWriter(IdleConnection(), "sym-1", "tape", "a")
     writer.stage([b"x"], NOW)
     assert writer.take_unsent() == []
     writer.opened(4, StreamEnd(0), StreamEnd(0))
@@ -64,7 +66,7 @@ def test_rewound_decoder_sends_only_unsettled_runs() -> None:
 
 
 def test_sole_writer_starts_at_the_stream_end() -> None:
-    writer = StreamWriter("sym-1", "orders/ACME/ACME-1", None, from_end=True)
+    writer = StreamWriter(IdleConnection(), "sym-1", "orders/ACME/ACME-1", None, from_end=True)
     writer.opened(4, StreamEnd(7), StreamEnd(6))
     writer.stage([b"x"], NOW)
     assert sent(writer.take_unsent()) == [(7, [b"x"])]
@@ -112,7 +114,7 @@ def test_large_batch_is_split_into_runs() -> None:
 
 
 def test_sole_writer_rejects_foreign_records() -> None:
-    writer = StreamWriter("sym-1", "orders/A/1", None, from_end=True)
+    writer = StreamWriter(IdleConnection(), "sym-1", "orders/A/1", None, from_end=True)
     writer.opened(4, StreamEnd(7), StreamEnd(7))
     writer.stage([b"7"], Nanoseconds(1))
     writer.closed()

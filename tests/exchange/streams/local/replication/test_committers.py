@@ -10,15 +10,13 @@ from pathlib import Path
 import pytest
 
 from exchange.records.positions import Nanoseconds, Position
+from exchange.streams.api import LogError, Publication, StreamClient
 from exchange.streams.levels import COMMITTED_1, SETTLED
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import StreamClient
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.repair import LogLostError
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import open_log
-from exchange.streams.local.stream_writer import StreamWriter
-from exchange.streams.log_error import LogError
 from tests.exchange.streams.local.harness import Recorder, client, committer, sequencer, until
 from tests.exchange.streams.local.storage.test_log import DeferredDisk, FullDisk
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk
@@ -26,11 +24,11 @@ from tests.exchange.streams.local.test_lagging_readers import HeldDisk
 LIMITS = StreamLimits(segment_bytes=1000, block_bytes=300, record_bytes=200)
 
 
-async def publish(writer: StreamClient, *payloads: bytes) -> StreamWriter:
+async def publish(writer: StreamClient, *payloads: bytes) -> Publication:
     """Publish on the tape and wait until it is settled."""
-    tape = writer.writer("sym-1", "tape", None, from_end=True)
-    await writer.opened(tape)
-    writer.stage(tape, list(payloads))
+    tape = writer.publication("sym-1", "tape", None, from_end=True)
+    await tape.wait_open()
+    tape.stage(list(payloads))
     await until(lambda: tape.settled == tape.next)
     return tape
 
@@ -50,11 +48,11 @@ async def test_record_settles_once_settle_level_committers_have_synced(tmp_path:
         await publish(writer, b"A")
         readers = {level: Recorder(level, Position(0)) for level in (COMMITTED_1, 2, SETTLED)}
         for reader in readers.values():
-            observer.subscribe(reader)
+            reader.subscribe(observer)
         await readers[SETTLED].until(2)
         disk.free.clear()
-        tape = writer.writer("sym-1", "tape", None)
-        writer.stage(tape, [b"B"])
+        tape = writer.publication("sym-1", "tape", None)
+        tape.stage([b"B"])
         await readers[COMMITTED_1].until(3)
         appender = running.appenders["sym-1"]
         assert (appender.sequenced, appender.committed, appender.settled, tape.settled) == (3, [3, 2], 2, 1)
@@ -93,7 +91,7 @@ async def test_unsynced_backlog_is_replicated_within_the_frame_limit(tmp_path: P
         disk.free.clear()
         try:
             for _ in range(30):
-                writer.stage(tape, [b"x" * 100_000])
+                tape.stage([b"x" * 100_000])
                 await until(lambda: running.appenders["sym-1"].end == tape.next + 1)
             async with committer(data, "two", limits=limits) as follower:
                 await until(lambda: follower.log.synced == running.log.end)
@@ -124,7 +122,7 @@ async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Pat
             tape = await publish(writer, b"A")
             await until(lambda: appender.committed == [2, 2])
             disk.free.clear()
-            writer.stage(tape, [b"B"])
+            tape.stage([b"B"])
             await until(lambda: appender.end == 3)
             await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
         shutil.rmtree(tmp_path / "two")
@@ -172,7 +170,7 @@ async def test_sequencer_reports_a_removed_log_directory_and_exits(tmp_path: Pat
             f"No such file or directory ({tmp_path}/log)",
             False,
         )
-        writer.stage(tape, [b"A"])
+        tape.stage([b"A"])
         async with asyncio.timeout(30):
             assert await running.stopped == 1
 

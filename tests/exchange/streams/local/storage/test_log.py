@@ -10,6 +10,7 @@ import pytest
 
 from exchange.records.platform.bindings import binding_payload
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamPosition
+from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import checked_header, make_run, parse_runs, place_run, seal_block
 from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Write
@@ -17,7 +18,6 @@ from exchange.streams.local.storage.disk import DISK, Disk, Worker
 from exchange.streams.local.storage.log import Log, create_segment
 from exchange.streams.local.storage.log_reader import LogReader, load_log, open_log
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments, segment_header, segment_path
-from exchange.streams.log_error import LogError
 from tests.simulation.machines import Machine
 from tests.simulation.world import KilledError, World
 

@@ -9,6 +9,7 @@ import pytest
 
 from exchange.records.positions import Position
 from exchange.records.record import Record
+from exchange.streams.api import HistoryRemovedError
 from exchange.streams.levels import COMMITTED_1
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.storage.archive import CHUNK_BYTES
@@ -16,7 +17,6 @@ from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.storage.retainer import Retainer
 from exchange.streams.local.storage.retention import ARCHIVE, REMOVE, Retention
-from exchange.streams.log_error import HistoryRemovedError
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
@@ -28,14 +28,14 @@ async def write(data: Path) -> list[Record]:
     """Write orders, with one `tape` record in the middle of each segment. Return all records."""
     rng = random.Random(1)
     async with sequencer(data, LIMITS), client(data, "writer") as writer:
-        orders = writer.writer("sym-1", "orders/A/1", None, from_end=True)
-        rare = writer.writer("sym-1", "tape", "a")
-        await writer.opened(orders)
+        orders = writer.publication("sym-1", "orders/A/1", None, from_end=True)
+        rare = writer.publication("sym-1", "tape", "a")
+        await orders.wait_open()
         for turn in range(40 * SEALED):
-            writer.stage(orders, [rng.randbytes(CHUNK_BYTES // 150) for _ in range(12)])
+            orders.stage([rng.randbytes(CHUNK_BYTES // 150) for _ in range(12)])
             if turn % 40 == 20:
-                writer.stage(rare, [b"%d" % turn])
-            await writer.settled(orders)
+                rare.stage([b"%d" % turn])
+            await orders.wait_settled()
     return read_all(data)
 
 
@@ -92,7 +92,7 @@ async def test_removal_keeps_permanent_streams_and_reports_the_rest_as_removed(t
               if record.stream in ("tape", "streams")]  # fmt: skip
     async with sequencer(tmp_path, LIMITS), client(tmp_path, "observer") as observer:
         reader = Recorder(COMMITTED_1, Position(0), ("tape",))
-        observer.subscribe(reader)
+        reader.subscribe(observer)
         assert await reader.until(len(wanted)) == wanted
 
 

@@ -1,0 +1,299 @@
+"""The interface between a stream engine and the rest of the venue (decision 43).
+
+An engine merges the streams of a partition into one sequence by the positional rule, and stores it. Processes get a
+`StreamClient`, and tools a `History`, from `exchange.hosting`. `tests/exchange/streams/contract` specifies both.
+
+Unsettled records can be lost when an epoch ends. An engine that delivers only settled records keeps one epoch, even
+across a leader election, and treats all levels alike. An engine may add streams of its own to a partition, so readers
+must ignore streams that they do not know.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from enum import StrEnum
+from typing import NamedTuple, Protocol, TypeVar
+
+from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+
+NEXT_TOKEN = 0
+"""Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""
+_RETRY_S = 0.02
+_Result = TypeVar("_Result")
+
+
+# --- values
+
+
+class ReadRun(NamedTuple):
+    """Consecutive records of one stream. The first is at partition position `position` and stream position `first`."""
+
+    stream: str
+    position: Position
+    first: StreamPosition
+    event_time: Nanoseconds
+    sequencing_time: Nanoseconds
+    payloads: list[bytes]
+
+
+class StreamBatch(NamedTuple):
+    """Consecutive payloads of a stream. `is_last` is set if they reach its current end."""
+
+    payloads: list[bytes]
+    is_last: bool
+
+
+class PartitionState(NamedTuple):
+    """The sequenced and settled ends of a running partition, and of its streams by name."""
+
+    epoch: Epoch
+    end: End
+    settled: End
+    stream_ends: Mapping[str, StreamEnd]
+    settled_stream_ends: Mapping[str, StreamEnd]
+
+
+class ClaimRejectReason(StrEnum):
+    """The reason that a claim to a stream was rejected."""
+
+    HELD = "held"
+    """Another live process owns the stream and has not released it."""
+    RETURNING = "returning"
+    """The engine does not know yet whether the owner is alive. Retry later."""
+    FENCED = "fenced"
+    """The stream has since been claimed with a higher fencing token."""
+    TAGGED = "tagged"
+    """The stream is written by decoder replicas and cannot be owned."""
+
+
+# --- errors
+
+
+class StreamClientError(Exception):
+    """The engine rejected a request that this process depends on. The message is one line."""
+
+
+class ClaimRejectedError(Exception):
+    """A claim to a stream was rejected for `reject_reason`."""
+
+    def __init__(self, reject_reason: ClaimRejectReason, reason: str) -> None:
+        super().__init__(reason)
+        self.reject_reason = reject_reason
+
+
+class ForeignRecordsError(AssertionError):
+    """A single-writer stream ends beyond its writer's position: another process has written to it."""
+
+
+class ReadGapError(Exception):
+    """Records arrived out of sequence, so the reader must stop (architecture, rule 13)."""
+
+
+class LogError(Exception):
+    """The log is unusable. The one-line message gives the location.
+
+    `retryable` means that a restart may succeed without operator action.
+    """
+
+    def __init__(self, reason: str, retryable: bool = False) -> None:
+        super().__init__(reason)
+        self.retryable = retryable
+
+
+class HistoryRemovedError(LogError):
+    """Retention has removed the requested records."""
+
+
+class RecordsLostError(HistoryRemovedError):
+    """Records of a stream are damaged and the operator has accepted their loss. Resume at stream position `end`."""
+
+    def __init__(self, reason: str, end: int) -> None:
+        super().__init__(reason)
+        self.end = end
+
+
+# --- writing
+
+
+class Publication(Protocol):
+    """Writes one stream. Keeps records until they are settled, and resends them if needed (architecture, rule 4).
+
+    Only the engine changes the attributes.
+    """
+
+    partition: str
+    name: str
+    next: StreamPosition
+    """The position of the next record to be staged."""
+    end: StreamEnd
+    """The stream's last known end, which includes the records of other replicas."""
+    settled: StreamEnd
+    retained_bytes: int
+    """The size of the staged records that are not settled yet. The caller must bound it."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the engine currently accepts records of this publication."""
+
+    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
+        """Queue records at `next`, to be sent after this event loop iteration. `event_time` defaults to now.
+
+        Records at positions that the stream already has are absorbed. Staging beyond its end fails the client.
+        """
+
+    def restart(self, position: StreamPosition) -> None:
+        """Discard the staged records and continue at `position`, after a decoder has resumed from a checkpoint."""
+
+    def continue_from(self, position: StreamPosition) -> None:
+        """Restart a stream of identical records, such as clock ticks. A resend that would leave a gap is dropped."""
+
+    async def wait_open(self) -> None:
+        """Wait until the publication is open."""
+
+    async def wait_settled(self) -> None:
+        """Wait until all records staged so far are settled.
+
+        Raises ClaimRejectedError if an exclusive publication is lost, in which case the outcome is unknown.
+        """
+
+
+class ExclusivePublication(Publication, Protocol):
+    """Owns its stream until a claim with a higher `fencing_token`. The owner sets the `on_*` callbacks."""
+
+    fencing_token: int
+    lost: bool
+    """Whether the stream has a new owner. Staged records are then discarded."""
+    appended: StreamEnd
+    """The end of the sequenced records. Maintained only if the stream was claimed with `acknowledged`."""
+    on_appended: Callable[[], None] | None
+    on_lost: Callable[[], None] | None
+    on_wanted: Callable[[], None] | None
+    """Called when another process's claim with `is_wanted` is rejected."""
+    on_resumed: "Callable[[ExclusivePublication], None] | None"
+    """Called after a reconnect. Receives the publication, because storing it would create a reference cycle."""
+
+    async def drain(self) -> None:
+        """Wait until no staged record is unsettled, or the stream is lost."""
+
+    def release(self) -> None:
+        """Allow other processes to claim the stream. Staged records are still written until one does."""
+
+
+# --- reading
+
+
+class SubscriptionHandler(Protocol):
+    """Receives a subscription's events, never from within `subscribe`. An exception fails the client."""
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Handle a new or renewed subscription. `ends` are the current ends of the partition's streams."""
+
+    def on_truncated(self, cut: Position) -> Position | None:
+        """Handle the loss of the records from `cut` on, which the subscription had passed (architecture, rule 5).
+
+        Return the position to resume at, at most `cut`, or None for the partition's current end.
+        """
+
+    def on_records(self, run: ReadRun) -> None:
+        """Handle the next records, in position order."""
+
+    def on_level(self, end: End) -> None:
+        """Handle the subscribed level reaching `end`. Also called after each batch of `on_records` calls."""
+
+
+class Subscription(Protocol):
+    """A reader's progress through a partition. It lasts until the client is closed."""
+
+    @property
+    def end(self) -> End:
+        """One more than the last position delivered or skipped, as of the latest `on_level`."""
+
+
+# --- the client
+
+
+class StreamClient(Protocol):
+    """A process's connection to one or more partitions. Publications and subscriptions survive reconnects."""
+
+    failed: asyncio.Future[None]
+    """Completes with the first error that is fatal to the process, such as a denied publication or subscription."""
+
+    @property
+    def connected(self) -> bool:
+        """Whether the engine is reachable and has confirmed every subscription."""
+
+    @property
+    def reason(self) -> str:
+        """The reason that the client is disconnected, or "" if it is connected."""
+
+    def start(self) -> None:
+        """Connect, and reconnect whenever the connection is lost."""
+
+    async def close(self) -> None:
+        """Send the staged records, release all streams and disconnect permanently."""
+
+    def fail(self, error: Exception) -> None:
+        """Complete `failed` with an error and abort the connection."""
+
+    def publication(self, partition: str, stream: str, tag: str | None, from_end: bool = False) -> Publication:
+        """Return this client's publication of a stream, which opens in the background.
+
+        Replicas share a stream by giving a replica `tag`. An untagged publication opens only when the stream has no
+        other live writer. It starts at position 0 or, with `from_end`, at the stream's end; in that case the caller
+        must wait for it to open before staging.
+        """
+
+    async def claim(
+        self,
+        partition: str,
+        stream: str,
+        fencing_token: int = NEXT_TOKEN,
+        acknowledged: bool = False,
+        is_wanted: bool = False,
+    ) -> ExclusivePublication:
+        """Take ownership of a stream, at its end. The claim and all earlier records are settled on return.
+
+        NEXT_TOKEN is rejected while another live process holds the stream; an explicit higher token preempts it.
+        Waits while the engine is unreachable. Raises ClaimRejectedError.
+        """
+
+    def subscribe(
+        self,
+        partition: str,
+        handler: SubscriptionHandler,
+        level: int,
+        first: Position | None,
+        streams: tuple[str, ...] | None = None,
+        wants: Callable[[str], bool] | None = None,
+    ) -> Subscription:
+        """Deliver a partition's records as they reach `level`, from `first` or, if it is None, the current end.
+
+        `streams` selects streams by name, and None requires read access to the whole partition. `wants` narrows the
+        selection, for a reader that cannot list the names in advance.
+        """
+
+    async def read_stream(
+        self, partition: str, stream: str, first: StreamPosition, max_records: int | None = None
+    ) -> StreamBatch:
+        """Return a batch of sequenced records that starts at `first`. It is empty if `first` is not written yet.
+
+        `max_records` is a soft limit. Raises ConnectionError if the engine is unreachable, LogError or a subclass if
+        `first` is unreadable, ReadGapError, and StreamClientError if access is denied.
+        """
+
+    async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
+        """Return the ends of a partition and of those `streams` that exist, by default all that it has.
+
+        Raises ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
+        """
+
+    def epoch(self, partition: str) -> Epoch | None:
+        """Return a partition's current epoch, or None while disconnected."""
+
+
+async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Result:
+    """Return the result of a request, retrying for as long as the engine is unreachable."""
+    while True:
+        try:
+            return await call()
+        except ConnectionError:
+            await asyncio.sleep(_RETRY_S)
