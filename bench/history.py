@@ -60,8 +60,8 @@ async def _enter(client: LoadClient, orders: int, entered: int) -> int:
 
 async def _records_to_replay(venue: VenueProcess) -> int:
     """Return the largest number of records that a replica would replay if it restarted now."""
-    replicas = [replica for name in RESTARTED for replica in (await venue.status(name))["decoders"]]
-    return max(replica["position"] - replica["checkpoint"] for replica in replicas)
+    replicas = [replica for name in RESTARTED for replica in (await venue.status(name)).decoders]
+    return max(replica.position - replica.checkpoint.end for replica in replicas)
 
 
 def tables(result: dict[str, Any]) -> list[Table]:

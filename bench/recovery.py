@@ -119,15 +119,11 @@ async def restart_seconds(venue: VenueProcess, name: str) -> float:
     while time.monotonic() - start < RESTART_DEADLINE_S:
         await asyncio.sleep(0.01)
         try:
-            edges = {
-                part["name"]: part["levels"]["sequenced"] for part in (await venue.status("sequencer"))["partitions"]
-            }
+            edges = {part.name: part.levels["sequenced"] for part in (await venue.status("sequencer")).partitions}
             status = await venue.status(name)
         except (OSError, TimeoutError, ValueError):
             continue
-        if status["pid"] != killed and all(
-            replica["position"] >= edges[replica["partition"]] for replica in status["decoders"]
-        ):
+        if status.pid != killed and all(replica.position >= edges[replica.partition] for replica in status.decoders):
             return round(time.monotonic() - start, 3)
     raise VenueError(f"{name} is still behind {RESTART_DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
 

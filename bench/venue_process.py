@@ -13,12 +13,14 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+
+import msgspec
 
 from bench.loopback_ports import HOST, free_port_base
 from bench.network_config import VenueLayout
 from bench.venue_config import CONFIG, DROP_COPY_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS
-from exchange.telemetry.status import ProcessStatus, fetch_status
+from exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
+from exchange.telemetry.status_socket import fetch_status, read_status
 
 OPEN_DEADLINE_S = 60.0
 STOP_DEADLINE_S = 30.0
@@ -42,18 +44,18 @@ class VenueProcess:
         self.order_entry_port = port_base + ORDER_ENTRY_OFFSET
         self.drop_copy_port = port_base + DROP_COPY_OFFSET
 
-    async def status(self, process: str) -> ProcessStatus:
+    async def status(self, process: str) -> StatusDocument:
         """Fetch a process's status. Raise OSError, TimeoutError or ValueError if it does not respond."""
         return await fetch_status(self.data / "run" / f"{process}.sock")
 
     async def processes(self) -> dict[str, int]:
         """Return pids by process name, including the supervisor as `node`."""
-        found = {entry["name"]: entry["pid"] for entry in await self._supervised() if entry["pid"] is not None}
+        found = {entry.name: entry.pid for entry in await self._supervised() if entry.pid is not None}
         return found | {"node": self._supervisor.pid}
 
-    async def _supervised(self) -> list[dict[str, Any]]:
-        entries: list[dict[str, Any]] = (await self.status("node"))["processes"]
-        return entries
+    async def _supervised(self) -> list[ChildStatus]:
+        # Not fetch_status: the document of an older baseline has no `type` field.
+        return msgspec.json.decode(await read_status(self.data / "run" / "node.sock"), type=NodeStatus).processes
 
     async def wait_until_open(self, without: str = "") -> None:
         """Wait until every process except `without` is running. Raise VenueError with the log tail on failure."""
@@ -64,7 +66,7 @@ class VenueProcess:
                 entries = await self._supervised()
             except (OSError, TimeoutError, ValueError):
                 continue
-            if all(entry["state"] == "running" for entry in entries if entry["name"] != without):
+            if all(entry.state == "running" for entry in entries if entry.name != without):
                 return
         raise VenueError(f"the venue is not open:\n{self.log_tail()}")
 

@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from collections import Counter
 from contextlib import suppress
-from operator import itemgetter
+from operator import attrgetter
 from typing import Any, TypeVar
 
 from exchange.hosting.cpu_wake_ups import keep_awake_while_busy
@@ -21,7 +21,7 @@ from exchange.hosting.process_config import GatewayEntry, ProcessConfig, Session
 from exchange.records.trading.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.tls import server_context
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from gateway.clock import instant
 from gateway.drop_copy.acceptor import RECEIVED_TYPES, DropCopyAcceptor, DropCopySessionAcquirer
 from gateway.drop_copy.scope_history import ScopeHistory
@@ -305,33 +305,33 @@ class Gateway:
         for client in self._distinct:
             await client.close()
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> GatewayStatus:
         """Return the response for the status socket."""
         acceptors = list(self._acceptors.values())
         rejections: Counter[str] = Counter()
         for acceptor in acceptors:
             rejections.update(acceptor.rejections())
-        rejected = sorted((logon for each in acceptors for logon in each.rejected_logons), key=itemgetter("time"))
-        return {
-            "ready": self.acceptor.listening and all(client.connected for client in self._distinct),
-            "sequencers": sequencer_status(self._config, self._clients),
-            "sessions": [
+        rejected = sorted((logon for each in acceptors for logon in each.rejected_logons), key=attrgetter("time"))
+        return GatewayStatus(
+            ready=self.acceptor.listening and all(client.connected for client in self._distinct),
+            sequencers=sequencer_status(self._config, self._clients),
+            sessions=[
                 _session_status(self._config.name, session)
                 for acceptor in acceptors
                 for session in acceptor.sessions.values()
             ],
-            "rejected_logons": rejected,
-            "refdata": {name: reader.end for name, reader in self._references.items()},
-            "operator": {name: reader.commands_end for name, reader in self._references.items()},
-            "user_partitions": {name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
-            "stalled_partitions": self._stalled_partitions,
-            "full_ports": [acceptor.port for acceptor in acceptors if acceptor.is_full()],
-            "rejections": dict(rejections),
-            "counters": {
-                "logons_rejected": sum(acceptor.logons_rejected for acceptor in acceptors),
-                "connections": sum(len(acceptor.connections) for acceptor in acceptors),
-            },
-        }
+            rejected_logons=rejected,
+            refdata={name: reader.end for name, reader in self._references.items()},
+            operator={name: reader.commands_end for name, reader in self._references.items()},
+            user_partitions={name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
+            stalled_partitions=self._stalled_partitions,
+            full_ports=[acceptor.port for acceptor in acceptors if acceptor.is_full()],
+            rejections=dict(rejections),
+            counters=GatewayCounters(
+                logons_rejected=sum(acceptor.logons_rejected for acceptor in acceptors),
+                connections=sum(len(acceptor.connections) for acceptor in acceptors),
+            ),
+        )
 
 
 async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
@@ -375,21 +375,21 @@ def _limits(config: ProcessConfig, kind: type[_Kind]) -> _Kind:
     return kind(**{name: value for name, value in config.limits.items() if name in names})
 
 
-def _session_status(gateway: str, session: SessionContext) -> ProcessStatus:
+def _session_status(gateway: str, session: SessionContext) -> SessionStatus:
     """Return a session's status. Its sequence numbers are None if this gateway has never owned it."""
     next_in, next_out = session.numbers
-    return {
-        "name": session.name,
-        "gateway": gateway,
-        "participant": session.entry.participant,
-        "purpose": session.entry.purpose,
-        "home_partition": session.entry.home_partition,
-        "first_password": first_password(session.entry),
-        "connected": session.owned is not None and session.owned.fix.established,
-        "next_in": next_in,
-        "next_out": next_out,
-        "in_flight": session.in_flight,
-    }
+    return SessionStatus(
+        name=session.name,
+        gateway=gateway,
+        participant=session.entry.participant,
+        purpose=session.entry.purpose,
+        home_partition=session.entry.home_partition,
+        first_password=first_password(session.entry),
+        connected=session.owned is not None and session.owned.fix.established,
+        next_in=next_in,
+        next_out=next_out,
+        in_flight=session.in_flight,
+    )
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ from exchange.records.platform.decoder_commands import PositionQuarantined
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.streams.api import Publication, ReadRun, StreamClient
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import DecoderStatus
 
 log = logger()
 
@@ -158,23 +158,18 @@ class DecoderDriver:
             return False
         return not isinstance(decision, PositionQuarantined) or decision.position >= self._runner.applied
 
-    def status(self) -> ProcessStatus:
-        """Return this replica's progress. `position` and `input_end` are ends; `stopped` is the reason it stopped.
-
-        `checkpoint_hold_ns` is the longest pause caused by a checkpoint.
-        """
+    def status(self) -> DecoderStatus:
+        """Return this replica's progress."""
         decoder = self.decoder
-        return {
-            "name": decoder.kind,
-            "kind": decoder.kind,
-            "tag": self._tag,
-            "partition": self.partition,
-            "position": self._runner.applied,
-            "input_end": self._input_end,
-            "version": decoder.version,
-            "rewinds": self._rewinds,
-            "stopped": self._stopped,
-            **self._checkpointer.status(),
-            "checkpoint_hold_ns": self._longest_pause_ns,
-            "age_ns": time.monotonic_ns() - self._received_ns,
-        }
+        return DecoderStatus(
+            kind=decoder.kind,
+            tag=self._tag,
+            partition=self.partition,
+            position=self._runner.applied,
+            input_end=self._input_end,
+            version=decoder.version,
+            rewinds=self._rewinds,
+            stopped=self._stopped,
+            checkpoint=self._checkpointer.status(self._longest_pause_ns),
+            age_ns=time.monotonic_ns() - self._received_ns,
+        )

@@ -6,7 +6,7 @@ import time
 from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
 from exchange.streams.api import StreamClient
 from exchange.symbol_partition.clock_pair import TICK_INTERVAL_MS, Clock
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import DecoderStatus
 
 _HALF_NS = TICK_INTERVAL_MS * 1_000_000 // 2
 
@@ -41,16 +41,13 @@ class ClockDriver:
             self._writer.continue_from(position)
             self._writer.stage([TICK_PAYLOAD])
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> DecoderStatus:
         """Return the clock's status. `position` is the end of its stream."""
-        return {
-            "name": "clock",
-            "kind": "clock",
-            "tag": self._tag,
-            "partition": self._partition,
-            "position": self._writer.end,
-            "input_end": self._writer.end,
-            "version": "",
-            "rewinds": 0,
-            "age_ns": time.monotonic_ns() - self._ticked_ns,
-        }
+        return DecoderStatus(
+            kind="clock",
+            tag=self._tag,
+            partition=self._partition,
+            position=self._writer.end,
+            input_end=self._writer.end,
+            age_ns=time.monotonic_ns() - self._ticked_ns,
+        )

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import uvloop
+from msgspec.structs import replace
 
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
@@ -21,7 +22,8 @@ from exchange.streams.local.client import LocalClient
 from exchange.streams.local.storage.disk import Disk
 from exchange.telemetry.log import last_error, logger, set_up_logging
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import ProcessStatus, serve_status
+from exchange.telemetry.status import LinkStatus, ProcessStatus
+from exchange.telemetry.status_socket import serve_status
 
 log = logger()
 
@@ -82,7 +84,7 @@ def run_process(body: Body) -> None:
         sys.exit(f"usage: python -m {body.__module__} PROCESS_CONFIG.json")
     try:
         config = load_process_config(Path(sys.argv[1]))
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (OSError, ValueError) as error:
         sys.exit(f"{sys.argv[1]}: not a process config: {reason_of(error)}")
     set_up_logging(config.name)
     _keep_freed_memory()
@@ -154,10 +156,10 @@ def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
     return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
 
-def sequencer_status(config: ProcessConfig, clients: dict[str, StreamClient]) -> ProcessStatus:
+def sequencer_status(config: ProcessConfig, clients: dict[str, StreamClient]) -> dict[str, LinkStatus]:
     """Return each sequencer's connection state, with the reason if it is disconnected."""
     return {
-        home.sequencer: {"connected": clients[home.name].connected, "reason": clients[home.name].reason}
+        home.sequencer: LinkStatus(connected=clients[home.name].connected, reason=clients[home.name].reason)
         for home in config.partitions
     }
 
@@ -182,7 +184,7 @@ async def serve(
     """Open the status socket. If `stop` and `reload` are given, also watch the config file for changes."""
     services = ProcessServices(config)
     services.server = await serve_status(
-        config.status_path, config.name, lambda: {"config": services.digest} | status()
+        config.status_path, config.name, lambda: replace(status(), config=services.digest)
     )
     if stop is not None and reload is not None:
         services.watcher = asyncio.ensure_future(services.watch_config(stop, reload))

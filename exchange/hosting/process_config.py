@@ -1,22 +1,21 @@
 """The config of one process: plain data, validated elsewhere.
 
 `ordinal run` and `ordinal process` write it as JSON to `<data>/run/<name>.json`. A process reads only that file, so a
-decoder process imports no validation library and starts in a tenth of a second.
+decoder process does not import pydantic and starts in a tenth of a second.
 """
 
 import hashlib
-import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+
+import msgspec
 
 from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from exchange.streams.access import Access
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
+from exchange.symbol_partition.projection import ProjectionEntry
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,8 +133,7 @@ class ProcessConfig:
     @property
     def digest(self) -> str:
         """A hash that identifies this version of the config."""
-        # Not to_json: the indenting encoder leaves a reference cycle behind, and the collector may be disabled.
-        return hashlib.sha256(json.dumps(asdict(self), sort_keys=True).encode()).hexdigest()
+        return hashlib.sha256(self.to_json().encode()).hexdigest()
 
     @property
     def status_path(self) -> Path:
@@ -149,61 +147,9 @@ class ProcessConfig:
 
     def to_json(self) -> str:
         """Serialise the config for its file."""
-        return json.dumps(asdict(self), indent=1, sort_keys=True)
-
-    @classmethod
-    def from_json(cls, text: str) -> "ProcessConfig":
-        """Parse the output of `to_json`."""
-        data: dict[str, Any] = json.loads(text)
-        gateway, monitor = data.pop("gateway"), data.pop("monitor")
-        data["roles"] = tuple(data["roles"])
-        data["partitions"] = tuple(PartitionHome(**entry) for entry in data["partitions"])
-        data["sequencers"] = {name: _address(**entry) for name, entry in data["sequencers"].items()}
-        data["committers"] = {name: CommitterEntry(**entry) for name, entry in data["committers"].items()}
-        data["projections"] = {name: _projection(*entry) for name, entry in data["projections"].items()}
-        data["access"] = tuple(_access(entry) for entry in data["access"])
-        return cls(**data, gateway=_gateway(gateway), monitor=_monitor(monitor))
+        return msgspec.json.format(msgspec.json.encode(self, order="deterministic"), indent=1).decode()
 
 
 def load_process_config(path: Path) -> ProcessConfig:
-    """Load a process config. Raises OSError or ValueError if the file is unreadable or invalid."""
-    return ProcessConfig.from_json(path.read_text())
-
-
-def _access(entry: dict[str, Any]) -> Access:
-    return Access(entry["process"], entry["partition"], tuple(entry["reads"]), tuple(entry["writes"]))
-
-
-def _address(tls: dict[str, Any] | None, **entry: Any) -> SequencerAddress:
-    return SequencerAddress(**entry, tls=_tls(tls))
-
-
-def _tls(entry: dict[str, Any] | None) -> TlsEntry | None:
-    return None if entry is None else TlsEntry(**entry)
-
-
-def _projection(partition: str, into: str, key: str, value: Any) -> ProjectionEntry:
-    """Rebuild a projection. A scope's tuples are restored because the scope is part of the decoder's version."""
-    return ProjectionEntry(partition, into, key, Scope.of(*value).encoded() if key == SCOPE else value)
-
-
-def _gateway(entry: dict[str, Any] | None) -> GatewayEntry | None:
-    if entry is None:
-        return None
-    sessions = tuple(_session(session) for session in entry.pop("sessions"))
-    entry |= {key: tuple(entry[key]) for key in ("symbol_partitions", "reset_on_logon")}
-    tls = _tls(entry.pop("tls"))
-    return GatewayEntry(**entry, sessions=sessions, tls=tls)
-
-
-def _session(entry: dict[str, Any]) -> SessionEntry:
-    options: list[Any] = [tuple(value) if isinstance(value, list) else value for value in entry.pop("options")]
-    return SessionEntry(**entry, options=SessionOptions(*options))
-
-
-def _monitor(entry: dict[str, Any] | None) -> MonitorEntry | None:
-    if entry is None:
-        return None
-    roles = {name: tuple(kinds) for name, kinds in entry["decoder_roles"].items()}
-    quiet = tuple(entry.get("without_participants", ()))  # absent in configs written by older versions
-    return MonitorEntry(entry["host"], entry["port"], tuple(entry["processes"]), roles, quiet, _tls(entry["tls"]))
+    """Load a process config. Raises OSError if the file is unreadable, or ValueError, naming the field, if invalid."""
+    return msgspec.json.decode(path.read_bytes(), type=ProcessConfig)

@@ -27,7 +27,7 @@ from exchange.streams.levels import SEQUENCED
 from exchange.symbol_partition.decoders import decoders_with
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
 
 log = logger()
 
@@ -45,13 +45,13 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
     freeze_memory()
     starting = asyncio.ensure_future(decoders.start(drivers.values()))
 
-    def status() -> ProcessStatus:
-        return {
-            "ready": starting.done() and all(client.connected for client in distinct),
-            "sequencers": sequencer_status(config, clients),
-            "decoders": [driver.status() for driver in drivers.values()],
-            "halted": [instrument for driver in drivers.values() for instrument in _list_halted(driver)],
-        }
+    def status() -> DecoderHostStatus:
+        return DecoderHostStatus(
+            ready=starting.done() and all(client.connected for client in distinct),
+            sequencers=sequencer_status(config, clients),
+            decoders=[driver.status() for driver in drivers.values()],
+            halted=[instrument for driver in drivers.values() for instrument in _list_halted(driver)],
+        )
 
     async def reload(updated: ProcessConfig) -> None:
         await starting
@@ -131,12 +131,12 @@ class _Decoders:
             await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=timeout_s)
 
 
-def _list_halted(driver: Driver) -> list[ProcessStatus]:
+def _list_halted(driver: Driver) -> list[HaltedInstrument]:
     """Return a matcher's halted instruments. Other roles have none."""
     if not isinstance(driver, DecoderDriver) or not isinstance(driver.decoder, Matcher):
         return []
     return [
-        {"symbol": symbol, "partition": driver.partition}
+        HaltedInstrument(symbol=symbol, partition=driver.partition)
         for symbol, instrument in driver.decoder.instruments.items()
         if instrument.halted
     ]

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from errno import ENOSPC
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.partitions import COMMAND, is_symbol_partition
@@ -62,7 +64,7 @@ async def run_sequencer(
         await sequencer.begin(_local_partitions(updated), AccessTable(updated.access))
         retainer.retention = _build_retention(updated)
 
-    status_server = await serve(config, lambda: sequencer.status() | {"retention": retainer.status()}, stop, reload)
+    status_server = await serve(config, lambda: replace(sequencer.status(), retention=retainer.status()), stop, reload)
     freeze_memory()
     await asyncio.wait((stop.requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     status_server.close()

@@ -1,72 +1,280 @@
-"""The status socket: each process reports its status as one JSON document per connection.
+"""The status documents that processes serve on their status sockets (decision 44).
 
-The socket is `<data>/run/<name>.sock`, mode 0600. A client connects, sends nothing and reads until EOF. The monitor
-derives metrics and health from the document, and `ordinal status` displays it. A process that does not respond counts
-as disconnected.
+Wall times are in nanoseconds since the Unix epoch. Positions and levels are ends: counts of records, unless a field
+says log bytes. Other units are in the field names. Counters start at 0 when the process starts.
 """
 
-import asyncio
-import json
-import os
-import resource
-import time
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any, cast
+from enum import StrEnum
 
-from exchange.unix_sockets import listen_unix, unix_address
+from msgspec import Struct
 
-ProcessStatus = dict[str, Any]
+from exchange.telemetry.health import Health
 
 
-class StatusProtocol(asyncio.Protocol):
-    """Writes the status document and closes the connection. Input is ignored."""
+class LinkStatus(Struct):
+    """A connection to a sequencer. `reason` explains a disconnect."""
 
-    def __init__(self, status: Callable[[], ProcessStatus]) -> None:
-        self._status = status
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport = cast(asyncio.WriteTransport, transport)
-        transport.write(json.dumps(self._status()).encode())
-        transport.close()
+    connected: bool
+    reason: str
 
 
-async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus]) -> asyncio.Server:
-    """Listen on `path` and serve the common fields (name, pid, times, memory, CPU) merged with `status()`."""
-    started = time.time_ns()
+class ProcessStatus(Struct, kw_only=True):
+    """The fields of every status document. A process sets the first two, and its status server sets the rest."""
 
-    def document() -> ProcessStatus:
-        return common_status(name, started) | status()
-
-    return await listen_unix(lambda: StatusProtocol(document), path)
-
-
-def common_status(name: str, started: int) -> ProcessStatus:
-    """Return the fields common to all processes: times in nanoseconds UTC, resident memory in bytes, CPU in µs."""
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    return {
-        "name": name,
-        "pid": os.getpid(),
-        "started": started,
-        "now": time.time_ns(),
-        "rss_bytes": _resident_bytes(),
-        "cpu_us": int((usage.ru_utime + usage.ru_stime) * 1_000_000),
-    }
+    ready: bool
+    sequencers: dict[str, LinkStatus] = {}
+    name: str = ""
+    pid: int = 0
+    config: str = ""
+    """Digest of the process config in effect."""
+    started: int = 0
+    """Wall time at which the status socket was opened."""
+    now: int = 0
+    """Wall time of this document."""
+    rss_bytes: int = 0
+    cpu_us: int = 0
 
 
-def _resident_bytes() -> int:
-    with Path("/proc/self/statm").open() as statm:
-        return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+# --- sequencers and committers
 
 
-async def fetch_status(path: Path, timeout_s: float | None = 2.0) -> ProcessStatus:
-    """Fetch a process's status. Raises OSError or TimeoutError if it does not respond, ValueError for invalid JSON."""
-    async with asyncio.timeout(timeout_s):
-        with unix_address(path) as address:
-            reader, writer = await asyncio.open_unix_connection(address)
-        try:
-            document = await reader.read(-1)
-        finally:
-            writer.close()
-    status: ProcessStatus = json.loads(document)
-    return status
+class PartitionStatus(Struct, omit_defaults=True):
+    """A partition's progress. The optional fields are absent when it is read from the log of a stopped venue."""
+
+    name: str
+    epoch: int
+    levels: dict[str, int]
+    """The end at each level: `sequenced`, `committed:1` and so on."""
+    streams: int | None = None
+    last_append: int | None = None
+    """Wall time at which the last record was sequenced."""
+
+
+class ReplicaDifference(Struct):
+    """A stream position at which two replicas published different bytes."""
+
+    partition: str
+    stream: str
+    stream_position: int
+
+
+class LogStatus(Struct):
+    """A sequencer's log and its disk."""
+
+    segments: int
+    bytes: int
+    unsettled_bytes: int
+    free_bytes: int
+    free_bytes_low: bool
+    sync_us_p50: int
+    failed: str | None
+    """The disk error, if there is one."""
+
+
+class RetentionStatus(Struct):
+    """The `history` policy, the free point in log bytes as last computed, and the number of segments processed."""
+
+    history: str
+    free_point: int
+    segments: int
+
+
+class CommitterLinkStatus(Struct):
+    """A sequencer's view of an extra committer, which has synced `position` of `end` log bytes."""
+
+    connected: bool
+    reason: str
+    position: int
+    end: int
+
+
+RecordCounts = dict[str, dict[str, dict[str, int]]]
+"""Records by partition, stream and replica tag. The tag of an unreplicated writer is empty."""
+
+
+class SequencerStatus(ProcessStatus, tag="sequencer"):
+    """The status of a sequencer."""
+
+    partitions: list[PartitionStatus]
+    appended: RecordCounts
+    absorbed: RecordCounts
+    replica_differences: list[ReplicaDifference]
+    log: LogStatus
+    damage: list[str]
+    """A description of each damaged segment."""
+    committers: dict[str, CommitterLinkStatus]
+    rejected_peers: int
+    rejected_requests: int
+    connections: int
+    retention: RetentionStatus | None = None
+
+
+class FollowerStatus(Struct):
+    """An extra committer's own view: whether a sequencer is connected, and the log bytes synced."""
+
+    connected: bool
+    position: int
+    free_bytes: int
+
+
+class CommitterStatus(ProcessStatus, tag="committer"):
+    """The status of an extra committer."""
+
+    damage: list[str]
+    follower: FollowerStatus
+
+
+# --- decoders, clocks and auditors
+
+
+class CheckpointStatus(Struct):
+    """The checkpoints of a decoder replica."""
+
+    end: int
+    """Input end of the latest checkpoint."""
+    digests: dict[int, str]
+    """Recent state digests, by input end."""
+    longest_pause_ns: int
+
+
+class DecoderStatus(Struct, kw_only=True):
+    """One role of a process: a decoder replica, a clock or an auditor."""
+
+    kind: str
+    partition: str
+    tag: str | None
+    position: int
+    """The input end that a decoder has applied or an auditor has verified. For a clock, the end of its stream."""
+    input_end: int
+    age_ns: int
+    """Time since the last input, clock tick or audit pass."""
+    version: str = ""
+    rewinds: int = 0
+    stopped: str = ""
+    """The reason that the role has stopped applying input. Empty while it runs."""
+    checkpoint: CheckpointStatus | None = None
+    """None for clocks and auditors."""
+    start: int = 0
+    """The position at which an auditor began."""
+    difference: str | None = None
+    """The first mismatch that an auditor found."""
+
+
+class HaltedInstrument(Struct, frozen=True):
+    """An instrument in which trading is halted."""
+
+    symbol: str
+    partition: str
+
+
+class DecoderHostStatus(ProcessStatus, tag="decoders"):
+    """The status of a process that hosts decoders, clocks or auditors."""
+
+    decoders: list[DecoderStatus]
+    halted: list[HaltedInstrument] = []
+
+
+# --- gateways
+
+
+class SessionStatus(Struct):
+    """A FIX session. `next_in` and `next_out` are MsgSeqNums, or None if this gateway has never owned the session."""
+
+    name: str
+    gateway: str
+    participant: str
+    purpose: str
+    home_partition: str
+    first_password: str
+    """An opaque fingerprint of the initial password, to which a password change refers."""
+    connected: bool
+    next_in: int | None
+    next_out: int | None
+    in_flight: int
+    """Orders published and not yet answered."""
+
+
+class RejectedLogon(Struct):
+    """A Logon rejected at wall time `time`. `session` is None if unknown. Both strings may contain a peer's input."""
+
+    time: int
+    session: str | None
+    reason: str
+
+
+class ReaderStatus(Struct):
+    """The end that a gateway has read in a user partition."""
+
+    position: int
+
+
+class GatewayCounters(Struct):
+    """Rejected logons and open connections, over all ports. Each field is a series of `ordinal_gateway_events`."""
+
+    logons_rejected: int
+    connections: int
+
+
+class GatewayStatus(ProcessStatus, tag="gateway"):
+    """The status of a gateway."""
+
+    sessions: list[SessionStatus]
+    rejected_logons: list[RejectedLogon]
+    """The most recent ones, oldest first."""
+    refdata: dict[str, int]
+    """The applied end of each symbol partition's `refdata` stream."""
+    operator: dict[str, int | None]
+    """The applied end of each symbol partition's `operator` stream. None until the gateway knows it."""
+    user_partitions: dict[str, ReaderStatus]
+    stalled_partitions: list[str]
+    full_ports: list[int]
+    rejections: dict[str, int]
+    """Rejects by the code in Text(58)."""
+    counters: GatewayCounters
+
+
+# --- the supervisor and the monitor
+
+
+class ProcessState(StrEnum):
+    """The process state reported by `ordinal status` and the monitor."""
+
+    WAITING = "waiting"
+    """Not started yet."""
+    STARTING = "starting"
+    """Started, but not ready yet."""
+    RUNNING = "running"
+    RESTARTING = "restarting"
+    """Crashed, and waiting to be restarted."""
+    FAILED = "failed"
+    """Crashed too often or with a permanent error, and will not be restarted."""
+    STOPPING = "stopping"
+    STOPPED = "stopped"
+
+
+class ChildStatus(Struct):
+    """A supervised process. `pid` is None while it is not running."""
+
+    name: str
+    pid: int | None
+    state: ProcessState
+    deaths: int
+    """Unexpected exits since the supervisor started."""
+    last_death: str | None
+    """The exit code or signal of the last one, as text."""
+
+
+class NodeStatus(ProcessStatus, tag="node"):
+    """The status of the supervisor."""
+
+    processes: list[ChildStatus]
+
+
+class MonitorStatus(ProcessStatus, tag="monitor"):
+    """The status of the monitor."""
+
+    health: Health
+
+
+StatusDocument = SequencerStatus | CommitterStatus | DecoderHostStatus | GatewayStatus | NodeStatus | MonitorStatus
+"""Every kind of document. In JSON, the `type` field holds the tag."""

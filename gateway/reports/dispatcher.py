@@ -19,6 +19,7 @@ from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading.user_feed import ALL_PARTICIPANTS, FeedHeartbeat, feed_heartbeat_stream, user_stream
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SEQUENCED
+from exchange.telemetry.status import ReaderStatus
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
@@ -240,9 +241,9 @@ class ReportDispatcher:
         finally:
             del watched[session.name]
 
-    def status(self) -> dict[str, int]:
+    def status(self) -> ReaderStatus:
         """Return the end position read in the user partition."""
-        return {"position": self._subscription.end}
+        return ReaderStatus(self._subscription.end)
 
 
 def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:

@@ -15,6 +15,7 @@ from exchange.hosting.process_config import SessionEntry
 from exchange.records.partitions import SESSION
 from exchange.streams.api import ClaimRejectedError, StreamClient
 from exchange.telemetry.log import logger
+from exchange.telemetry.status import RejectedLogon
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import Reason, SessionRejectReason
@@ -79,7 +80,7 @@ class Acceptor:
         self.pacer = pacer
         self.credentials = Authenticator(limits.credential_checks, limits.credential_queue, logon_limits)
         self.passwords = Passwords(self.journal_client)
-        self.rejected_logons: deque[dict[str, object]] = deque(maxlen=_MAX_REJECTED_LOGONS)
+        self.rejected_logons: deque[RejectedLogon] = deque(maxlen=_MAX_REJECTED_LOGONS)
         self.logons_rejected = 0
         self.requests = 0
         """The number of orders and order requests published."""
@@ -331,7 +332,7 @@ class Acceptor:
         """Record a rejected logon in the log, status and metrics. This sends nothing to the peer."""
         self.logons_rejected += 1
         self._rejections[reason.code.name] += 1
-        self.rejected_logons.append({"time": time.time_ns(), "session": session, "reason": reason.text})
+        self.rejected_logons.append(RejectedLogon(time=time.time_ns(), session=session, reason=reason.text))
         log.warning("logon rejected", session=session, reason=reason.text)
 
     def rejections(self) -> dict[str, int]:

@@ -7,6 +7,7 @@ version must first reproduce the output published since that checkpoint.
 
 import asyncio
 import time
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -23,9 +24,9 @@ from exchange.streams.levels import SEQUENCED, level_name
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import PartitionStatus
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
-from operations.admin.replicas import fetch_replica_status, poll_replica_status
+from operations.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
 from operations.audit.replay import DifferenceError, PartitionAudit, log_ends
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
@@ -65,7 +66,9 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
             active = decisions_about(*pair, decision_records).version
             if active != pair.installed_version(venue) and (active is None or not only_new):
                 replicas = await fetch_replica_status(venue, data_dir, *pair)
-                running = [role for role, replica in replicas.items() if replica is not None and not replica["stopped"]]
+                running = [
+                    role for role, replica in replicas.items() if replica is not None and not replica.status.stopped
+                ]
                 if running and active is not None:  # with no active version, the replicas are about to pause
                     arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --why TEXT"
                     message = (
@@ -110,7 +113,7 @@ async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
     raise CheckFailedError(f"{data_dir}: the log is still not settled after {TIMEOUT_S:g} s; nothing was activated")
 
 
-def _ends(venue: Venue, status: ProcessStatus, level: int) -> dict[str, End]:
+def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[str, End]:
     return {name: level_end(venue, status, name, level_name(level)) for name in venue.partitions}
 
 
@@ -202,10 +205,11 @@ async def _replica_start_times(venue: Venue, data_dir: Path, pairs: list[Replica
     Replicas that are already paused with the installed version are left out.
     """
     return {
-        role: replica["started"]
+        role: replica.started
         for pair in pairs
         for role, replica in (await fetch_replica_status(venue, data_dir, *pair)).items()
-        if replica is not None and (replica["version"] != pair.installed_version(venue) or not replica["stopped"])
+        if replica is not None
+        and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)
     }
 
 
@@ -221,10 +225,12 @@ async def _wait_until_restarted(
         await asyncio.sleep(_POLL_S)
         for pair in pairs:
             for role, replica in (await poll_replica_status(venue, data_dir, *pair)).items():
-                if replica is None or replica["started"] == running.get(role) or not replica["stopped"]:
+                if replica is None or replica.started == running.get(role) or not replica.status.stopped:
                     continue
-                if replica["version"] != pair.installed_version(venue):
-                    raise CheckFailedError(f"{role}: has version {replica['version']} installed; nothing was activated")
+                if replica.status.version != pair.installed_version(venue):
+                    raise CheckFailedError(
+                        f"{role}: has version {replica.status.version} installed; nothing was activated"
+                    )
                 awaited.pop(role, None)
 
 
@@ -240,5 +246,5 @@ async def _wait_until_resumed(venue: Venue, data_dir: Path, pairs: list[ReplicaP
         pending = [pair for pair, statuses in replicas.items() if not any(map(_has_resumed, statuses))]
 
 
-def _has_resumed(replica: ProcessStatus | None) -> bool:
-    return replica is not None and replica["position"] > 0 and not replica["stopped"]
+def _has_resumed(replica: RunningReplica | None) -> bool:
+    return replica is not None and replica.status.position > 0 and not replica.status.stopped

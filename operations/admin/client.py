@@ -42,7 +42,7 @@ from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_reader import log_directory
 from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from exchange.symbol_partition.reference_data import ReferenceData
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.quarantine import QuarantineTarget, quarantine
@@ -56,7 +56,7 @@ from operations.config.tables import InstrumentTable, ParticipantTable, SessionT
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
 from operations.history.venue_log import DATA_DIR_HINT, parse_order_id, partitions_changed_error, sequencer_status
-from operations.monitoring.status_poller import StatusPoller
+from operations.monitoring.status_poller import poll_statuses
 
 _POLL_S = 0.02
 _COMMANDS = operator_commands.STREAM
@@ -209,7 +209,7 @@ class AdminClient:
             if all(entry.participant in others for others in known)
         )
         running = await self._fetch_sessions()
-        others = tuple(_to_session_table(other) for other in running.values() if other["name"] != name)
+        others = tuple(_to_session_table(other) for other in running.values() if other.name != name)
         session = self._validate_table(
             SessionTable, table, f"session[{name}]", "sessions", participants=participants, others=others
         )
@@ -295,8 +295,8 @@ class AdminClient:
         await self._wait_for_gateways(
             locations,
             lambda status: (
-                all(status["refdata"].get(partition, 0) >= end for partition, end in ends.items())
-                and sessions <= {session["name"] for session in status["sessions"]}
+                all(status.refdata.get(partition, 0) >= end for partition, end in ends.items())
+                and sessions <= {session.name for session in status.sessions}
             ),
         )
         return locations
@@ -337,43 +337,41 @@ class AdminClient:
 
     async def change_password(self, name: str, password_hash: str) -> str:
         """Change a FIX session's password, effective from its next Logon."""
-        first_password = (await self._fetch_session(name))["first_password"]
+        first_password = (await self._fetch_session(name)).first_password
         payload = _encode_checked(password_set(name, password_hash, first_password, *self._who_and_why))
         publication = await self._peer.publish(SESSION, await self._peer.claim_passwords(name), [payload])
         return f"{name} password changed: {_format_position(SESSION, publication.positions[0])}"
 
     async def reset_session(self, name: str) -> str:
         """Reset both sequence numbers of a FIX session to 1."""
-        partition = (await self._fetch_session(name))["home_partition"]
+        partition = (await self._fetch_session(name)).home_partition
         payload = _encode_checked(session_reset(name, *self._who_and_why))
         await self._peer.open(partition, _COMMANDS)
         publication = await self._peer.publish(partition, _COMMANDS, [payload])
         location, end = _format_position(partition, publication.positions[0]), self._peer.end(partition, _COMMANDS)
         # A gateway that has just started reports None until it knows the end of the command stream.
-        await self._wait_for_gateways(location, lambda status: (status["operator"][partition] or 0) >= end)
+        await self._wait_for_gateways(location, lambda status: (status.operator[partition] or 0) >= end)
         return f"{name} sequence numbers reset to 1: {location}"
 
-    async def _fetch_session(self, name: str) -> ProcessStatus:
+    async def _fetch_session(self, name: str) -> SessionStatus:
         """Return a session's status. Raise UsageError if no gateway has the session."""
         sessions = await self._fetch_sessions()
         if name not in sessions:
             raise UsageError(f"no session {name}; allowed: {', '.join(sessions)}")
         return sessions[name]
 
-    async def _fetch_sessions(self) -> dict[str, ProcessStatus]:
+    async def _fetch_sessions(self) -> dict[str, SessionStatus]:
         """Return the status of every session, by name. Raise UnreachableError if no gateway responds."""
         statuses = await self._poll_gateways()
         if not statuses:
             raise UnreachableError(f"{', '.join(self._gateways)}: no response; nothing was published")
-        return {session["name"]: session for status in statuses for session in status["sessions"]}
+        return {session.name: session for status in statuses for session in status.sessions}
 
-    async def _poll_gateways(self) -> list[ProcessStatus]:
+    async def _poll_gateways(self) -> list[GatewayStatus]:
         """Return the status of each gateway that responds."""
-        poller = StatusPoller(run_dir(self._data_dir), self._gateways)
-        await poller.poll_once()
-        return [polled.status for polled in poller.latest.values() if polled.status is not None]
+        return list((await poll_statuses(run_dir(self._data_dir), self._gateways, GatewayStatus)).values())
 
-    async def _wait_for_gateways(self, location: str, has_applied: Callable[[ProcessStatus], bool]) -> None:
+    async def _wait_for_gateways(self, location: str, has_applied: Callable[[GatewayStatus], bool]) -> None:
         """Wait until the running gateways have applied the records at `location`. Others apply them at start-up."""
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
@@ -395,17 +393,17 @@ async def connect_admin(venue: Venue, data_dir: Path, attribution: Attribution) 
     status = await sequencer_status(venue, data_dir)
     if status is None:
         raise UnreachableError(f"{data_dir}: the venue is not running; nothing was published")
-    if {partition["name"] for partition in status["partitions"]} != venue.partitions.keys():
+    if {partition.name for partition in status} != venue.partitions.keys():
         # Reference data that names a partition with no sequencer would crash its readers.
         raise partitions_changed_error(venue, status)
     async with operator_peer(venue, data_dir) as peer:
         yield AdminClient(venue, data_dir, attribution, peer)
 
 
-def _to_session_table(session: ProcessStatus) -> SessionTable:
+def _to_session_table(session: SessionStatus) -> SessionTable:
     """Convert a session's status to its config table."""
-    names = {"comp_id": session["name"]} | {key: session[key] for key in ("participant", "purpose", "home_partition")}
-    return SessionTable(**names)
+    names = {"comp_id": session.name, "participant": session.participant, "home_partition": session.home_partition}
+    return SessionTable.model_validate(names | {"purpose": session.purpose})
 
 
 def _encode_checked(record: Sequence[Any]) -> bytes:

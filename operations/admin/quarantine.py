@@ -91,9 +91,9 @@ async def _check_replicas_paused(venue: Venue, data_dir: Path, target: Quarantin
     replicas = await fetch_replica_status(venue, data_dir, target.kind, target.partition)
     running = {role: replica for role, replica in replicas.items() if replica is not None}
     for role, replica in running.items():
-        if replica["position"] != target.position or not replica["stopped"]:
-            state = "is paused" if replica["stopped"] else "is running"
-            raise _usage_error(target, f"{role} {state} at position {replica['position']}")
+        if replica.status.position != target.position or not replica.status.stopped:
+            state = "is paused" if replica.status.stopped else "is running"
+            raise _usage_error(target, f"{role} {state} at position {replica.status.position}")
     return list(running)
 
 
@@ -108,7 +108,11 @@ async def _wait_until_passed(
             raise CheckFailedError(f"{decision}; {names} has not passed it in {TIMEOUT_S:g} s: see ordinal status")
         await asyncio.sleep(_POLL_S)
         found = await poll_replica_status(venue, data_dir, target.kind, target.partition)
-        pending = [role for role in replicas if (found.get(role) or {"position": 0})["position"] <= target.position]
+        pending = [
+            role
+            for role in replicas
+            if (replica := found.get(role)) is None or replica.status.position <= target.position
+        ]
 
 
 def _usage_error(target: QuarantineTarget, reason: str) -> UsageError:

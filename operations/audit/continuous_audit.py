@@ -19,7 +19,7 @@ from exchange.streams.api import LogError
 from exchange.streams.levels import level_name
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more
 from exchange.symbol_partition.projection import ProjectionEntry
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import PartitionStatus
 from operations.audit.replay import (
     AuditedStream,
     DifferenceError,
@@ -44,18 +44,18 @@ class SettledEnds(NamedTuple):
     epochs: Mapping[str, int]
 
 
-def merge_settled_ends(first: ProcessStatus, second: ProcessStatus, settle_level: int) -> SettledEnds:
+def merge_settled_ends(
+    first: Sequence[PartitionStatus], second: Sequence[PartitionStatus], settle_level: int
+) -> SettledEnds:
     """Combine two consecutive polls of the sequencers into consistent ends.
 
     Sequencers respond at different times, and the cause of a report may be on another sequencer. Taking the symbol
     partitions from the second poll and the others from the first ensures that every cause is included.
     """
     level = level_name(settle_level)
-    earlier, later = (
-        {entry["name"]: End(entry["levels"][level]) for entry in status["partitions"]} for status in (first, second)
-    )
+    earlier, later = ({entry.name: End(entry.levels[level]) for entry in status} for status in (first, second))
     ends = earlier | {name: later[name] for name in symbol_partitions_of(later)}
-    return SettledEnds(ends, {entry["name"]: entry["epoch"] for entry in second["partitions"]})
+    return SettledEnds(ends, {entry.name: entry.epoch for entry in second})
 
 
 class ContinuousAudit:
@@ -135,7 +135,9 @@ class ContinuousAudit:
         return VenueLog(map(LogReader, self._loaded.values()))
 
 
-async def _poll_twice(venue: Venue, data_dir: Path) -> tuple[ProcessStatus, ProcessStatus] | None:
+async def _poll_twice(
+    venue: Venue, data_dir: Path
+) -> tuple[Sequence[PartitionStatus], Sequence[PartitionStatus]] | None:
     """Poll the sequencers twice. Return None if any of them does not respond."""
     try:
         first, second = [await sequencer_status(venue, data_dir) for _ in range(2)]

@@ -3,16 +3,15 @@
 import asyncio
 import os
 import time
-from itertools import chain
 from pathlib import Path
 
 from exchange.hosting.process import EXIT_RESTART, Stop, run_process, serve
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus, SequencerStatus
 from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
 from operations.config.venue import symbol_partitions_of
-from operations.monitoring.status_poller import StatusPoller
+from operations.monitoring.status_poller import StatusPoller, select_statuses
 
 _NICENESS = 10
 """Gives the auditor a lower CPU priority than the trading processes."""
@@ -73,9 +72,9 @@ class Auditor:
         for poller in rounds:
             await poller.poll_once()
         self._reasons = {name: polled.reason for name, polled in rounds[1].latest.items()}
-        polls = [[polled.status for polled in poller.latest.values() if polled.status is not None] for poller in rounds]
+        polls = [select_statuses(poller.latest, SequencerStatus).values() for poller in rounds]
         if all(len(poll) == len(self._sequencers) for poll in polls):
-            first, second = ({"partitions": [*chain(*(status["partitions"] for status in poll))]} for poll in polls)
+            first, second = ([entry for status in poll for entry in status.partitions] for poll in polls)
             self._settled = merge_settled_ends(first, second, self._config.settle_level)
 
     async def _advance(self, settled: SettledEnds) -> None:
@@ -99,31 +98,29 @@ class Auditor:
         if self._stop.requested.done():
             raise _StoppedError
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> DecoderHostStatus:
         """Return each partition's verified and settled ends, in the format of a decoder's status."""
-        return {
-            "ready": True,
-            "sequencers": {name: {"connected": not why, "reason": why} for name, why in self._reasons.items()},
-            "decoders": [self._status_of(role) for role in self._roles],
-        }
+        return DecoderHostStatus(
+            ready=True,
+            sequencers={name: LinkStatus(connected=not why, reason=why) for name, why in self._reasons.items()},
+            decoders=[self._status_of(role) for role in self._roles],
+        )
 
-    def _status_of(self, role: Role) -> ProcessStatus:
+    def _status_of(self, role: Role) -> DecoderStatus:
         partition = str(role.partition)
         audit, difference = self._audit.audits.get(partition), self._audit.differences.get(partition)
-        return {
-            "name": role.kind,
-            "kind": role.kind,
-            "tag": role.tag,
-            "partition": partition,
-            "start": 0 if audit is None else audit.start,
-            "position": 0 if audit is None else audit.proved,
-            "input_end": self._settled.ends.get(partition, 0),
-            "version": "" if audit is None else audit.version,
-            "rewinds": 0,
-            "stopped": self._audit.stopped.get(partition, ""),
-            "difference": None if difference is None else difference.lines[0],
-            "age_ns": time.monotonic_ns() - self._compared_ns,
-        }
+        return DecoderStatus(
+            kind=role.kind,
+            tag=role.tag,
+            partition=partition,
+            start=0 if audit is None else audit.start,
+            position=0 if audit is None else audit.proved,
+            input_end=self._settled.ends.get(partition, 0),
+            version="" if audit is None else audit.version,
+            stopped=self._audit.stopped.get(partition, ""),
+            difference=None if difference is None else difference.lines[0],
+            age_ns=time.monotonic_ns() - self._compared_ns,
+        )
 
 
 async def run_auditor(config: ProcessConfig, stop: Stop) -> int:

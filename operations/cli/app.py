@@ -14,6 +14,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 import typer
 import uvloop
 from rich.console import Console
@@ -205,10 +206,10 @@ def status(config: Config, data: Data = None, port_base: PortBase = None, as_jso
     venue = load_venue(config, port_base)
     found = uvloop.run(venue_status(venue, data or default_data_dir(config)))
     if as_json:
-        print(json.dumps(found))
+        print(json.dumps(msgspec.to_builtins(found)))
     else:
         print_status(found, console())
-    if found["health"]["status"] == "failed":
+    if found.health.status == "failed":
         raise typer.Exit(1)
 
 

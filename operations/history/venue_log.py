@@ -1,6 +1,6 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,12 +14,12 @@ from exchange.streams.local.storage.log_reader import LogReader, RecordLog, load
 from exchange.streams.local.storage.log_table import PartitionTable
 from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import PartitionStatus, SequencerStatus
 from gateway.order_entry.converter import order_position
 from operations.config.process_plan import SEQUENCERS, run_dir
 from operations.config.venue import Venue, symbol_partitions_of
 from operations.errors import CheckFailedError, UnreachableError, UsageError
-from operations.monitoring.status_poller import StatusPoller
+from operations.monitoring.status_poller import StatusPoller, select_statuses
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """Error hint. The default data directory depends on the working directory, so it is easy to use the wrong one."""
@@ -87,33 +87,33 @@ async def settled_ends(venue: Venue, data_dir: Path) -> dict[str, End]:
     return {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
 
 
-async def sequencer_status(venue: Venue, data_dir: Path) -> ProcessStatus | None:
+async def sequencer_status(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:
     """Fetch the partition status of all sequencers.
 
     Returns None if no sequencer is running. Raises UnreachableError if only some are.
     """
     poller = StatusPoller(run_dir(data_dir), (process.name for process in venue.processes_in_family("sequencer")))
     await poller.poll_once()
-    statuses = {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
+    statuses = select_statuses(poller.latest, SequencerStatus)
     if not statuses:
         return None
     for name, polled in poller.latest.items():
         if name not in statuses:
             raise UnreachableError(f"{name} {polled.reason}")
-    return {"partitions": [entry for status in statuses.values() for entry in status["partitions"]]}
+    return [entry for status in statuses.values() for entry in status.partitions]
 
 
-def level_end(venue: Venue, status: ProcessStatus, partition: str, level: str) -> End:
+def level_end(venue: Venue, status: Sequence[PartitionStatus], partition: str, level: str) -> End:
     """Return a partition's end at `level` from `status`. Raise UsageError if the running venue lacks the partition."""
-    levels = next((entry["levels"] for entry in status["partitions"] if entry["name"] == partition), None)
+    levels = next((entry.levels for entry in status if entry.name == partition), None)
     if levels is None:
         raise partitions_changed_error(venue, status)
     return End(levels[level])
 
 
-def partitions_changed_error(venue: Venue, status: ProcessStatus) -> UsageError:
+def partitions_changed_error(venue: Venue, status: Sequence[PartitionStatus]) -> UsageError:
     """Build the error for a config whose partitions differ from those of the running venue."""
-    running = ", ".join(partition["name"] for partition in status["partitions"])
+    running = ", ".join(partition.name for partition in status)
     return UsageError(f"{venue.file}: partition: changed; the running venue has {running}")
 
 

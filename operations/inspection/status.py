@@ -1,14 +1,27 @@
 """`ordinal status`: poll each process once and combine the results."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
+from msgspec import Struct
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.health import FAILED, Check, Health
+from exchange.telemetry.status import (
+    ChildStatus,
+    DecoderHostStatus,
+    GatewayStatus,
+    HaltedInstrument,
+    MonitorStatus,
+    NodeStatus,
+    PartitionStatus,
+    ProcessState,
+    ProcessStatus,
+    RejectedLogon,
+    SequencerStatus,
+)
 from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
@@ -16,34 +29,119 @@ from operations.history.record_text import printable, time_text
 from operations.history.venue_log import VenueLog, read_log
 from operations.monitoring.health import NODE
 from operations.monitoring.rejected_logons import group_rejected_logons
-from operations.monitoring.status_poller import PollResult, StatusPoller
+from operations.monitoring.status_poller import PollResult, StatusPoller, select_statuses
 
-VenueStatus = dict[str, Any]
+
+class UnsupervisedProcess(Struct):
+    """A process of a venue that is stopped or runs without a supervisor, so no exit history is known."""
+
+    name: str
+    pid: int | None
+    state: ProcessState
+
+
+class DecoderRow(Struct):
+    """A decoder replica or an auditor. `name` is its kind; the other fields are those of DecoderStatus."""
+
+    name: str
+    tag: str | None
+    partition: str
+    position: int
+    input_end: int
+    rewinds: int
+    version: str
+
+
+class ClockRow(Struct):
+    """A clock replica. It reads no partition, so it has a tick count and no lag."""
+
+    tag: str | None
+    partition: str
+    ticks: int
+
+
+class SessionRow(Struct):
+    """The public fields of a SessionStatus."""
+
+    gateway: str
+    name: str
+    participant: str
+    connected: bool
+    next_in: int | None
+    next_out: int | None
+    in_flight: int
+
+
+class RetentionRow(Struct):
+    """A sequencer's name and the fields of its RetentionStatus."""
+
+    sequencer: str
+    history: str
+    free_point: int
+    segments: int
+
+
+class UnknownHealth(Struct, kw_only=True):
+    """Stands in for Health when no monitor responds."""
+
+    status: str = FAILED
+    checks: tuple[Check, ...] = ()
+    reason: str
+
+
+class VenueStatus(Struct):
+    """The output of `ordinal status --json`. Units are as in exchange.telemetry.status."""
+
+    processes: Sequence[ChildStatus | UnsupervisedProcess]
+    partitions: list[PartitionStatus]
+    decoders: list[DecoderRow]
+    installed_versions: dict[str, str]
+    clocks: list[ClockRow]
+    sessions: list[SessionRow]
+    halted: list[HaltedInstrument]
+    history: list[RetentionRow]
+    rejected_logons: list[RejectedLogon]
+    health: Health | UnknownHealth
 
 
 async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     """Return the status document, from the log if the venue is stopped. Raises UnreachableError if it has no log."""
     poller = StatusPoller(run_dir(data_dir), (*venue.processes, NODE))
     await poller.poll_once()
-    statuses = {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
-    partitions = [_partition(entry) for status in statuses.values() for entry in status.get("partitions", [])]
-    replicas = [entry for status in statuses.values() for entry in status.get("decoders", [])]
-    return {
-        "processes": _processes(venue, poller.latest),
-        "partitions": partitions or _partitions_of_log(_log(data_dir, bool(statuses))),
-        "decoders": [_decoder(entry) for entry in replicas if entry["kind"] != "clock"],
-        "installed_versions": {kind: decoder("").version for kind, decoder in venue.decoders.items()},
-        "clocks": [_clock(entry) for entry in replicas if entry["kind"] == "clock"],
-        "sessions": [
-            _session(name, entry) for name, status in statuses.items() for entry in status.get("sessions", [])
+    polled = poller.latest
+    any_running = bool(select_statuses(polled, ProcessStatus))
+    sequencers = select_statuses(polled, SequencerStatus)
+    hosts, gateways = (
+        select_statuses(polled, DecoderHostStatus).values(),
+        select_statuses(polled, GatewayStatus).values(),
+    )
+    partitions = [partition for status in sequencers.values() for partition in status.partitions]
+    roles = [role for host in hosts for role in host.decoders]
+    halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
+    return VenueStatus(
+        processes=_processes(venue, polled),
+        partitions=partitions or _partitions_of_log(_log(data_dir, any_running)),
+        decoders=[
+            DecoderRow(role.kind, role.tag, role.partition, role.position, role.input_end, role.rewinds, role.version)
+            for role in roles
+            if role.kind != "clock"
         ],
-        "halted": _halted(statuses),
-        "history": [
-            {"sequencer": name} | status["retention"] for name, status in statuses.items() if "retention" in status
+        installed_versions={kind: decoder("").version for kind, decoder in venue.decoders.items()},
+        clocks=[ClockRow(role.tag, role.partition, role.position) for role in roles if role.kind == "clock"],
+        sessions=[
+            SessionRow(row.gateway, row.name, row.participant, row.connected, row.next_in, row.next_out, row.in_flight)
+            for gateway in gateways
+            for row in gateway.sessions
         ],
-        "rejected_logons": [entry for status in statuses.values() for entry in status.get("rejected_logons", [])],
-        "health": _health(statuses),
-    }
+        halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
+        history=[
+            RetentionRow(name, retention.history, retention.free_point, retention.segments)
+            for name, status in sequencers.items()
+            if (retention := status.retention) is not None
+        ],
+        rejected_logons=[logon for gateway in gateways for logon in gateway.rejected_logons],
+        health=_health(venue, polled) if any_running else UnknownHealth(reason="the venue is not running"),
+    )
 
 
 def _log(data_dir: Path, any_running: bool) -> VenueLog | None:
@@ -55,101 +153,90 @@ def _log(data_dir: Path, any_running: bool) -> VenueLog | None:
         raise
 
 
-def _processes(venue: Venue, latest: Mapping[str, PollResult]) -> list[ProcessStatus]:
-    node = latest[NODE].status
-    if node is not None:
-        return list(node["processes"])
-    return [_unsupervised(name, latest[name]) for name in venue.processes]
+def _processes(venue: Venue, polled: Mapping[str, PollResult]) -> Sequence[ChildStatus | UnsupervisedProcess]:
+    node = polled[NODE].status
+    if isinstance(node, NodeStatus):
+        return node.processes
+    return [_unsupervised(name, polled[name].status) for name in venue.processes]
 
 
-def _unsupervised(name: str, polled: PollResult) -> ProcessStatus:
-    if polled.status is None:
-        return {"name": name, "pid": None, "state": "stopped"}
-    return {"name": name, "pid": polled.status["pid"], "state": "running" if polled.status.get("ready") else "starting"}
+def _unsupervised(name: str, status: ProcessStatus | None) -> UnsupervisedProcess:
+    if status is None:
+        return UnsupervisedProcess(name, None, ProcessState.STOPPED)
+    return UnsupervisedProcess(name, status.pid, ProcessState.RUNNING if status.ready else ProcessState.STARTING)
 
 
-def _partition(entry: ProcessStatus) -> ProcessStatus:
-    return {key: entry[key] for key in ("name", "epoch", "levels", "streams", "last_append")}
-
-
-def _partitions_of_log(log: VenueLog | None) -> list[ProcessStatus]:
+def _partitions_of_log(log: VenueLog | None) -> list[PartitionStatus]:
     if log is None:
         return []
     return [
-        {"name": name, "epoch": table.epochs[-1][0], "levels": {"sequenced": table.end, "committed:1": table.end}}
+        PartitionStatus(name, table.epochs[-1][0], {"sequenced": table.end, "committed:1": table.end})
         for name, table in log.partitions.items()
     ]
 
 
-def _decoder(entry: ProcessStatus) -> ProcessStatus:
-    return {key: entry[key] for key in ("name", "tag", "partition", "position", "input_end", "rewinds", "version")}
-
-
-def _clock(entry: ProcessStatus) -> ProcessStatus:
-    """Summarize a clock. It reads no partition, so its position is a tick count and it has no lag."""
-    return {"tag": entry["tag"], "partition": entry["partition"], "ticks": entry["position"]}
-
-
-def _session(gateway: str, entry: ProcessStatus) -> ProcessStatus:
-    return {"gateway": gateway} | {
-        key: entry[key] for key in ("name", "participant", "connected", "next_in", "next_out", "in_flight")
-    }
-
-
-def _halted(statuses: Mapping[str, ProcessStatus]) -> list[ProcessStatus]:
-    """Return the halted instruments without duplicates: both matcher replicas report them."""
-    halted = [
-        (entry["partition"], entry["symbol"]) for status in statuses.values() for entry in status.get("halted", [])
-    ]
-    return [{"symbol": symbol, "partition": partition} for partition, symbol in sorted(set(halted))]
-
-
-def _health(statuses: Mapping[str, ProcessStatus]) -> ProcessStatus:
+def _health(venue: Venue, polled: Mapping[str, PollResult]) -> Health | UnknownHealth:
     """Return the monitor's health result. A single poll cannot show whether positions are advancing."""
-    for status in statuses.values():
-        if "health" in status:
-            health: ProcessStatus = status["health"]
-            return health
-    explanation = "the monitor is not running" if statuses else "the venue is not running"
-    return {"status": "failed", "checks": [], "reason": explanation}
+    reason = "is not running"
+    for monitor in venue.processes_in_family("monitor"):
+        result = polled[monitor.name]
+        if isinstance(result.status, MonitorStatus):
+            return result.status.health
+        reason = result.reason or reason
+    return UnknownHealth(reason=f"the monitor {reason}")
 
 
 def print_status(status: VenueStatus, console: Console) -> None:
     """Print the status as tables."""
-    health = status["health"]
-    reason = f", {health['reason']}" if "reason" in health else ""
-    console.print(f"health: {health['status']}{reason}", highlight=False)
-    for check in health["checks"]:
-        if check["reason"]:
-            console.print(f"  {check['name']}: {printable(check['reason'])}", highlight=False, markup=False)
-    levels = status["partitions"][0]["levels"] if status["partitions"] else ()
-    partitions = [entry | entry["levels"] for entry in status["partitions"]]
-    decoders = [entry | {"lag": max(0, entry["input_end"] - entry["position"])} for entry in status["decoders"]]
-    versions = [{"decoder": kind, "version": version} for kind, version in status["installed_versions"].items()]
-    rejected = [
-        entry | {"last": time_text(entry["time"])} for entry in group_rejected_logons(status["rejected_logons"])
-    ]
-    for title, rows, columns in (
-        ("processes", status["processes"], ("name", "pid", "state", "deaths", "last_death")),
-        ("partitions", partitions, ("name", "epoch", *levels)),
-        ("decoders", decoders, ("name", "partition", "tag", "position", "lag", "version")),
-        ("installed versions", versions, ("decoder", "version")),
-        ("clocks", status["clocks"], ("partition", "tag", "ticks")),
-        ("sessions", status["sessions"], ("name", "gateway", "connected", "next_in", "next_out", "in_flight")),
-        ("retention", status["history"], ("sequencer", "history", "segments")),
-        ("halted instruments", status["halted"], ("symbol", "partition")),
-        ("rejected logons", rejected, ("last", "times", "session", "reason")),
-    ):
+    health = status.health
+    reason = f", {health.reason}" if isinstance(health, UnknownHealth) else ""
+    console.print(f"health: {health.status}{reason}", highlight=False, markup=False)
+    for check in health.checks:
+        if check.reason:
+            console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False)
+    for title, columns, rows in _list_tables(status):
         if rows:
+            table = Table(*columns, box=None, pad_edge=False)
+            for row in rows:
+                # Wrap in Text so that client-supplied strings are not interpreted as markup.
+                table.add_row(*(Text("-" if cell is None else printable(str(cell))) for cell in row))
             console.print(title, style="italic")  # as a table's own title it would wrap at the table's width
-            console.print(_table(columns, rows))
+            console.print(table)
 
 
-def _table(columns: tuple[str, ...], rows: list[ProcessStatus]) -> Table:
-    table = Table(box=None, pad_edge=False)
-    for column in columns:
-        table.add_column(column.replace("_", " "))
-    for row in rows:
-        # Wrap in Text so that client-supplied strings are not interpreted as markup.
-        table.add_row(*(Text("-" if row.get(column) is None else printable(str(row[column]))) for column in columns))
-    return table
+def _list_tables(status: VenueStatus) -> list[tuple[str, Sequence[str], Sequence[Sequence[object]]]]:
+    """Return the title, column headings and rows of each table."""
+    processes = [
+        (
+            row.name,
+            row.pid,
+            row.state,
+            *((row.deaths, row.last_death) if isinstance(row, ChildStatus) else (None, None)),
+        )
+        for row in status.processes
+    ]
+    levels = status.partitions[0].levels if status.partitions else ()
+    partitions = [(row.name, row.epoch, *map(row.levels.get, levels)) for row in status.partitions]
+    decoders = [
+        (row.name, row.partition, row.tag, row.position, max(0, row.input_end - row.position), row.version)
+        for row in status.decoders
+    ]
+    sessions = [
+        (row.name, row.gateway, row.connected, row.next_in, row.next_out, row.in_flight) for row in status.sessions
+    ]
+    retention = [(row.sequencer, row.history, row.segments) for row in status.history]
+    rejected = [
+        (time_text(logon.time), times, logon.session, logon.reason)
+        for logon, times in group_rejected_logons(status.rejected_logons)
+    ]
+    return [
+        ("processes", ("name", "pid", "state", "deaths", "last death"), processes),
+        ("partitions", ("name", "epoch", *levels), partitions),
+        ("decoders", ("name", "partition", "tag", "position", "lag", "version"), decoders),
+        ("installed versions", ("decoder", "version"), list(status.installed_versions.items())),
+        ("clocks", ("partition", "tag", "ticks"), [(row.partition, row.tag, row.ticks) for row in status.clocks]),
+        ("sessions", ("name", "gateway", "connected", "next in", "next out", "in flight"), sessions),
+        ("retention", ("sequencer", "history", "segments"), retention),
+        ("halted instruments", ("symbol", "partition"), [(row.symbol, row.partition) for row in status.halted]),
+        ("rejected logons", ("last", "times", "session", "reason"), rejected),
+    ]

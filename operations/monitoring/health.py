@@ -8,54 +8,29 @@ of its source, and whether it keeps advancing, as it must with a clock tick ever
 import math
 from collections import deque
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, replace
-from typing import Any
+
+from msgspec.structs import replace
 
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.records.partitions import VENUE_PARTITIONS
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
+from exchange.telemetry.status import (
+    CommitterStatus,
+    DecoderHostStatus,
+    DecoderStatus,
+    GatewayStatus,
+    NodeStatus,
+    ProcessState,
+    ProcessStatus,
+    SequencerStatus,
+)
 from operations.config.venue import AUDITOR
-from operations.monitoring.replica_states import ReplicaStates, StateDifference
+from operations.monitoring.replica_states import ReplicaStates
 from operations.monitoring.status_poller import NOT_POLLED, PollResult
 
-OK, DEGRADED, FAILED = "ok", "degraded", "failed"
 NODE = "node"
 NEW_PARTITION_GRACE_S = 30.0
 """How long a partition added to a running venue may take to start trading before health fails."""
-
-
-@dataclass(frozen=True, slots=True)
-class Check:
-    """One health check. `age_s` is the time since its position last advanced. `reason` is empty if it is healthy."""
-
-    name: str
-    connected: bool
-    caught_up: bool
-    current: bool
-    age_s: float
-    reason: str
-
-    @property
-    def alive(self) -> bool:
-        """Whether the component is working, even if it lags. Each replica pair needs one that is."""
-        return self.connected and self.current
-
-
-@dataclass(frozen=True, slots=True)
-class Health:
-    """Venue health: `ok`, `degraded` (trading, but with lag or reduced redundancy) or `failed` (not trading)."""
-
-    status: str
-    checks: tuple[Check, ...]
-    state_differences: tuple[StateDifference, ...] = ()
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the body of `/health/ready`."""
-        return {
-            "status": self.status,
-            "checks": [asdict(check) for check in self.checks],
-            "state_differences": [difference.to_json() for difference in self.state_differences],
-        }
 
 
 class _PositionTracker:
@@ -158,18 +133,17 @@ class HealthEvaluator:
         sequencer = self._homes[name]
         status = polled[sequencer].status
         tracker = self._tracker(name)
-        if status is None:
-            return _disconnected_check(
-                name, tracker, node.get(sequencer) or f"{sequencer} {polled[sequencer].reason}", now
-            )
-        levels = _partition_levels(status, name)
-        tracker.observe(levels["sequenced"], now)
+        if not isinstance(status, SequencerStatus):
+            reason = self._disconnect_reason(sequencer, polled, node) or f"{sequencer} is not a sequencer"
+            return _disconnected_check(name, tracker, reason, now)
+        levels = next((partition.levels for partition in status.partitions if partition.name == name), {})
+        tracker.observe(levels.get("sequenced", -1), now)
         settled = self._tracker(f"{name} {self._settled}")
         settled.observe(levels.get(self._settled, 0), now)
         caught_up = settled.end >= tracker.earlier_end
         is_settling = caught_up or not settled.stale(now)
-        log = status["log"]
-        failed = log.get("failed")
+        log = status.log
+        failed = log.failed
         is_sequencing = name in self._without_ticks or not tracker.stale(now)
         current = failed is None and is_sequencing and is_settling
         silence = f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
@@ -178,7 +152,7 @@ class HealthEvaluator:
             "" if is_sequencing or failed else silence,
             "" if is_settling or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
             "" if caught_up else f"{self._settled} {settled.end} of {tracker.end}",
-            f"the disk is nearly full: {log['free_bytes']} bytes free" if log.get("free_bytes_low") else "",
+            f"the disk is nearly full: {log.free_bytes} bytes free" if log.free_bytes_low else "",
             *_differences(status, name),
         ]
         return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
@@ -193,14 +167,14 @@ class HealthEvaluator:
         if down_reason or decoder is None:
             return _disconnected_check(name, tracker, down_reason or f"{process} does not host this role", now)
         assert role.partition is not None
-        tracker.observe(decoder["position"], now)
+        tracker.observe(decoder.position, now)
         partition = self._tracker(role.partition)
-        if decoder.get("stopped"):
-            return Check(name, True, False, False, tracker.age_s(now), decoder["stopped"])
+        if decoder.stopped:
+            return Check(name, True, False, False, tracker.age_s(now), decoder.stopped)
         required_end = partition.earlier_end if role.kind != "clock" else 0
         progress = self._check_progress(name, tracker, required_end, partition, now)
         states = self._states.differences.get((role.kind, role.partition))
-        reasons = (decoder.get("difference") or "", "" if states is None else str(states), progress.reason)
+        reasons = (decoder.difference or "", "" if states is None else str(states), progress.reason)
         return replace(progress, reason=_join_reasons(reasons))
 
     def _check_committer(
@@ -209,38 +183,34 @@ class HealthEvaluator:
         """Check an extra committer against the log it replicates, using the byte offsets its sequencer reports."""
         sequencer = self._committers[name]
         tracker, source = self._tracker(name), self._tracker(f"{sequencer} log")
-        link = (polled[sequencer].status or {}).get("committers", {}).get(name)
-        down_reason = self._disconnect_reason(name, polled, node) or (
-            "" if link else f"{sequencer} does not report this committer"
-        )
-        if down_reason or not link["connected"]:
-            return _disconnected_check(
-                name, tracker, down_reason or f"not connected to {sequencer}: {link['reason']}", now
-            )
-        source.observe(link["end"], now)
-        tracker.observe(link["position"], now)
+        status = polled[sequencer].status
+        link = status.committers.get(name) if isinstance(status, SequencerStatus) else None
+        down_reason = self._disconnect_reason(name, polled, node)
+        if down_reason or link is None:
+            return _disconnected_check(name, tracker, down_reason or f"{sequencer} does not report this committer", now)
+        if not link.connected:
+            return _disconnected_check(name, tracker, f"not connected to {sequencer}: {link.reason}", now)
+        source.observe(link.end, now)
+        tracker.observe(link.position, now)
         return self._check_progress(name, tracker, source.earlier_end, source, now)
 
     def _check_gateway(self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float) -> Check:
         down_reason = self._disconnect_reason(name, polled, node)
         status = polled[name].status
-        if down_reason or status is None:
+        if down_reason or not isinstance(status, GatewayStatus):
             readings = [tracker for key, tracker in self._trackers.items() if key.startswith(f"{name} ")]
-            return Check(
-                name, False, False, False, max((tracker.age_s(now) for tracker in readings), default=0.0), down_reason
-            )
+            age_s = max((tracker.age_s(now) for tracker in readings), default=0.0)
+            return Check(name, False, False, False, age_s, down_reason or f"{name} is not a gateway")
         checks = []
-        for partition, reading in status.get("user_partitions", {}).items():
+        for partition, reading in status.user_partitions.items():
             tracker = self._tracker(f"{name} {partition}")
-            tracker.observe(reading["position"], now)
+            tracker.observe(reading.position, now)
             source = self._tracker(partition)
             checks.append(self._check_progress(partition, tracker, source.earlier_end, source, now))
-        stalled = [
-            partition for partition in status.get("stalled_partitions", ()) if partition not in self._grace_deadlines
-        ]
+        stalled = [partition for partition in status.stalled_partitions if partition not in self._grace_deadlines]
         checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
         full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
-        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.get("full_ports", ())]
+        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.full_ports]
         return Check(
             name,
             True,
@@ -268,10 +238,10 @@ class HealthEvaluator:
         status = polled[process].status
         if status is None:
             return node.get(process) or f"{process} {polled[process].reason}"
-        for sequencer, link in status.get("sequencers", {}).items():
-            if not link["connected"]:
-                return f"not connected to {sequencer}: {link['reason']}"
-        return "" if status.get("ready") else f"{process} is starting"
+        for sequencer, link in status.sequencers.items():
+            if not link.connected:
+                return f"not connected to {sequencer}: {link.reason}"
+        return "" if status.ready else f"{process} is starting"
 
     def _tracker(self, name: str) -> _PositionTracker:
         return self._trackers.setdefault(name, _PositionTracker(self._stale_after_s))
@@ -283,57 +253,45 @@ def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: 
 
 def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     """Return a failing check that names the damaged files in a process's log, if there are any."""
-    damage = (polled[process].status or {}).get("damage")
-    if not damage:
+    status = polled[process].status
+    if not isinstance(status, SequencerStatus | CommitterStatus) or not status.damage:
         return None
     remedy = "restore the file or accept the loss (docs/operators/operations.md, Damaged segments)"
-    return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*damage, remedy]))
+    return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*status.damage, remedy]))
 
 
 def _join_reasons(reasons: Iterable[str]) -> str:
     return "; ".join(reason for reason in reasons if reason)
 
 
-def _partition_levels(status: ProcessStatus, name: str) -> dict[str, int]:
-    for partition in status["partitions"]:
-        if partition["name"] == name:
-            levels: dict[str, int] = partition["levels"]
-            return levels
-    return {"sequenced": -1}
-
-
-def find_decoder_status(status: ProcessStatus | None, role: Role) -> ProcessStatus | None:
+def find_decoder_status(status: ProcessStatus | None, role: Role) -> DecoderStatus | None:
     """Return the entry for one role in a process's status, or None if there is none."""
     wanted = (role.kind, role.partition, role.tag)
-    decoders: list[ProcessStatus] = [] if status is None else status.get("decoders", [])
-    return next(
-        (decoder for decoder in decoders if (decoder["kind"], decoder["partition"], decoder["tag"]) == wanted), None
-    )
+    decoders = status.decoders if isinstance(status, DecoderHostStatus) else []
+    return next((decoder for decoder in decoders if (decoder.kind, decoder.partition, decoder.tag) == wanted), None)
 
 
 def _node_reasons(status: ProcessStatus | None) -> dict[str, str]:
     """Return the supervisor's reason for each process that is down. Empty in containers, which have no supervisor."""
-    processes: list[ProcessStatus] = [] if status is None else status["processes"]
+    processes = status.processes if isinstance(status, NodeStatus) else []
     return {
-        process["name"]: f"{process['name']} is {process['state']}: {process['last_death']}"
+        process.name: f"{process.name} is {process.state}: {process.last_death}"
         for process in processes
-        if process["state"] in ("restarting", "failed")
+        if process.state in (ProcessState.RESTARTING, ProcessState.FAILED)
     }
 
 
-def _differences(sequencer: ProcessStatus, partition: str) -> list[str]:
+def _differences(sequencer: SequencerStatus, partition: str) -> list[str]:
     """Describe where replicas wrote different bytes at one position. The sequencer cannot tell which is wrong."""
     return [
-        f"replicas differ at {entry['stream']} {entry['stream_position']}"
-        for entry in sequencer["replica_differences"]
-        if entry["partition"] == partition
+        f"replicas differ at {entry.stream} {entry.stream_position}"
+        for entry in sequencer.replica_differences
+        if entry.partition == partition
     ]
 
 
 def _reports_mismatch(status: ProcessStatus | None) -> bool:
     """Whether a sequencer reports a replica mismatch or an auditor reports an audit mismatch."""
-    if status is None:
-        return False
-    return bool(status.get("replica_differences")) or any(
-        replica.get("difference") for replica in status.get("decoders", [])
-    )
+    if isinstance(status, DecoderHostStatus):
+        return any(decoder.difference for decoder in status.decoders)
+    return isinstance(status, SequencerStatus) and bool(status.replica_differences)

@@ -2,18 +2,29 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from msgspec.structs import asdict
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.health import DEGRADED, FAILED, OK, Health
+from exchange.telemetry.status import (
+    DecoderHostStatus,
+    GatewayStatus,
+    NodeStatus,
+    ProcessStatus,
+    RecordCounts,
+    SequencerStatus,
+)
 from gateway.messages.order_rejects import CODES
-from operations.monitoring.health import DEGRADED, FAILED, NODE, OK, Health
-from operations.monitoring.status_poller import PollResult
+from operations.config.venue import AUDITOR
+from operations.monitoring.health import NODE
+from operations.monitoring.status_poller import PollResult, select_statuses
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECONDS = 1_000_000
 
-Samples = Iterable[tuple[tuple[str, ...], float]]
+Samples = Iterable[tuple[tuple[str, ...], float | None]]
+"""Label values and the value of each series. A series is left out while its value is None."""
 
 
 class VenueCollector(Collector):
@@ -31,27 +42,28 @@ class VenueCollector(Collector):
         """Yield the metric families of the latest round."""
         if self._health is None:
             return
-        statuses = {name: polled.status for name, polled in self._polled.items() if polled.status is not None}
         yield from _health_metrics(self._health)
-        yield from _process_metrics(self._polled, statuses)
-        sequencers = {name: status for name, status in statuses.items() if "log" in status}
+        yield from _process_metrics(self._polled)
+        sequencers = select_statuses(self._polled, SequencerStatus)
         yield from _partition_metrics(sequencers)
         yield from _log_metrics(sequencers)
-        yield from _decoder_metrics(statuses.values(), self._health)
-        yield from _gateway_metrics({name: status for name, status in statuses.items() if "sessions" in status})
+        yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
+        yield from _gateway_metrics(select_statuses(self._polled, GatewayStatus))
 
 
 def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
     family = GaugeMetricFamily(f"ordinal_{name}", text, labels=labels)
     for values, value in samples:
-        family.add_metric(values, value)
+        if value is not None:
+            family.add_metric(values, value)
     return family
 
 
 def _counter(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
     family = CounterMetricFamily(f"ordinal_{name}", text, labels=labels)
     for values, value in samples:
-        family.add_metric(values, value)
+        if value is not None:
+            family.add_metric(values, value)
     return family
 
 
@@ -70,8 +82,8 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _process_metrics(polled: Mapping[str, PollResult], statuses: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
-    processes = {name: status for name, status in statuses.items() if name != NODE}
+def _process_metrics(polled: Mapping[str, PollResult]) -> Iterator[Metric]:
+    processes = {name: status for name, status in select_statuses(polled, ProcessStatus).items() if name != NODE}
     label = ("process",)
     yield _gauge(
         "process_up", "1 for a process that answered the last poll.", label,
@@ -79,45 +91,44 @@ def _process_metrics(polled: Mapping[str, PollResult], statuses: Mapping[str, Pr
     )  # fmt: skip
     yield _gauge(
         "process_resident_bytes", "Resident memory.", label,
-        (((name,), status["rss_bytes"]) for name, status in processes.items()),
+        (((name,), status.rss_bytes) for name, status in processes.items()),
     )  # fmt: skip
     yield _counter(
         "process_cpu_seconds", "CPU time used.", label,
-        (((name,), status["cpu_us"] / _MICROSECONDS) for name, status in processes.items()),
+        (((name,), status.cpu_us / _MICROSECONDS) for name, status in processes.items()),
     )  # fmt: skip
     yield _gauge(
         "process_start_time_seconds", "When the process started, in seconds UTC.", label,
-        (((name,), status["started"] / _NANOSECONDS) for name, status in processes.items()),
+        (((name,), status.started / _NANOSECONDS) for name, status in processes.items()),
     )  # fmt: skip
-    supervised: list[ProcessStatus] = statuses[NODE]["processes"] if NODE in statuses else []
+    supervised = [child for node in select_statuses(polled, NodeStatus).values() for child in node.processes]
     yield _counter(
         "process_deaths", "Unexpected exits since the venue was started on this node.", label,
-        (((process["name"],), process["deaths"]) for process in supervised),
+        (((process.name,), process.deaths) for process in supervised),
     )  # fmt: skip
 
 
-def _partition_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
-    partitions = [partition for status in sequencers.values() for partition in status["partitions"]]
+def _partition_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
+    partitions = [partition for status in sequencers.values() for partition in status.partitions]
     label = ("partition",)
     yield _gauge(
         "position", "End of a partition at a level: a count of records.", ("partition", "level"),
-        (((p["name"], level), end) for p in partitions for level, end in p["levels"].items()),
+        (((p.name, level), end) for p in partitions for level, end in p.levels.items()),
     )  # fmt: skip
-    yield _gauge("epoch", "The partition's current epoch.", label, (((p["name"],), p["epoch"]) for p in partitions))
-    yield _gauge("streams", "Streams in the partition.", label, (((p["name"],), p["streams"]) for p in partitions))
+    yield _gauge("epoch", "The partition's current epoch.", label, (((p.name,), p.epoch) for p in partitions))
+    yield _gauge("streams", "Streams in the partition.", label, (((p.name,), p.streams) for p in partitions))
     labels = ("partition", "writer", "tag")
-    for name, counter, text in (
-        ("records_appended", "appended", "Published records that were appended."),
-        ("absorbed", "absorbed", "Published records that were absorbed as duplicates."),
-    ):
-        yield _counter(name, text, labels, _by_writer(sequencers, counter).items())
+    appended = _by_writer(status.appended for status in sequencers.values())
+    absorbed = _by_writer(status.absorbed for status in sequencers.values())
+    yield _counter("records_appended", "Published records that were appended.", labels, appended.items())
+    yield _counter("absorbed", "Published records that were absorbed as duplicates.", labels, absorbed.items())
 
 
-def _by_writer(sequencers: Mapping[str, ProcessStatus], counter: str) -> dict[tuple[str, ...], float]:
+def _by_writer(sequencers: Iterable[RecordCounts]) -> dict[tuple[str, ...], float]:
     """Sum a counter by partition, writer kind and tag. Stream names may contain member names, so are not labels."""
     counts: dict[tuple[str, ...], float] = {}
-    for status in sequencers.values():
-        for partition, streams in status[counter].items():
+    for partitions in sequencers:
+        for partition, streams in partitions.items():
             for stream, by_tag in streams.items():
                 writer = _writer_of(stream)
                 for tag, count in by_tag.items():
@@ -139,53 +150,53 @@ def _writer_of(stream: str) -> str:
     return "gateway" if stream.startswith(("orders/", "gateways/")) else "partitioner"
 
 
-def _log_metrics(sequencers: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
+def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
     label = ("sequencer",)
-    for key, text in (
-        ("segments", "Segments of the log."),
-        ("bytes", "Bytes of the log."),
-        ("unsettled_bytes", "Bytes appended and not yet synced."),
-        ("free_bytes", "Free bytes on the log's disk."),
-    ):
-        samples = [((name,), status["log"][key]) for name, status in sequencers.items()]
-        yield _gauge(f"log_{key}", text, label, samples)
+    logs = [((name,), status.log) for name, status in sequencers.items()]
+    yield _gauge("log_segments", "Segments of the log.", label, ((key, log.segments) for key, log in logs))
+    yield _gauge("log_bytes", "Bytes of the log.", label, ((key, log.bytes) for key, log in logs))
+    yield _gauge(
+        "log_unsettled_bytes", "Bytes appended and not yet synced.", label,
+        ((key, log.unsettled_bytes) for key, log in logs),
+    )  # fmt: skip
+    yield _gauge("log_free_bytes", "Free bytes on the log's disk.", label, ((key, log.free_bytes) for key, log in logs))
     yield _gauge(
         "log_sync_seconds_median", "Median time of the last syncs.", label,
-        (((name,), status["log"]["sync_us_p50"] / _MICROSECONDS) for name, status in sequencers.items()),
+        (((name,), status.log.sync_us_p50 / _MICROSECONDS) for name, status in sequencers.items()),
     )  # fmt: skip
-    retained = [(name, status["retention"]) for name, status in sequencers.items()]
+    retained = [(name, status.retention) for name, status in sequencers.items() if status.retention is not None]
     yield _gauge(
         "log_free_point_bytes", "Oldest log offset still needed, as of the last time history was due for retention.",
-        label, (((name,), retention["free_point"]) for name, retention in retained),
+        label, (((name,), retention.free_point) for name, retention in retained),
     )  # fmt: skip
     yield _gauge(
         "log_segments_retained", "Segments processed by retention since start-up.", label,
-        (((name,), retention["segments"]) for name, retention in retained),
+        (((name,), retention.segments) for name, retention in retained),
     )  # fmt: skip
     yield _counter(
         "rejected_peers", "Peers rejected for a protocol or authorization error.", label,
-        (((name,), status["rejected_peers"]) for name, status in sequencers.items()),
+        (((name,), status.rejected_peers) for name, status in sequencers.items()),
     )  # fmt: skip
     yield _counter(
         "replica_differences", "Streams whose replicas wrote different bytes at one position.", label,
-        (((name,), len(status["replica_differences"])) for name, status in sequencers.items()),
+        (((name,), len(status.replica_differences)) for name, status in sequencers.items()),
     )  # fmt: skip
 
 
-def _decoder_metrics(statuses: Iterable[ProcessStatus], health: Health) -> Iterator[Metric]:
-    decoders = [decoder for status in statuses for decoder in status.get("decoders", [])]
+def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> Iterator[Metric]:
+    decoders = [decoder for status in statuses for decoder in status.decoders]
     labels = ("decoder", "partition", "tag")
-    keys = [(decoder["kind"], decoder["partition"], decoder["tag"] or "") for decoder in decoders]
+    keys = [(decoder.kind, decoder.partition, decoder.tag or "") for decoder in decoders]
     yield _gauge(
         "decoder_position", "Records of its partition that a decoder has read; for a clock, its stream end.", labels,
-        ((key, decoder["position"]) for key, decoder in zip(keys, decoders, strict=True)),
+        ((key, decoder.position) for key, decoder in zip(keys, decoders, strict=True)),
     )  # fmt: skip
     yield _counter(
         "decoder_rewinds", "Times a decoder rewound because an epoch ended below its read position.", labels,
-        ((key, decoder["rewinds"]) for key, decoder in zip(keys, decoders, strict=True)),
+        ((key, decoder.rewinds) for key, decoder in zip(keys, decoders, strict=True)),
     )  # fmt: skip
     differing = {(difference.decoder, difference.partition) for difference in health.state_differences}
-    pairs = dict.fromkeys((entry["kind"], entry["partition"]) for entry in decoders if "digests" in entry)
+    pairs = dict.fromkeys((entry.kind, entry.partition) for entry in decoders if entry.checkpoint is not None)
     yield _gauge(
         "replica_states_differ", "1 if the replicas of a decoder have different states.", ("decoder", "partition"),
         ((pair, float(pair in differing)) for pair in pairs),
@@ -193,50 +204,54 @@ def _decoder_metrics(statuses: Iterable[ProcessStatus], health: Health) -> Itera
     yield _gauge(
         "audit_difference", "1 if an auditor found published output that differs from replay.", ("partition",),
         (
-            ((decoder["partition"],), float(decoder["difference"] is not None))
+            ((decoder.partition,), float(decoder.difference is not None))
             for decoder in decoders
-            if "difference" in decoder
+            if decoder.kind == AUDITOR
         ),
     )  # fmt: skip
     yield _gauge(
         "checkpoint_hold_seconds_longest", "Longest decoder pause caused by a checkpoint.", labels,
         (
-            (key, decoder["checkpoint_hold_ns"] / _NANOSECONDS)
+            (key, decoder.checkpoint.longest_pause_ns / _NANOSECONDS)
             for key, decoder in zip(keys, decoders, strict=True)
-            if "checkpoint_hold_ns" in decoder  # clocks have no checkpoints
+            if decoder.checkpoint is not None  # clocks have no checkpoints
         ),
     )  # fmt: skip
 
 
-def _gateway_metrics(gateways: Mapping[str, ProcessStatus]) -> Iterator[Metric]:
-    rows = [(name, session) for name, status in gateways.items() for session in status["sessions"]]
+def _gateway_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    rows = [((name, session.name), session) for name, status in gateways.items() for session in status.sessions]
     labels = ("gateway", "session")
-    for key, text in (
-        ("connected", "1 for a session that is logged on."),
-        ("in_flight", "Orders sequenced for a session and not yet answered."),
-        ("next_in", "Next expected inbound MsgSeqNum."),
-        ("next_out", "Next outbound MsgSeqNum."),
-    ):
-        # A gateway has no sequence numbers for a session that it has never served.
-        known = (((name, row["name"]), float(row[key])) for name, row in rows if row[key] is not None)
-        yield _gauge(f"session_{key}", text, labels, known)
+    yield _gauge(
+        "session_connected", "1 for a session that is logged on.", labels,
+        ((key, row.connected) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "session_in_flight", "Orders sequenced for a session and not yet answered.", labels,
+        ((key, row.in_flight) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "session_next_in", "Next expected inbound MsgSeqNum.", labels,
+        ((key, row.next_in) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge("session_next_out", "Next outbound MsgSeqNum.", labels, ((key, row.next_out) for key, row in rows))
     yield _gauge(
         "gateway_position", "Records of a user partition that a gateway has read.", ("gateway", "partition"),
         (
-            ((name, partition), reading["position"])
+            ((name, partition), reading.position)
             for name, status in gateways.items()
-            for partition, reading in status["user_partitions"].items()
+            for partition, reading in status.user_partitions.items()
         ),
     )  # fmt: skip
     yield _counter(
         "rejects", "Rejects of client messages, by the code in Text(58).", ("gateway", "code"),
         (
-            ((name, code), status.get("rejections", {}).get(code, 0))
+            ((name, code), status.rejections.get(code, 0))
             for name, status in gateways.items()
             for code in CODES
         ),
     )  # fmt: skip
     yield _counter(
         "gateway_events", "Gateway events, by name.", ("gateway", "event"),
-        (((name, event), n) for name, status in gateways.items() for event, n in status.get("counters", {}).items()),
+        (((name, event), n) for name, status in gateways.items() for event, n in asdict(status.counters).items()),
     )  # fmt: skip

@@ -7,15 +7,17 @@ import asyncio
 import time
 from pathlib import Path
 
+import msgspec
 from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from exchange.hosting.process_config import ProcessConfig
+from exchange.telemetry.health import FAILED, OK, Health
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import MonitorStatus
 from operations.monitoring.console_page import console_page
-from operations.monitoring.health import FAILED, NODE, OK, Health, HealthEvaluator
+from operations.monitoring.health import NODE, HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
 from operations.monitoring.status_poller import INTERVAL_S, StatusPoller
 
@@ -72,9 +74,9 @@ class Monitor:
         """The latest health result."""
         return self._health
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> MonitorStatus:
         """Return the monitor's own status, which includes the health result for `ordinal status`."""
-        return {"ready": True, "sequencers": {}, "health": self._health.to_json()}
+        return MonitorStatus(ready=True, health=self._health)
 
     def application(self) -> web.Application:
         """Build the HTTP application."""
@@ -101,4 +103,6 @@ class Monitor:
         return web.json_response({"status": "ok"})
 
     async def _ready(self, _request: web.Request) -> web.Response:
-        return web.json_response(self._health.to_json(), status=503 if self._health.status == FAILED else 200)
+        return web.json_response(
+            msgspec.to_builtins(self._health), status=503 if self._health.status == FAILED else 200
+        )

@@ -2,13 +2,14 @@
 
 from collections.abc import Iterable
 
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import RejectedLogon
 
 
-def group_rejected_logons(rejected: Iterable[ProcessStatus]) -> list[ProcessStatus]:
-    """Group by session and reason, most recent last. Each group has a count (`times`) and its latest `time`."""
-    groups: dict[tuple[str | None, str], ProcessStatus] = {}
-    for entry in sorted(rejected, key=lambda entry: entry["time"]):
-        group_key = entry["session"], entry["reason"]
-        groups[group_key] = entry | {"times": groups.pop(group_key, {"times": 0})["times"] + 1}
+def group_rejected_logons(rejected: Iterable[RejectedLogon]) -> list[tuple[RejectedLogon, int]]:
+    """Group by session and reason, most recent last. Return each group's latest logon and its size."""
+    groups: dict[tuple[str | None, str], tuple[RejectedLogon, int]] = {}
+    for logon in sorted(rejected, key=lambda logon: logon.time):
+        key = logon.session, logon.reason
+        _, count = groups.pop(key, (logon, 0))
+        groups[key] = logon, count + 1
     return list(groups.values())

@@ -4,33 +4,10 @@ Both replicas take cuts at the same positions, so different digests at one posit
 """
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
-from typing import Any
 
 from exchange.hosting.process_config import Role
-from exchange.telemetry.status import ProcessStatus
-
-
-@dataclass(frozen=True, slots=True)
-class StateDifference:
-    """The earliest known end, `position`, of `partition` at which the replicas' states differ.
-
-    `equal_at` is the last earlier end at which they matched, so they diverged between the two. It is None if the
-    reported digests do not go back that far.
-    """
-
-    decoder: str
-    partition: str
-    position: int
-    equal_at: int | None
-
-    def __str__(self) -> str:
-        before = "" if self.equal_at is None else f", and were equal at {self.equal_at}"
-        return f"replica states differ at position {self.position}{before}"
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the entry for `/health/ready`."""
-        return asdict(self)
+from exchange.telemetry.health import StateDifference
+from exchange.telemetry.status import DecoderStatus
 
 
 class ReplicaStates:
@@ -40,13 +17,13 @@ class ReplicaStates:
         self._reported: dict[tuple[str, str | None], dict[str | None, tuple[str, Mapping[int, str]]]] = {}
         self.differences: dict[tuple[str, str | None], StateDifference] = {}
 
-    def observe(self, role: Role, status: ProcessStatus | None) -> None:
+    def observe(self, role: Role, status: DecoderStatus | None) -> None:
         """Record the digests in a replica's status, if it has any."""
-        if status is None or "digests" not in status:
+        if status is None or status.checkpoint is None:
             return
         pair = (role.kind, role.partition)
         replicas = self._reported.setdefault(pair, {})
-        replicas[role.tag] = (status["version"], dict(status["digests"]))
+        replicas[role.tag] = (status.version, status.checkpoint.digests)
         if len(replicas) == 2:
             self._compare(pair, *replicas.values())
 

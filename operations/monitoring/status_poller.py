@@ -2,15 +2,18 @@
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import ProcessStatus, fetch_status
+from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status_socket import fetch_status
 
 INTERVAL_S = 0.5
 TIMEOUT_S = 2.0
+_Status = TypeVar("_Status", bound=ProcessStatus)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,9 +69,23 @@ class StatusPoller:
             self.latest[name] = PollResult(status, "", time.monotonic())
 
 
+def select_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> dict[str, _Status]:
+    """Return the documents of one kind, by process name."""
+    return {name: result.status for name, result in polled.items() if isinstance(result.status, kind)}
+
+
+async def poll_statuses(run_dir: Path, names: Iterable[str], kind: type[_Status]) -> dict[str, _Status]:
+    """Poll the named processes once. Return the documents of those that respond with one of this kind."""
+    poller = StatusPoller(run_dir, names)
+    await poller.poll_once()
+    return select_statuses(poller.latest, kind)
+
+
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return f"did not answer within {TIMEOUT_S:g} s"
     if isinstance(error, FileNotFoundError | ConnectionError):
         return "is not running"
+    if isinstance(error, ValueError):
+        return f"sent a malformed status document ({error}): check that all processes run the same release"
     return f"does not answer: {reason_of(error)}"

@@ -8,13 +8,13 @@ import socket
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import system_reason_of
-from exchange.telemetry.status import serve_status
+from exchange.telemetry.status import NodeStatus, ProcessState
+from exchange.telemetry.status_socket import serve_status
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.config.process_plan import (
@@ -29,7 +29,7 @@ from operations.config.venue import PORT_KEYS, Venue
 from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.supervisor.child_process import command_line
 from operations.supervisor.restarts import RestartPolicy
-from operations.supervisor.supervision import State, SupervisedProcess
+from operations.supervisor.supervision import SupervisedProcess
 
 NODE = "node"
 """The name of the supervisor's status socket."""
@@ -173,8 +173,8 @@ class _Node:
             path.unlink(missing_ok=True)
 
     @property
-    def _status(self) -> dict[str, Any]:
-        return {"ready": True, "processes": [process.status for process in self._processes.values()]}
+    def _status(self) -> NodeStatus:
+        return NodeStatus(ready=True, processes=[process.status for process in self._processes.values()])
 
     def _on_signal(self) -> None:
         if self._stop_requested.is_set():
@@ -226,7 +226,7 @@ class _Node:
         grace_s = self._venue.limits["stop_grace_ms"] / 1000
         self._log.info("venue stopping")
         for group in self._group_by_rank(stop_rank):
-            started = [process for process in group if process.state is not State.WAITING]
+            started = [process for process in group if process.state is not ProcessState.WAITING]
             await asyncio.gather(*(process.stop(grace_s, self._force_stop) for process in started))
         await asyncio.gather(*self._tasks)
         self._log.info("venue stopped")

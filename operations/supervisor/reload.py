@@ -11,14 +11,14 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
 from exchange.records.codec import encode
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import CONFIG, SessionRemoved
 from exchange.streams.tls import TlsEntry
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
 from operations.admin.activation import activate_installed
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.reference_data import RefdataRecord, config_key, missing_records
@@ -26,11 +26,12 @@ from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes, process_from_config, run_dir
 from operations.config.venue import Venue, symbol_partitions_of
 from operations.errors import CheckFailedError, ConfigErrors, UnreachableError
-from operations.monitoring.status_poller import StatusPoller
+from operations.monitoring.status_poller import poll_statuses
 from operations.supervisor.node import NODE, check_ports_free, start_processes, write_process_config
 
 _REFDATA = reference_data.STREAM
 _POLL_S = 0.05
+_Status = TypeVar("_Status", bound=ProcessStatus)
 _STARTUP_ONLY_FAMILIES = ("sequencer", "committer")
 """Process families that cannot be added to a running venue."""
 
@@ -61,19 +62,13 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
 async def _load_running_configs(data_dir: Path) -> dict[str, ProcessConfig]:
     """Load the current config file of each process of the running venue."""
     files = {path.stem: path for path in run_dir(data_dir).glob("*.json")}
-    statuses = await _poll_status(data_dir, (*files, NODE))
+    statuses = await poll_statuses(run_dir(data_dir), (*files, NODE), ProcessStatus)
     if not statuses:
         raise UnreachableError(f"{data_dir}: the venue is not running; nothing was published")
     # The supervisor's list includes restarting processes. Without a supervisor, count only those that respond.
-    running = [entry["name"] for entry in statuses[NODE]["processes"]] if NODE in statuses else statuses
+    node = statuses.get(NODE)
+    running = [child.name for child in node.processes] if isinstance(node, NodeStatus) else list(statuses)
     return {name: load_process_config(files[name]) for name in running}
-
-
-async def _poll_status(data_dir: Path, names: Iterable[str]) -> dict[str, ProcessStatus]:
-    """Return the status of each process that responds, by name."""
-    poller = StatusPoller(run_dir(data_dir), names)
-    await poller.poll_once()
-    return {name: polled.status for name, polled in poller.latest.items() if polled.status is not None}
 
 
 def _ports(current: Mapping[str, ProcessConfig]) -> set[int]:
@@ -198,12 +193,12 @@ class _Reloader:
 
     async def _find_missing(self, why: str) -> dict[str, list[RefdataRecord]]:
         """Return each symbol partition's missing records. Existing streams stay locked until the reload ends."""
-        sequencers = await _poll_status(
-            self._data_dir, (process.name for process in self._venue.processes_in_family("sequencer"))
+        sequencers = await poll_statuses(
+            run_dir(self._data_dir),
+            (process.name for process in self._venue.processes_in_family("sequencer")),
+            SequencerStatus,
         )
-        existing = symbol_partitions_of(
-            entry["name"] for status in sequencers.values() for entry in status["partitions"]
-        )
+        existing = symbol_partitions_of(entry.name for status in sequencers.values() for entry in status.partitions)
         for partition in existing:
             await self._peer.open(partition, _REFDATA)
         published: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
@@ -235,43 +230,45 @@ class _Reloader:
         wanted = {config.name: config.digest for config in configs}
 
         def lagging(statuses: Mapping[str, ProcessStatus]) -> list[str]:
-            return [name for name, status in statuses.items() if status["config"] != wanted[name]]
+            return [name for name, status in statuses.items() if status.config != wanted[name]]
 
-        await self._wait_for(wanted, lagging)
+        await self._wait_for(wanted, ProcessStatus, lagging)
 
     async def _start_processes(self) -> bool:
         """Start the added processes and wait until they are ready. Return False if there are none, or no supervisor."""
         for name in self._processes:
             write_process_config(self._plan[name])
-        if not self._processes or NODE not in await _poll_status(self._data_dir, (NODE,)):
+        if not self._processes or NODE not in await poll_statuses(run_dir(self._data_dir), (NODE,), NodeStatus):
             return False
         start_processes(self._data_dir, self._processes)
 
-        def lagging(statuses: Mapping[str, ProcessStatus]) -> list[str]:
-            states = {entry["name"]: entry["state"] for status in statuses.values() for entry in status["processes"]}
-            return [name for name in self._processes if states.get(name) != "running"]
+        def lagging(statuses: Mapping[str, NodeStatus]) -> list[str]:
+            states = {entry.name: entry.state for status in statuses.values() for entry in status.processes}
+            return [name for name in self._processes if states.get(name) is not ProcessState.RUNNING]
 
-        await self._wait_for((NODE,), lagging)
+        await self._wait_for((NODE,), NodeStatus, lagging)
         return True
 
     async def _wait_for_gateways(self, missing: Mapping[str, list[RefdataRecord]]) -> None:
         ends = {partition: self._peer.end(partition, _REFDATA) for partition, entries in missing.items() if entries}
 
-        def lagging(statuses: Mapping[str, ProcessStatus]) -> list[str]:
+        def lagging(statuses: Mapping[str, GatewayStatus]) -> list[str]:
             return [
                 name
                 for name, status in statuses.items()
-                if any(status["refdata"].get(partition, 0) < end for partition, end in ends.items())
+                if any(status.refdata.get(partition, 0) < end for partition, end in ends.items())
             ]
 
-        await self._wait_for([gateway.name for gateway in self._venue.processes_in_family("gateway")], lagging)
+        await self._wait_for(
+            [gateway.name for gateway in self._venue.processes_in_family("gateway")], GatewayStatus, lagging
+        )
 
     async def _wait_for(
-        self, names: Iterable[str], lagging: Callable[[Mapping[str, ProcessStatus]], list[str]]
+        self, names: Iterable[str], kind: type[_Status], lagging: Callable[[Mapping[str, _Status]], list[str]]
     ) -> None:
         """Wait until no responding process is lagging. A process that starts later reads the changes at start-up."""
         deadline = time.monotonic() + TIMEOUT_S
-        while pending := lagging(await _poll_status(self._data_dir, names)):
+        while pending := lagging(await poll_statuses(run_dir(self._data_dir), names, kind)):
             if time.monotonic() > deadline:
                 message = f"{', '.join(pending)} did not apply the reload within {TIMEOUT_S:g} s"
                 raise CheckFailedError(f"{message}: check its log, then repeat the reload to complete it")

@@ -2,35 +2,21 @@
 
 import asyncio
 import time
-from enum import StrEnum
+from collections.abc import Awaitable
 from pathlib import Path
-from typing import Any
+
+import msgspec
 
 from exchange.hosting.process import EXIT_NO_RESTART, EXIT_RESTART
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import fetch_status
+from exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus
+from exchange.telemetry.status_socket import read_status
 from operations.supervisor.child_process import ChildProcess, describe_exit
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.watchdog import wait_until_hung
 
 _READY_POLL_S = 0.02
-
-
-class State(StrEnum):
-    """The process state reported by `ordinal status` and the monitor."""
-
-    WAITING = "waiting"
-    """Not started yet."""
-    STARTING = "starting"
-    """Started, but not ready yet."""
-    RUNNING = "running"
-    RESTARTING = "restarting"
-    """Crashed, and waiting to be restarted."""
-    FAILED = "failed"
-    """Crashed too often or with a permanent error, and will not be restarted."""
-    STOPPING = "stopping"
-    STOPPED = "stopped"
 
 
 class SupervisedProcess:
@@ -50,7 +36,7 @@ class SupervisedProcess:
         hang_timeout_s: float,
     ) -> None:
         self.name = name
-        self.state = State.WAITING
+        self.state = ProcessState.WAITING
         self.deaths = 0
         self.last_death: str | None = None
         self.reason = ""
@@ -66,16 +52,16 @@ class SupervisedProcess:
         self._log = logger(child=name)
 
     @property
-    def status(self) -> dict[str, Any]:
+    def status(self) -> ChildStatus:
         """The name, pid (None while not running), state, crash count and last exit status."""
         pid = self._child.pid if self._child is not None else None
-        return {
-            "name": self.name,
-            "pid": pid,
-            "state": str(self.state),
-            "deaths": self.deaths,
-            "last_death": self.last_death,
-        }
+        return ChildStatus(
+            name=self.name,
+            pid=pid,
+            state=self.state,
+            deaths=self.deaths,
+            last_death=self.last_death,
+        )
 
     async def keep_running(self) -> None:
         """Start the process and restart it whenever it exits, until it is stopped or has failed."""
@@ -93,10 +79,10 @@ class SupervisedProcess:
             if delay is None or code == EXIT_NO_RESTART:
                 self._fail()
                 return
-            self.state = State.RESTARTING
+            self.state = ProcessState.RESTARTING
             self._log.warning("process died", how=self.last_death, restart_in_s=delay)
             await _wait_for_first(self._stop.wait(), asyncio.sleep(delay))
-        self.state = State.STOPPED
+        self.state = ProcessState.STOPPED
 
     async def stop(self, grace_s: float, force: asyncio.Event) -> None:
         """Send SIGTERM and wait for the exit. Kill the process after `grace_s`, or as soon as `force` is set."""
@@ -104,7 +90,7 @@ class SupervisedProcess:
         child = self._child
         if child is None:
             return
-        self.state = State.STOPPING
+        self.state = ProcessState.STOPPING
         child.terminate()
         exiting = asyncio.ensure_future(child.exited())
         await _wait_for_first(asyncio.shield(exiting), force.wait(), asyncio.sleep(grace_s))
@@ -114,7 +100,7 @@ class SupervisedProcess:
         self._log.info("process stopped", how=describe_exit(await exiting))
 
     async def _run_once(self) -> int:
-        self.state = State.STARTING
+        self.state = ProcessState.STARTING
         self._reason_path.unlink(missing_ok=True)
         try:
             child = ChildProcess(self._command)
@@ -134,7 +120,9 @@ class SupervisedProcess:
         await asyncio.gather(self._announce_ready(child), self._kill_when_hung(child))
 
     async def _kill_when_hung(self, child: ChildProcess) -> None:
-        await wait_until_hung(child.pid, self._status_path, self._hang_timeout_s, lambda: self.state is State.STARTING)
+        await wait_until_hung(
+            child.pid, self._status_path, self._hang_timeout_s, lambda: self.state is ProcessState.STARTING
+        )
         if not self._stop.is_set():
             child.kill()
             self._log.error("process killed", reason=f"unresponsive for {self._hang_timeout_s} s (hang_timeout_s)")
@@ -143,34 +131,37 @@ class SupervisedProcess:
         while not await is_ready(self._status_path, child.pid):  # noqa: ASYNC110 # another process cannot set an Event
             await asyncio.sleep(_READY_POLL_S)
         if not self._stop.is_set():
-            self.state = State.RUNNING
+            self.state = ProcessState.RUNNING
             self.became_ready.set()
             self._log.info("process ready", pid=child.pid)
 
     def _fail(self) -> None:
-        self.state = State.FAILED
+        self.state = ProcessState.FAILED
         self.gave_up.set()
         self._log.error("process failed", how=self.last_death, reason=self.reason, deaths=self.deaths)
 
 
 async def is_ready(status_path: Path, pid: int) -> bool:
     """Return whether the process with this pid reports that it is ready."""
-    try:
-        status = await fetch_status(status_path)
-    except (OSError, ValueError):
-        return False
-    return bool(status.get("ready")) and status["pid"] == pid
+    status = await _fetch_common_status(status_path)
+    return status is not None and status.ready and status.pid == pid
 
 
 async def pid_of(status_path: Path) -> int | None:
     """Return the pid of the process that serves a status socket, or None if there is no response."""
+    status = await _fetch_common_status(status_path)
+    return None if status is None else status.pid
+
+
+async def _fetch_common_status(status_path: Path) -> ProcessStatus | None:
+    """Decode only the common fields, because a restarted child may run a newer release than its supervisor."""
     try:
-        return int((await fetch_status(status_path))["pid"])
+        return msgspec.json.decode(await read_status(status_path), type=ProcessStatus)
     except (OSError, ValueError):
         return None
 
 
-async def _wait_for_first(*awaitables: Any) -> None:
+async def _wait_for_first(*awaitables: Awaitable[object]) -> None:
     """Wait until one is done and cancel the others."""
     tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:

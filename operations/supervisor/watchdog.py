@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from exchange.telemetry.status import fetch_status
+from exchange.telemetry.status_socket import read_status
 
 _CHECKS = 5
 """Checks per timeout. Each status request costs the process a millisecond or more."""
@@ -36,8 +36,8 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
 
 async def _request_fails(status_path: Path) -> bool:
     try:
-        await fetch_status(status_path, timeout_s=None)
-    except (FileNotFoundError, ConnectionRefusedError, ValueError):
+        await read_status(status_path, timeout_s=None)
+    except (FileNotFoundError, ConnectionRefusedError):
         return False  # a sequencer does not listen while it repairs its log or waits for committers
     except OSError:
         return True  # the listen backlog is full

@@ -18,7 +18,7 @@ LOGON_REPLY = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"
 async def reset(running: Venue, session: str = "ACME-1") -> None:
     """Publish a reset command and wait until the gateway has read it."""
     end = await running.command("sym-1", "operator", [encode(session_reset(session, "ana", "store lost"))])
-    await until(lambda: running.gateway.status()["operator"]["sym-1"] == end)
+    await until(lambda: running.gateway.status().operator["sym-1"] == end)
 
 
 async def add_dune(running: Venue) -> None:
@@ -89,7 +89,7 @@ async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_a
         stranger = await running.connect("DUNE-1", dune.number)
         await stranger.log_on()
         assert await stranger.until_closed() == []
-        assert [rejected["reason"] for rejected in running.gateway.status()["rejected_logons"]] == [
+        assert [rejected.reason for rejected in running.gateway.status().rejected_logons] == [
             "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (DUNE-1)"
         ]
         await running.command("sym-1", "refdata", [dune_1("new")])
@@ -144,7 +144,7 @@ async def test_configured_session_cannot_be_removed_by_reference_data() -> None:
     async with venue() as running:
         client = await running.logged_on()
         end = await running.command("sym-1", "refdata", [encode(session_removed("ACME-1", "config", ""))])
-        await until(lambda: running.gateway.status()["refdata"]["sym-1"] == end)
+        await until(lambda: running.gateway.status().refdata["sym-1"] == end)
         await client.order("A1", "buy 10 ALFA 9.90")
         assert "|150=0|39=0|" in (await client.frames(1))[0]
 

@@ -20,7 +20,7 @@ from typing import Any
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from exchange.telemetry.status import fetch_status
+from exchange.telemetry.status_socket import read_status
 from tests.operations.venues import DEMO
 
 ROOT = Path(__file__).parents[2]
@@ -85,8 +85,8 @@ class RunningVenue:
         """Return the supervisor's status of each process, by name."""
         # Use a thread, because an async test already has a running loop.
         with ThreadPoolExecutor(1) as thread:
-            status = thread.submit(asyncio.run, fetch_status(self.data / "run" / "node.sock")).result()
-        return {process["name"]: process for process in status["processes"]}
+            status = thread.submit(asyncio.run, read_status(self.data / "run" / "node.sock")).result()
+        return {process["name"]: process for process in json.loads(status)["processes"]}
 
     def pids(self) -> dict[str, int]:
         """Return each process's pid, by name."""

@@ -53,7 +53,7 @@ async def trade(venue: VenueProcess) -> None:
 
 
 async def ends(venue: VenueProcess, level: str) -> dict[str, int]:
-    return {entry["name"]: entry["levels"][level] for entry in (await venue.status("sequencer"))["partitions"]}
+    return {entry.name: entry.levels[level] for entry in (await venue.status("sequencer")).partitions}
 
 
 def records(data: Path, upto: dict[str, int]) -> dict[str, list[Record]]:
@@ -95,7 +95,7 @@ async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
     (data / OTHER_DISK).write_text("no directory")
     with venue_on(data, scratch / "venue.log", config) as venue:
         await venue.wait_until_open(without="committer-2")
-        states = {entry["name"]: entry["state"] for entry in (await venue.status("node"))["processes"]}
+        states = {entry.name: entry.state for entry in (await venue.status("node")).processes}
         assert states["committer-2"] != "running"
         client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
         await client.close()

@@ -34,7 +34,7 @@ def small_disk(scratch: Path) -> Iterator[Path]:
 
 async def until_the_log_has_failed(venue: VenueProcess) -> None:
     async with asyncio.timeout(DEADLINE_S):
-        while (await venue.status("sequencer"))["log"]["failed"] is None:  # noqa: ASYNC110 - another process
+        while (await venue.status("sequencer")).log.failed is None:  # noqa: ASYNC110 - another process
             await asyncio.sleep(0.05)
 
 

@@ -80,7 +80,7 @@ async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, 
 async def rewinds(venue: VenueProcess) -> int:
     """Return how many times decoder replicas have rewound to a checkpoint."""
     processes = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b")
-    return sum([replica["rewinds"] for name in processes for replica in (await venue.status(name))["decoders"]])
+    return sum([replica.rewinds for name in processes for replica in (await venue.status(name)).decoders])
 
 
 async def kill_at(venue: VenueProcess, processes: tuple[str, ...], moments: list[float]) -> int:

@@ -25,7 +25,7 @@ async def test_both_replicas_append_to_the_tape_and_audit_passes(scratch: Path) 
         await client.run_rate(program.turns, RATE, DEADLINE_S)
         check_run(client, program)
         await client.close()
-        appended = (await venue.status("sequencer"))["appended"]
+        appended = (await venue.status("sequencer")).appended
         venue.stop()
         outputs = [assert_audit_passes(CONFIG, venue.data, hash_seed) for hash_seed in ("0", "1")]
     assert outputs[0] == outputs[1]

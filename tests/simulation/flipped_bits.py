@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from exchange.streams.local.appender import Appender, Gap, Stream
 from exchange.streams.local.protocol.block import Run
+from exchange.telemetry.status import ReplicaDifference
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 
@@ -48,6 +49,6 @@ class FlippedBits:
         sequencer = self._world.running
         assert sequencer is not None
         assert sequencer.status is not None
-        difference = {"partition": partition, "stream": stream, "stream_position": first}
-        if difference not in sequencer.status()["replica_differences"]:
+        difference = ReplicaDifference(partition=partition, stream=stream, stream_position=first)
+        if difference not in sequencer.status().replica_differences:
             self.undetected.append(f"{partition} {stream} {first}")

@@ -140,7 +140,7 @@ def _evidence(venue: SimulatedVenue) -> Evidence:
     return read_evidence(
         log,
         settled=venue.settled,
-        decoders=[(driver.partition, driver.status()["position"], driver.decoder) for driver in venue.drivers()],
+        decoders=[(driver.partition, driver.status().position, driver.decoder) for driver in venue.drivers()],
         members=venue.members,
         drop_copies=venue.drop_copies,
     )

@@ -167,19 +167,19 @@ class SimulatedVenue:
         if sequencer is None or len(gateways) < 2:
             return False
         ends = {}
-        for partition in sequencer()["partitions"]:
-            if len(set(partition["levels"].values())) > 1:
+        for partition in sequencer().partitions:
+            if len(set(partition.levels.values())) > 1:
                 return False
-            ends[partition["name"]] = partition["levels"]["sequenced"]
+            ends[partition.name] = partition.levels["sequenced"]
         drivers = self.drivers()
         published = [writer for driver in drivers for writer in driver._writers.values()]
         return (
             len(drivers) == 8
-            and all(driver.status()["position"] == ends[driver.partition] for driver in drivers)
+            and all(driver.status().position == ends[driver.partition] for driver in drivers)
             and all(
-                dispatcher["position"] == ends[name]
+                dispatcher.position == ends[name]
                 for gateway in gateways
-                for name, dispatcher in gateway.status()["user_partitions"].items()
+                for name, dispatcher in gateway.status().user_partitions.items()
             )
             and not any(writer.retained for writer in published)
             and all(any(_is_in_sync(client, gateway) for gateway in gateways) for client in self.clients)
@@ -194,7 +194,7 @@ class SimulatedVenue:
         """Describe unanswered requests, dead processes and decoder positions, for failure messages."""
         waiting = {member.name: list(member.unanswered)[:3] for member in self.members if member.unanswered}
         dead = [name for name, process in self.processes.items() if not process.alive]
-        reading = {f"{d.decoder.kind}:{d.partition}": d.status()["position"] for d in self.drivers()}
+        reading = {f"{d.decoder.kind}:{d.partition}": d.status().position for d in self.drivers()}
         return f"unanswered {waiting}, dead {dead}, read {reading}"
 
     def kill(self, *names: str) -> None:

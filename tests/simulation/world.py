@@ -14,6 +14,8 @@ from heapq import heappop, heappush
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
 
+from exchange.telemetry.status import ProcessStatus
+
 if TYPE_CHECKING:
     from tests.simulation.network import Endpoint, Network
 
@@ -70,7 +72,7 @@ class SimulatedProcess:
         self.endpoints: dict[Endpoint, None] = {}
         self.signals: dict[int, Callable[..., object]] = {}
         self.tasks: list[asyncio.Task[Any]] = []
-        self.status: Callable[[], dict[str, Any]] | None = None
+        self.status: Callable[[], ProcessStatus] | None = None
         """Returns the status that the process would serve on its status socket."""
         self.drivers: list[Any] = []
         """The decoder drivers that the process created."""

@@ -46,7 +46,7 @@ CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 @pytest.mark.parametrize("entry", [f"exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")])
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
-    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2", "gateway", "operations"}
+    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "jinja2", "prometheus_client", "argon2", "gateway", "operations"}
     assert banned & packages_loaded_by(entry) == set()
 
 

@@ -22,7 +22,7 @@ CLOCK_READERS = {
     "exchange.streams.local.storage.disk",
     "exchange.streams.local.sequencer",
     # Not run in the simulator.
-    "exchange.telemetry.status",
+    "exchange.telemetry.status_socket",
 }
 
 

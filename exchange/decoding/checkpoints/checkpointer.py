@@ -38,7 +38,7 @@ from exchange.records.record import Destination
 from exchange.streams.api import LogError, StreamClient
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import CheckpointStatus
 
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""
@@ -259,6 +259,6 @@ class Checkpointer:
         if len(self._digests) > _DIGESTS_KEPT:
             del self._digests[next(iter(self._digests))]
 
-    def status(self) -> ProcessStatus:
-        """Return the latest checkpoint's input end, and the recent state digests by input end."""
-        return {"checkpoint": self.latest.cut.end, "digests": list(self._digests.items())}
+    def status(self, longest_pause_ns: int) -> CheckpointStatus:
+        """Return the checkpoint status, with the longest pause that the driver has measured."""
+        return CheckpointStatus(self.latest.cut.end, dict(self._digests), longest_pause_ns)

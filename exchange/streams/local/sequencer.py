@@ -32,7 +32,7 @@ from exchange.streams.local.storage.lineage import LogState
 from exchange.streams.local.storage.log import Log
 from exchange.streams.local.subscription import Subscription
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
 
 _SYNC_SAMPLES = 1024
 log = logger()
@@ -441,53 +441,57 @@ class Sequencer:
         if self.failed is None:
             self.log.close()
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> SequencerStatus:
         """Return the document for the status socket."""
         syncs = sorted(self._sync_ns)
         free_bytes, disk_error = self._check_free_space()
-        return {
-            "ready": True,
-            "partitions": [_partition_status(appender) for appender in self.appenders.values()],
-            "appended": {name: _by_tag(appender, "appended") for name, appender in self.appenders.items()},
-            "absorbed": {name: _by_tag(appender, "absorbed") for name, appender in self.appenders.items()},
-            "replica_differences": [
-                {"partition": appender.name, "stream": stream.name, "stream_position": stream.differing_at}
+        return SequencerStatus(
+            ready=True,
+            partitions=[_partition_status(appender) for appender in self.appenders.values()],
+            appended={name: _by_tag(appender, "appended") for name, appender in self.appenders.items()},
+            absorbed={name: _by_tag(appender, "absorbed") for name, appender in self.appenders.items()},
+            replica_differences=[
+                ReplicaDifference(partition=appender.name, stream=stream.name, stream_position=stream.differing_at)
                 for appender in self.appenders.values()
                 for stream in appender.streams
                 if stream.differing_at is not None
             ],
-            "log": {
-                "segments": len(self.log.reader.segments),
-                "bytes": self.log.end,
-                "unsettled_bytes": self._unsettled_bytes,
-                "free_bytes": free_bytes,
-                "free_bytes_low": disk_error is None and free_bytes < self.limits.log_free_bytes,
-                "sync_us_p50": statistics.median(syncs) // 1000 if syncs else 0,
-                "failed": self.failed or disk_error,
-            },
-            "damage": [str(damage) for damage in self.log.reader.damage.values()],
-            "committers": {committer.name: committer.status(self.log.end) for committer in self._committers},
-            "rejected_peers": self.rejected_peers,
-            "rejected_requests": self.rejected_requests,
-            "connections": len(self.peers),
-        }
+            log=LogStatus(
+                segments=len(self.log.reader.segments),
+                bytes=self.log.end,
+                unsettled_bytes=self._unsettled_bytes,
+                free_bytes=free_bytes,
+                free_bytes_low=disk_error is None and free_bytes < self.limits.log_free_bytes,
+                sync_us_p50=int(statistics.median(syncs)) // 1000 if syncs else 0,
+                failed=self.failed or disk_error,
+            ),
+            damage=[str(damage) for damage in self.log.reader.damage.values()],
+            committers={committer.name: committer.status(self.log.end) for committer in self._committers},
+            rejected_peers=self.rejected_peers,
+            rejected_requests=self.rejected_requests,
+            connections=len(self.peers),
+        )
 
 
 def _reason(error: OSError) -> str:
     return f"{error.strerror} ({error.filename or 'log'})"
 
 
-def _partition_status(appender: Appender) -> ProcessStatus:
-    levels: dict[str, End] = {level_name(SEQUENCED): appender.sequenced}
+def _partition_status(appender: Appender) -> PartitionStatus:
+    levels: dict[str, int] = {level_name(SEQUENCED): appender.sequenced}
     levels |= {level_name(level): end for level, end in enumerate(appender.committed, 1)}
-    return {
-        "name": appender.name,
-        "epoch": appender.epoch,
-        "levels": levels,
-        "streams": len(appender.streams),
-        "last_append": appender.sequencing_time,
-    }
+    return PartitionStatus(
+        name=appender.name,
+        epoch=appender.epoch,
+        levels=levels,
+        streams=len(appender.streams),
+        last_append=appender.sequencing_time,
+    )
 
 
 def _by_tag(appender: Appender, counter: str) -> dict[str, dict[str, int]]:
-    return {stream.name: dict(getattr(stream, counter)) for stream in appender.streams if getattr(stream, counter)}
+    return {
+        stream.name: {tag or "": count for tag, count in getattr(stream, counter).items()}
+        for stream in appender.streams
+        if getattr(stream, counter)
+    }

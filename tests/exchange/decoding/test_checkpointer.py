@@ -20,7 +20,7 @@ async def run_replica(venue: EchoVenue, count: int, checkpoints: int) -> None:
         await venue.publish(count)
         await until(lambda: len(outputs(venue)) == before + count)
         await until(lambda: len(venue.checkpoints()) == checkpoints)
-        assert driver.status()["checkpoint"] == venue.checkpoints()[-1].cut[0][3]
+        assert driver.status().checkpoint.end == venue.checkpoints()[-1].cut[0][3]
 
 
 def outputs(venue: EchoVenue) -> list[bytes]:
@@ -50,7 +50,7 @@ async def test_restarted_replica_resumes_from_its_checkpoint(tmp_path: Path) -> 
     async with echo_venue(tmp_path) as venue:
         await run_replica(venue, 25, checkpoints=2)
         async with echo_replica(venue) as driver:
-            assert driver.status()["checkpoint"] == 20
+            assert driver.status().checkpoint.end == 20
             await venue.publish(1)
             await until(lambda: len(outputs(venue)) == 26)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 27)]
@@ -62,7 +62,7 @@ async def test_invalid_checkpoint_falls_back_to_the_previous_one(tmp_path: Path)
         latest = venue.checkpoints()[-1]
         await venue.write_checkpoints(latest._replace(digest=bytes(32)), latest._replace(contents_at=0))
         async with echo_replica(venue) as driver:
-            assert driver.status()["checkpoint"] == 20
+            assert driver.status().checkpoint.end == 20
 
 
 async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
@@ -84,7 +84,7 @@ async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
         offset = written.index(block) + len(block) - 1
         segment.path.write_bytes(written[:offset] + b"?" + written[offset + 1 :])
         async with echo_replica(venue) as driver:
-            assert driver.status()["checkpoint"] == 10
+            assert driver.status().checkpoint.end == 10
 
 
 async def test_replica_replays_from_the_start_without_a_valid_checkpoint(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ async def test_replica_replays_from_the_start_without_a_valid_checkpoint(tmp_pat
         checkpoint = venue.checkpoints()[-1]
         await venue.write_checkpoints(*(checkpoint._replace(contents_at=offset) for offset in (7, 8, 9)))
         async with echo_replica(venue) as driver:
-            assert driver.status()["checkpoint"] == 0
+            assert driver.status().checkpoint.end == 0
             await venue.publish(1)
             await until(lambda: len(outputs(venue)) == 13)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 14)]
@@ -103,7 +103,7 @@ async def test_replica_replays_from_the_start_if_the_snapshot_format_differs(tmp
     async with echo_venue(tmp_path) as venue:
         await run_replica(venue, 12, checkpoints=1)
         async with echo_replica(venue, LaterEcho) as driver:
-            assert (driver.status()["checkpoint"], driver.status()["version"]) == (0, "later")
+            assert (driver.status().checkpoint.end, driver.status().version) == (0, "later")
             await venue.publish(19)
             await until(lambda: venue.checkpoints()[-1].version == "later")
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 32)]
@@ -116,7 +116,7 @@ async def test_checkpoint_is_published_only_after_its_cut_is_settled(tmp_path: P
         disk.free.clear()
         for position in (10, 11, 12):  # the cut is due before the second of them
             await venue.sequence(b"x")
-            await until(lambda end=position: driver.status()["position"] == end)
+            await until(lambda end=position: driver.status().position == end)
         state = venue.sequencer.appenders["state"]
         await until(lambda: state.sequenced == 3)  # the snapshot and its contents, after the stream binding
         names = venue.sequencer.appenders["command"].stream(CHECKPOINT_STREAM)
@@ -142,15 +142,15 @@ async def test_replica_uses_its_own_checkpoint_unless_a_version_change_is_later(
     async with echo_venue(tmp_path) as venue:
         await run_replica(venue, 12, checkpoints=1)
         async with echo_replica(venue, tag="b") as replica:
-            await until(lambda: replica.status()["checkpoint"] == 10)
+            await until(lambda: replica.status().checkpoint.end == 10)
             await venue.publish(10)
-            await until(lambda: replica.status()["checkpoint"] == 20)
+            await until(lambda: replica.status().checkpoint.end == 20)
         upgraded = Decisions(version_ranges=(VersionRange(End(0), "old", ""), VersionRange(End(20), "test", "")))
         async with echo_replica(venue, decisions=upgraded) as driver:
-            assert driver.status()["checkpoint"] == 20
+            assert driver.status().checkpoint.end == 20
         async with echo_replica(venue) as driver:
-            assert driver.status()["checkpoint"] == 10
-            await until(lambda: driver.status()["position"] == 23)
+            assert driver.status().checkpoint.end == 10
+            await until(lambda: driver.status().position == 23)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 23)]
 
 
@@ -158,10 +158,10 @@ async def test_finish_writes_a_final_checkpoint(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         async with echo_replica(venue) as driver:
             await venue.publish(4)
-            await until(lambda: driver.status()["position"] == 5)
+            await until(lambda: driver.status().position == 5)
             await driver.finish()
             await venue.publish(1)
-            assert driver.status()["position"] == 5
+            assert driver.status().position == 5
         assert [checkpoint.cut[0][3] for checkpoint in venue.checkpoints()] == [5]
         async with echo_replica(venue) as driver:
             await until(lambda: len(outputs(venue)) == 5)
@@ -175,10 +175,10 @@ async def test_finish_writes_no_checkpoint_after_a_truncation(tmp_path: Path) ->
         disk.free.clear()
         for position in (10, 11, 12):  # a checkpoint starts at the second record
             await venue.sequence(b"x")
-            await until(lambda end=position: driver.status()["position"] == end)
+            await until(lambda end=position: driver.status().position == end)
         ending = asyncio.ensure_future(driver.finish())
         await asyncio.sleep(0)
         driver.on_truncated(Position(9))
         disk.free.set()
         await ending
-        assert driver.status()["checkpoint"] == 0
+        assert driver.status().checkpoint.end == 0

@@ -77,9 +77,9 @@ async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output
             await venue.publish(2)
             await (await venue.sequence(b"crash")).wait_settled()
             await venue.publish(2)
-            await until(lambda: driver.status()["input_end"] == 6)
-            assert driver.status()["position"] == 3
-            assert driver.status()["stopped"] == (
+            await until(lambda: driver.status().input_end == 6)
+            assert driver.status().position == 3
+            assert driver.status().stopped == (
                 "crashed by sym-1 position 3 of in (ValueError: cannot): "
                 "ordinal admin CONFIG quarantine sym-1 3 --decoder echo --why TEXT"
             )
@@ -89,8 +89,8 @@ async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output
             assert not driver.is_affected_by(position_quarantined("matcher", "sym-1", 3, "ana", ""))
         assert venue.payloads("user-1", "even") + venue.payloads("user-1", "odd") == [b"2 x", b"1 x"]
         async with echo_replica(venue, decisions=Decisions(frozenset((3,)))) as driver:
-            await until(lambda: driver.status()["position"] == 6)
-            assert driver.status()["stopped"] == ""
+            await until(lambda: driver.status().position == 6)
+            assert driver.status().stopped == ""
             await until(lambda: len(venue.payloads("user-1", "even")) == 3)
         assert venue.payloads("user-1", "even") == [b"2 x", b"unread 3", b"3 x"]
         assert venue.payloads("user-1", "odd") == [b"1 x", b"4 x"]

@@ -137,7 +137,7 @@ async def test_session_is_rejected_on_the_wrong_port() -> None:
             await client.log_on()
             assert await client.until_closed() == []
         unknown = "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49)"
-        rejected = [logon["reason"] for logon in running.gateway.status()["rejected_logons"]]
+        rejected = [logon.reason for logon in running.gateway.status().rejected_logons]
         assert rejected == [f"{unknown} (ACME-DC)", f"{unknown} (ACME-1)"]
 
 

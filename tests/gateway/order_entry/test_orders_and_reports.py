@@ -122,7 +122,7 @@ async def test_requests_stay_in_flight_until_answered_and_rejects_are_counted() 
             "REQUESTED: replaced by session ACME-2",
             "REQUESTED: canceled by session ACME-2",
         ]
-        rejections = running.gateway.status()["rejections"]
+        rejections = running.gateway.status().rejections
         assert rejections == dict.fromkeys(
             ["PRICE_MALFORMED", "UNKNOWN_ORDER", "UNKNOWN_SYMBOL", "DUPLICATE_CL_ORD_ID", "REQUIRED_TAG_MISSING"], 1
         )

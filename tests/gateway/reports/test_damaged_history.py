@@ -64,7 +64,7 @@ async def test_only_accepted_damage_is_skipped_and_each_gap_is_announced(comp_id
         assert "REPORTS_UNREADABLE" in (await client.until("35=5|"))[-1]
         client.vanish()
         await running.released(comp_id)
-        (reported,) = running.sequencer.status()["damage"]
+        (reported,) = running.sequencer.status().damage
         assert "segment-00000001.log: damaged at log offset" in reported
         accept(running)
         client = await running.logged_on(comp_id)
@@ -98,7 +98,7 @@ async def test_damage_to_another_stream_is_reported_and_stops_neither_gateway_no
         await running.start_gateway()
         client = await running.logged_on()
         assert summarize(await client.frames(5)) == ORDERS
-        assert len(running.sequencer.status()["damage"]) == 1
+        assert len(running.sequencer.status().damage) == 1
 
 
 @pytest.mark.parametrize("positions", [(-1,), (0, -1)], ids=["last state", "every state"])
@@ -110,7 +110,7 @@ async def test_accepted_loss_of_the_journal_tail_resets_the_session(positions: t
         client = await running.connect(number=before.number)
         await client.log_on()
         assert await client.until_closed() == []
-        assert len(running.sequencer.status()["damage"]) == 1
+        assert len(running.sequencer.status().damage) == 1
         accept(running)
         client = await running.logged_on()
         frames = await client.until("|148=HISTORY_REMOVED|")

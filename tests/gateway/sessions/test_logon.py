@@ -20,7 +20,7 @@ CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: 
 
 def reasons(running: Venue) -> list[tuple[object, object]]:
     """Return (session, reason) for each rejected logon in the gateway's status."""
-    return [(entry["session"], entry["reason"]) for entry in running.gateway.status()["rejected_logons"]]
+    return [(entry.session, entry.reason) for entry in running.gateway.status().rejected_logons]
 
 
 @on_uvloop
@@ -37,7 +37,7 @@ async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing() ->
             assert numbers(await intruder.until_closed()) == ([4] if credentials == "554=WRONG|" else [])
         session = running.session()
         assert (session.numbers, session.connection) == ((4, 5), None)
-        assert running.gateway.status()["rejections"] == {"LOGON_REJECTED": 4}
+        assert running.gateway.status().rejections == {"LOGON_REJECTED": 4}
         client = await running.reconnect(client, expected=5)
         await client.send(client.frame("2", "7=1|16=0|"))
         assert await client.frames(3) == [

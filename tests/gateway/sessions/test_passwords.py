@@ -108,7 +108,7 @@ async def test_password_guessing_is_blocked_without_locking_out_the_member() -> 
     async with venue(failed_logons=3) as running:
         for _ in range(4):
             await answer(running, "108=30|554=WRONG|", address="127.0.0.2")
-        reasons = [entry["reason"] for entry in running.gateway.status()["rejected_logons"]]
+        reasons = [entry.reason for entry in running.gateway.status().rejected_logons]
         assert reasons == ["LOGON_REJECTED: credentials do not match (Password(554) is wrong)"] * 3 + [TOO_MANY]
         assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
         assert (await answer(running, "108=30|554=demo|", "BOLT-1", "127.0.0.2")).startswith("35=A|")

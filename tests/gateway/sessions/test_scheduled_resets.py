@@ -39,7 +39,7 @@ def days(monkeypatch: pytest.MonkeyPatch) -> Days:
 async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
     """Set the schedule of the sessions homed in sym-1, as `ordinal run` or `reload` does."""
     end = await running.command("sym-1", "refdata", [encode(reset_schedule_set(schedule))])
-    await until(lambda: running.gateway.status()["refdata"]["sym-1"] == end)
+    await until(lambda: running.gateway.status().refdata["sym-1"] == end)
 
 
 async def reconnect(

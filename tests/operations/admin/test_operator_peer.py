@@ -7,12 +7,14 @@ import signal
 from collections.abc import Iterator
 
 import pytest
+from msgspec import structs
 
-from exchange.telemetry.status import serve_status
+from exchange.telemetry.status_socket import serve_status
 from operations.admin import operator_peer as peers
 from operations.admin.client import Attribution, connect_admin
 from operations.admin.operator_peer import operator_peer
 from operations.errors import CheckFailedError, UnreachableError
+from tests.operations.monitoring.demo_status import ACME_SESSION, process_status
 from tests.operations.running_demo import RunningVenue, running_demo
 from tests.operations.venues import DEMO, demo_venue
 
@@ -95,9 +97,11 @@ async def test_command_waits_for_a_restarting_gateway(
     gateway = running.data / "run" / "gateway-1.sock"
     aside = gateway.rename(gateway.with_suffix(".aside"))
     ends = iter([None, None, 1_000])  # one poll for the sessions, then two for the applied commands
-    sessions = [{"name": "ACME-1", "home_partition": "sym-1"}]
+    sessions = [ACME_SESSION]
     starting = await serve_status(
-        gateway, "gateway-1", lambda: {"sessions": sessions, "operator": {"sym-1": next(ends)}}
+        gateway,
+        "gateway-1",
+        lambda: structs.replace(process_status("gateway-1", 0), sessions=sessions, operator={"sym-1": next(ends)}),
     )
     try:
         async with connect_admin(demo_venue(), running.data, ANA) as admin_client:

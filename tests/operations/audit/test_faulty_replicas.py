@@ -98,7 +98,7 @@ def state_differences(drivers: Replicas) -> list[StateDifference]:
     states = ReplicaStates()
     for driver in drivers:
         status = driver.status()
-        states.observe(Role(status["kind"], status["partition"], status["tag"]), status)
+        states.observe(Role(status.kind, status.partition, status.tag), status)
     return list(states.differences.values())
 
 
@@ -109,9 +109,9 @@ async def run_trades(venue: EchoVenue, *factories: Callable[[], Matcher]) -> lis
         for number in range(1, 10):
             await enter(venue, number, Side.BUY, 1000 + number)
             if number == 4:  # a checkpoint is skipped if the previous one is not published yet
-                await until(lambda: all(driver.status()["checkpoint"] == 11 for driver in drivers))
+                await until(lambda: all(driver.status().checkpoint.end == 11 for driver in drivers))
         await enter(venue, 10, Side.SELL, 1009)
-        await until(lambda: all(driver.status()["checkpoint"] == 21 for driver in drivers))
+        await until(lambda: all(driver.status().checkpoint.end == 21 for driver in drivers))
         return state_differences(drivers)
 
 
@@ -179,7 +179,8 @@ async def test_clock_reading_replica_passes_state_comparison_but_fails_replay(tm
 def advance(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[str]]:
     """Audit all settled records. Return the start and end of sym-1's verified range, and the differences."""
     audit.advance(
-        merge_settled_ends(venue.sequencer.status(), venue.sequencer.status(), 1), lambda name, done, total: None
+        merge_settled_ends(venue.sequencer.status().partitions, venue.sequencer.status().partitions, 1),
+        lambda name, done, total: None,
     )
     proof = audit.audits["sym-1"]
     return proof.start, proof.proved, [difference.lines[0] for difference in audit.differences.values()]

@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
-from exchange.hosting.process_config import ProcessConfig
+import pytest
+
+from exchange.hosting.process_config import load_process_config
 from exchange.streams.access import Access
 from exchange.streams.local.protocol.address import SequencerAddress
 from operations.config.loader import load_venue
@@ -85,9 +87,18 @@ def test_only_gateways_get_password_hashes() -> None:
     assert [name for name, config in plan.items() if "argon2" in config.to_json()] == ["gateway-1"]
 
 
-def test_process_config_round_trips_through_json() -> None:
+def test_process_config_round_trips_through_json(tmp_path: Path) -> None:
+    path = tmp_path / "process.json"
     for config in plan_processes(demo_venue(), DATA).values():
-        assert ProcessConfig.from_json(config.to_json()) == config
+        path.write_text(config.to_json())
+        assert (load_process_config(path), load_process_config(path).digest) == (config, config.digest)
+
+
+def test_invalid_process_config_names_the_field(tmp_path: Path) -> None:
+    path = tmp_path / "process.json"
+    path.write_text(plan_processes(demo_venue(), DATA)["monitor"].to_json().replace("9080", '"http"'))
+    with pytest.raises(ValueError, match=r"Expected `int`, got `str` - at `\$.monitor.port`"):
+        load_process_config(path)
 
 
 def test_start_and_stop_order() -> None:

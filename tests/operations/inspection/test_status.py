@@ -4,24 +4,27 @@ from io import StringIO
 
 from rich.console import Console
 
-from operations.inspection.status import print_status
+from exchange.telemetry.health import Health
+from exchange.telemetry.status import HaltedInstrument, RejectedLogon
+from operations.inspection.status import DecoderRow, RetentionRow, VenueStatus, print_status
 
 
 def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
-    status = {
-        "health": {"status": "ok", "checks": []},
-        "processes": [], "partitions": [], "clocks": [], "sessions": [],
-        "decoders": [
-            {"name": "matcher", "partition": "sym-1", "tag": "a", "position": 7, "input_end": 9, "version": "1"}
-        ],
-        "installed_versions": {"matcher": "2"},
-        "history": [{"sequencer": "sequencer", "history": "archive", "free_point": 5, "segments": 3}],
-        "halted": [{"symbol": "X", "partition": "p"}],
-        "rejected_logons": [
-            {"time": 1_700_000_000_000_000_000 + 1_000_000_000 * second, "session": session, "reason": "NO ([/x])"}
+    status = VenueStatus(
+        health=Health("ok", ()),
+        processes=[],
+        partitions=[],
+        clocks=[],
+        sessions=[],
+        decoders=[DecoderRow("matcher", "a", "sym-1", position=7, input_end=9, rewinds=0, version="1")],
+        installed_versions={"matcher": "2"},
+        history=[RetentionRow(sequencer="sequencer", history="archive", free_point=5, segments=3)],
+        halted=[HaltedInstrument(symbol="X", partition="p")],
+        rejected_logons=[
+            RejectedLogon(time=1_700_000_000_000_000_000 + 1_000_000_000 * second, session=session, reason="NO ([/x])")
             for second, session in enumerate(("[red]\x1b[2J", None, "[red]\x1b[2J", "[red]\x1b[2J"))
         ],
-    }  # fmt: skip
+    )
     out = StringIO()
     print_status(status, Console(file=out, width=100))
     assert [line.rstrip() for line in out.getvalue().splitlines()] == [

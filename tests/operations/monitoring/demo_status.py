@@ -1,13 +1,30 @@
 """Status documents of a healthy demo venue, for tests to modify."""
 
 from pathlib import Path
-from typing import Any
 
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.telemetry.health import Health
+from exchange.telemetry.status import (
+    DecoderHostStatus,
+    DecoderStatus,
+    GatewayCounters,
+    GatewayStatus,
+    LinkStatus,
+    LogStatus,
+    MonitorStatus,
+    PartitionStatus,
+    ProcessStatus,
+    ReaderStatus,
+    RetentionStatus,
+    SequencerStatus,
+    SessionStatus,
+)
 from operations.config.process_plan import plan_processes
 from operations.monitoring.health import NODE
 from operations.monitoring.status_poller import NOT_POLLED, PollResult
 from tests.operations.venues import demo_venue
+
+ACME_SESSION = SessionStatus("ACME-1", "gateway-1", "ACME", "order_entry", "sym-1", "", False, None, None, 0)
 
 
 def monitor_config() -> ProcessConfig:
@@ -22,58 +39,76 @@ def round_at(second: float) -> dict[str, PollResult]:
     return results | {NODE: NOT_POLLED}
 
 
-def process_status(process: str, end: int) -> dict[str, Any]:
+def process_status(process: str, end: int) -> ProcessStatus:
     """Return one process's status with all positions at `end`."""
-    common = {"name": process, "pid": 7, "started": 0, "now": 0, "rss_bytes": 1, "cpu_us": 1, "ready": True}
-    links = {"sequencers": {"sequencer": {"connected": True, "reason": ""}}}
+    links = {"sequencer": LinkStatus(True, "")}
     venue = demo_venue()
     family = venue.processes[process].family
     if family == "sequencer":
-        return common | sequencer_status(end)
+        return sequencer_status(end)
     if family == "decoders":
-        return common | links | {"decoders": [decoder_status(role, end) for role in venue.processes[process].roles]}
+        return DecoderHostStatus(
+            ready=True,
+            sequencers=links,
+            decoders=[decoder_status(role, end) for role in venue.processes[process].roles],
+        )
     if family == "gateway":
-        reading = {name: {"position": end} for name in venue.user_partitions}
-        return common | links | {"sessions": [], "rejected_logons": [], "user_partitions": reading, "counters": {}}
-    return common | {"sequencers": {}}
+        reading = {name: ReaderStatus(end) for name in venue.user_partitions}
+        return GatewayStatus(
+            ready=True,
+            sequencers=links,
+            sessions=[],
+            rejected_logons=[],
+            user_partitions=reading,
+            counters=GatewayCounters(0, 0),
+            refdata={},
+            operator={},
+            stalled_partitions=[],
+            full_ports=[],
+            rejections={},
+        )
+    return MonitorStatus(Health("ok", ()), ready=True)
 
 
-def sequencer_status(end: int) -> dict[str, Any]:
+def sequencer_status(end: int) -> SequencerStatus:
     """Return the sequencer's status."""
     levels = {"sequenced": end, "committed:1": end}
-    return {
-        "partitions": [
-            {"name": name, "epoch": 1, "levels": levels, "streams": 3, "last_append": 0}
+    return SequencerStatus(
+        partitions=[
+            PartitionStatus(name=name, epoch=1, levels=levels, streams=3, last_append=0)
             for name in demo_venue().partitions
         ],
-        "appended": {"sym-1": {"tape": {"a": 5, "b": 3}, "orders/ACME/ACME-1": {"null": 9}}},
-        "absorbed": {"sym-1": {"tape": {"a": 3, "b": 5}}},
-        "log": {
-            "segments": 1,
-            "bytes": 4096,
-            "unsettled_bytes": 0,
-            "free_bytes": 10**10,
-            "free_bytes_low": False,
-            "sync_us_p50": 200,
-            "failed": None,
-        },
-        "retention": {"history": "keep", "free_point": 0, "segments": 0},
-        "rejected_peers": 0,
-        "replica_differences": [],
-        "connections": 9,
-    }
+        appended={"sym-1": {"tape": {"a": 5, "b": 3}, "orders/ACME/ACME-1": {"": 9}}},
+        absorbed={"sym-1": {"tape": {"a": 3, "b": 5}}},
+        log=LogStatus(
+            segments=1,
+            bytes=4096,
+            unsettled_bytes=0,
+            free_bytes=10**10,
+            free_bytes_low=False,
+            sync_us_p50=200,
+            failed=None,
+        ),
+        retention=RetentionStatus(history="keep", free_point=0, segments=0),
+        rejected_peers=0,
+        replica_differences=[],
+        connections=9,
+        rejected_requests=0,
+        damage=[],
+        committers={},
+        ready=True,
+    )
 
 
-def decoder_status(role: Role, end: int) -> dict[str, Any]:
+def decoder_status(role: Role, end: int) -> DecoderStatus:
     """Return the status entry of one decoder or clock."""
-    return {
-        "name": role.kind,
-        "kind": role.kind,
-        "tag": role.tag,
-        "partition": role.partition,
-        "position": end,
-        "input_end": end,
-        "version": "",
-        "rewinds": 0,
-        "age_ns": 0,
-    }
+    return DecoderStatus(
+        kind=role.kind,
+        tag=role.tag,
+        partition=role.partition,
+        position=end,
+        input_end=end,
+        version="",
+        rewinds=0,
+        age_ns=0,
+    )

@@ -2,10 +2,25 @@
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
+
+from msgspec import structs, to_builtins
 
 from exchange.hosting.process_config import CommitterEntry, Role
-from operations.monitoring.health import NODE, Check, Health, HealthEvaluator
+from exchange.telemetry.health import Check, Health
+from exchange.telemetry.status import (
+    CheckpointStatus,
+    ChildStatus,
+    CommitterLinkStatus,
+    CommitterStatus,
+    DecoderHostStatus,
+    DecoderStatus,
+    FollowerStatus,
+    LinkStatus,
+    NodeStatus,
+    ReaderStatus,
+    ReplicaDifference,
+)
+from operations.monitoring.health import NODE, HealthEvaluator
 from operations.monitoring.status_poller import PollResult
 from tests.operations.monitoring.demo_status import decoder_status, monitor_config, process_status, round_at
 
@@ -43,11 +58,10 @@ def stop_processes(*names: str) -> Fault:
     return fault
 
 
-def decoders_of(results: Round, process: str) -> list[dict[str, Any]]:
+def decoders_of(results: Round, process: str) -> list[DecoderStatus]:
     status = results[process].status
     assert status is not None
-    decoders: list[dict[str, Any]] = status["decoders"]
-    return decoders
+    return status.decoders
 
 
 def test_idle_venue_is_ok_with_a_check_per_partition_replica_and_gateway() -> None:
@@ -103,7 +117,7 @@ def test_losing_all_gateways_is_failed() -> None:
 def test_a_frozen_decoder_that_still_answers_is_stale() -> None:
     def freeze(results: Round, now: float) -> None:
         for decoder in decoders_of(results, "matcher-a"):
-            decoder["position"] = 30
+            decoder.position = 30
 
     health = evaluate_with(freeze)
     assert health.status == "degraded"
@@ -117,7 +131,7 @@ def test_two_frozen_decoders_are_failed() -> None:
     def freeze(results: Round, now: float) -> None:
         for process in ("matcher-a", "matcher-b"):
             for decoder in decoders_of(results, process):
-                decoder["position"] = 30
+                decoder.position = 30
 
     assert evaluate_with(freeze).status == "failed"
 
@@ -126,7 +140,7 @@ def test_a_decoder_that_lags_is_not_caught_up_and_its_pair_still_trades() -> Non
     def lag(results: Round, now: float) -> None:
         for process in ("partitioner-a", "partitioner-b"):
             for decoder in decoders_of(results, process):
-                decoder["position"] -= 25
+                decoder.position -= 25
 
     health = evaluate_with(lag)
     assert health.status == "degraded"
@@ -136,7 +150,7 @@ def test_a_decoder_that_lags_is_not_caught_up_and_its_pair_still_trades() -> Non
 def test_a_delay_below_the_limit_is_caught_up() -> None:
     def lag(results: Round, now: float) -> None:
         for decoder in decoders_of(results, "matcher-a"):
-            decoder["position"] -= 19
+            decoder.position -= 19
 
     assert evaluate_with(lag).status == "ok"
 
@@ -157,7 +171,7 @@ def test_log_failure_is_reported_with_its_reason() -> None:
     def fill_disk(results: Round, now: float) -> None:
         status = results["sequencer"].status
         assert status is not None
-        status["log"]["failed"] = "No space left on device (log)"
+        status.log.failed = "No space left on device (log)"
 
     health = evaluate_with(fill_disk, seconds=0.5)
     assert health.status == "failed"
@@ -168,7 +182,7 @@ def test_a_nearly_full_disk_is_degraded() -> None:
     def fill_disk(results: Round, now: float) -> None:
         status = results["sequencer"].status
         assert status is not None
-        status["log"] |= {"free_bytes_low": True, "free_bytes": 1024}
+        status.log.free_bytes_low, status.log.free_bytes = True, 1024
 
     health = evaluate_with(fill_disk)
     assert health.status == "degraded"
@@ -185,13 +199,15 @@ def with_committer(settle_level: int, stalled_from: float, damaged: str = "") ->
         results, synced = round_at(now), int(10 * min(now, stalled_from))
         sequencer = results["sequencer"].status
         assert sequencer is not None
-        link = {"connected": True, "reason": "", "position": synced, "end": int(10 * now)}
-        sequencer["committers"] = {"committer-2": link}
-        for partition in sequencer["partitions"]:
-            partition["levels"] = partition["levels"] | {"committed:2": synced}
-        results["committer-2"] = PollResult({"ready": True}, "", now)
+        link = CommitterLinkStatus(connected=True, reason="", position=synced, end=int(10 * now))
+        sequencer.committers = {"committer-2": link}
+        for partition in sequencer.partitions:
+            partition.levels = partition.levels | {"committed:2": synced}
+        results["committer-2"] = PollResult(
+            CommitterStatus([], FollowerStatus(True, synced, 10**10), ready=True), "", now
+        )
         if damaged:
-            results[damaged].status["damage"] = ["segment-00000002.log: damaged"]
+            results[damaged].status.damage = ["segment-00000002.log: damaged"]
         health = evaluator.evaluate(results, now)
     return health
 
@@ -226,7 +242,7 @@ def test_stalled_partition_is_failed() -> None:
     def stall(results: Round, now: float) -> None:
         status = results["gateway-1"].status
         assert status is not None
-        status["stalled_partitions"] = ["sym-2"]
+        status.stalled_partitions = ["sym-2"]
 
     health = evaluate_with(stall)
     assert health.status == "failed"
@@ -237,7 +253,7 @@ def test_a_full_port_is_degraded() -> None:
     def fill_port(results: Round, now: float) -> None:
         status = results["gateway-1"].status
         assert status is not None
-        status["full_ports"] = [9001]
+        status.full_ports = [9001]
 
     health = evaluate_with(fill_port)
     assert health.status == "degraded"
@@ -250,7 +266,7 @@ def test_replicas_that_differ_are_failed() -> None:
     def differ(results: Round, now: float) -> None:
         status = results["sequencer"].status
         assert status is not None
-        status["replica_differences"] = [{"partition": "sym-1", "stream": "tape", "stream_position": 7}]
+        status.replica_differences = [ReplicaDifference(partition="sym-1", stream="tape", stream_position=7)]
 
     health = evaluate_with(differ)
     assert health.status == "failed"
@@ -260,7 +276,9 @@ def test_replicas_that_differ_are_failed() -> None:
 def test_state_mismatch_is_failed_even_while_one_replica_is_down() -> None:
     def differ(results: Round, now: float) -> None:
         for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
-            decoders_of(results, process)[1]["digests"] = [[10, "00"], [20, "11"], [30, digest], [40, digest]]
+            decoders_of(results, process)[1].checkpoint = CheckpointStatus(
+                40, {10: "00", 20: "11", 30: digest, 40: digest}, 0
+            )
         if now > 5:
             stop_processes("matcher-b")(results, now)
 
@@ -269,19 +287,23 @@ def test_state_mismatch_is_failed_even_while_one_replica_is_down() -> None:
     assert health.status == "failed"
     assert unhealthy(health) == [Check(f"matcher:sym-2:{tag}", True, True, True, 0.0, reason) for tag in ("a", "b")]
     found = {"decoder": "matcher", "partition": "sym-2", "position": 30, "equal_at": 20}
-    assert health.to_json()["state_differences"] == [found]
-    assert (evaluate_with(differ).status, evaluate_with(differ).to_json()["state_differences"]) == ("failed", [found])
+    assert to_builtins(health)["state_differences"] == (found,)
+    assert (evaluate_with(differ).status, to_builtins(evaluate_with(differ))["state_differences"]) == (
+        "failed",
+        (found,),
+    )
 
 
 def test_states_of_different_versions_are_not_compared() -> None:
     def upgrade(results: Round, now: float) -> None:
         for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
-            decoders_of(results, process)[0] |= {"digests": [[10, digest]], "version": digest}
+            decoder = decoders_of(results, process)[0]
+            decoder.checkpoint, decoder.version = CheckpointStatus(10, {10: digest}, 0), digest
 
     assert evaluate_with(upgrade).status == "ok"
 
 
-def with_auditor(fault: Callable[[dict[str, Any]], None]) -> Health:
+def with_auditor(fault: Callable[[DecoderStatus], DecoderStatus | None]) -> Health:
     """Return the health of the demo with an auditor of sym-1, ten seconds after a fault in the auditor."""
     config = monitor_config()
     assert config.monitor is not None
@@ -293,20 +315,20 @@ def with_auditor(fault: Callable[[dict[str, Any]], None]) -> Health:
     evaluator = HealthEvaluator(replace(config, monitor=monitor))
     for step in range(27):
         now = step / 2
-        auditor = decoder_status(Role.parse("auditor:sym-1"), int(10 * now)) | {"difference": None}
+        auditor = decoder_status(Role.parse("auditor:sym-1"), int(10 * now))
         if now > 3:
-            fault(auditor)
-        status = {"ready": True, "decoders": [auditor]} if auditor else None
+            auditor = fault(auditor)
+        status = DecoderHostStatus(ready=True, decoders=[auditor]) if auditor else None
         health = evaluator.evaluate(round_at(now) | {"auditor-1": PollResult(status, "is not running", now)}, now)
     return health
 
 
 def test_audit_mismatch_is_failed_and_a_stopped_auditor_is_degraded() -> None:
     mismatch = "sym-1 position 16: tape[1] differs from sym-1"
-    health = with_auditor(lambda auditor: auditor.update(difference=mismatch, position=16))
+    health = with_auditor(lambda auditor: structs.replace(auditor, difference=mismatch, position=16))
     reason = f"{mismatch}; position 16 has not moved for 9.5 s; position 16 of 130"
     assert (health.status, unhealthy(health)) == ("failed", [Check("auditor:sym-1", True, False, False, 9.5, reason)])
-    health = with_auditor(lambda auditor: auditor.clear())
+    health = with_auditor(lambda auditor: None)
     gone = Check("auditor:sym-1", False, False, False, 10.0, "auditor-1 is not running")
     assert (health.status, unhealthy(health)) == ("degraded", [gone])
 
@@ -315,7 +337,7 @@ def test_a_process_cut_off_from_the_sequencer_is_not_connected() -> None:
     def cut_off(results: Round, now: float) -> None:
         status = results["gateway-1"].status
         assert status is not None
-        status["sequencers"] = {"sequencer": {"connected": False, "reason": "connection lost"}}
+        status.sequencers = {"sequencer": LinkStatus(connected=False, reason="connection lost")}
 
     health = evaluate_with(cut_off)
     assert health.status == "failed"
@@ -327,8 +349,8 @@ def test_a_process_cut_off_from_the_sequencer_is_not_connected() -> None:
 def test_failed_process_reports_the_supervisors_reason() -> None:
     def give_up(results: Round, now: float) -> None:
         stop_processes("clock-a")(results, now)
-        process = {"name": "clock-a", "pid": None, "state": "failed", "deaths": 5, "last_death": "exit code 1"}
-        results[NODE] = PollResult({"processes": [process]}, "", now)
+        process = ChildStatus(name="clock-a", pid=None, state="failed", deaths=5, last_death="exit code 1")
+        results[NODE] = PollResult(NodeStatus([process], ready=True), "", now)
 
     health = evaluate_with(give_up)
     assert health.status == "degraded"
@@ -345,7 +367,7 @@ def test_restarted_decoder_is_healthy_once_caught_up() -> None:
             stop_processes("matcher-b")(results, now)
         elif 10 <= now < 12:
             for decoder in decoders_of(results, "matcher-b"):
-                decoder["position"] = int((now - 10) * 60)  # replays from position 0
+                decoder.position = int((now - 10) * 60)  # replays from position 0
         statuses.append(evaluator.evaluate(results, now).status)
     assert statuses[:10] == ["ok"] * 10
     assert statuses[10:20] == ["degraded"] * 10
@@ -378,12 +400,12 @@ def test_user_partition_without_participants_needs_no_ticks() -> None:
             results = round_at(now)
             sequencer = results["sequencer"].status
             assert sequencer is not None
-            for partition in sequencer["partitions"]:
-                if partition["name"] == "user-2":
-                    partition["levels"] = {"sequenced": 1, "committed:1": 1}
+            for partition in sequencer.partitions:
+                if partition.name == "user-2":
+                    partition.levels = {"sequenced": 1, "committed:1": 1}
             gateway = results["gateway-1"].status
             assert gateway is not None
-            gateway["user_partitions"]["user-2"] = {"position": 1}
+            gateway.user_partitions["user-2"] = ReaderStatus(1)
             health = evaluator.evaluate(results, now)
         assert health.status == status
 
@@ -396,5 +418,5 @@ def test_health_uses_only_the_monotonic_clock() -> None:
         if step > 10:
             for name, polled in results.items():
                 if polled.status is not None:
-                    results[name] = replace(polled, status=polled.status | {"now": -3_600_000_000_000})
+                    results[name] = replace(polled, status=structs.replace(polled.status, now=-3_600_000_000_000))
         assert evaluator.evaluate(results, step / 2).status == "ok"

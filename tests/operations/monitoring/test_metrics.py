@@ -2,6 +2,10 @@
 
 from prometheus_client import CollectorRegistry, generate_latest
 
+from exchange.telemetry.status import (
+    CheckpointStatus,
+    RejectedLogon,
+)
 from gateway.messages.order_rejects import CODES
 from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
@@ -46,10 +50,10 @@ def test_traffic_adds_no_series() -> None:
     quiet, busy = round_at(1.0), round_at(1.0)
     status = busy["sequencer"].status
     assert status is not None
-    status["appended"]["sym-1"] |= {f"orders/M{n}/M{n}-1": {"null": n} for n in range(500)}
+    status.appended["sym-1"] |= {f"orders/M{n}/M{n}-1": {"": n} for n in range(500)}
     gateway = busy["gateway-1"].status
     assert gateway is not None
-    gateway["rejected_logons"] = [{"time": n, "session": f"X{n}", "reason": "unknown session"} for n in range(100)]
+    gateway.rejected_logons = [RejectedLogon(time=n, session=f"X{n}", reason="unknown session") for n in range(100)]
     assert scrape(busy).keys() == scrape(quiet).keys()
 
 
@@ -57,7 +61,7 @@ def test_rejects_are_counted_only_for_known_codes() -> None:
     results = round_at(1.0)
     gateway = results["gateway-1"].status
     assert gateway is not None
-    gateway["rejections"] = {"PRICE_OFF_TICK": 3, "SESSION_RESET": 1} | {f"X{n}": n for n in range(100)}
+    gateway.rejections = {"PRICE_OFF_TICK": 3, "SESSION_RESET": 1} | {f"X{n}": n for n in range(100)}
     samples = {name: value for name, value in scrape(results).items() if name.startswith("ordinal_rejects")}
     assert {name: value for name, value in samples.items() if value} == {
         'ordinal_rejects_total{code="PRICE_OFF_TICK",gateway="gateway-1"}': 3.0,
@@ -81,8 +85,8 @@ def test_states_that_differ_are_shown_by_decoder_and_partition() -> None:
     for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
         status = results[process].status
         assert status is not None
-        for decoder in status["decoders"]:
-            decoder["digests"] = [[10, digest if decoder["partition"] == "sym-2" else "00"]]
+        for decoder in status.decoders:
+            decoder.checkpoint = CheckpointStatus(10, {10: digest if decoder.partition == "sym-2" else "00"}, 0)
     assert {name: value for name, value in scrape(results).items() if "replica_states" in name} == {
         'ordinal_replica_states_differ{decoder="matcher",partition="sym-1"}': 0.0,
         'ordinal_replica_states_differ{decoder="matcher",partition="sym-2"}': 1.0,

@@ -16,7 +16,7 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from exchange.telemetry.status import fetch_status
+from exchange.telemetry.status_socket import fetch_status
 from tests.gateway.fix_client import FixClient, values
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, ROOT, running_demo
 from tests.operations.venues import DEMO
@@ -51,7 +51,7 @@ async def on_terminal(*command: str) -> AsyncIterator[tuple[asyncio.subprocess.P
 async def wait_until_ready(data: Path, name: str) -> None:
     while True:
         with suppress(OSError):
-            if (await fetch_status(data / "run" / f"{name}.sock"))["ready"]:
+            if (await fetch_status(data / "run" / f"{name}.sock")).ready:
                 return
         await asyncio.sleep(0.05)
 

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from exchange.telemetry.status import serve_status
+from exchange.telemetry.health import Health
+from exchange.telemetry.status import MonitorStatus
+from exchange.telemetry.status_socket import serve_status
 from gateway.sessions.credentials import hashed_password
 from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes
@@ -168,7 +170,7 @@ async def test_reload_requires_a_running_gateway(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
     monitor = plan_processes(load_venue(config), tmp_path)["monitor"]
     write_process_config(monitor)
-    server = await serve_status(monitor.status_path, "monitor", lambda: {"ready": True})
+    server = await serve_status(monitor.status_path, "monitor", lambda: MonitorStatus(Health("ok", ()), ready=True))
     with pytest.raises(UnreachableError) as rejected:
         await reload(config, tmp_path, "jane", "")
     server.close()

@@ -9,18 +9,21 @@ import time
 from pathlib import Path
 
 import pytest
+from msgspec import to_builtins
 
+from exchange.telemetry.status import ProcessState
 from operations.supervisor.restarts import RestartPolicy
-from operations.supervisor.supervision import State, SupervisedProcess
+from operations.supervisor.supervision import SupervisedProcess
 from tests.gateway.in_process_venue import until
 
 STATUS_SERVER = """
     import asyncio, signal, sys
     from pathlib import Path
-    from exchange.telemetry.status import serve_status
+    from exchange.telemetry.status import ProcessStatus
+    from exchange.telemetry.status_socket import serve_status
 
     async def main():
-        server = await serve_status(Path(sys.argv[1]), "child", lambda: {"ready": True})
+        server = await serve_status(Path(sys.argv[1]), "child", lambda: ProcessStatus(ready=True))
         stop = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
         await stop.wait()
@@ -38,20 +41,26 @@ def supervised(socket: Path, program: str, crashes_per_minute: int = 5, hang_s: 
 
 async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", STATUS_SERVER)
-    assert process.state is State.WAITING
+    assert process.state is ProcessState.WAITING
     task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    assert process.state is State.RUNNING
+    assert process.state is ProcessState.RUNNING
     await process.stop(30, asyncio.Event())
     await task
-    assert process.status == {"name": "child", "pid": None, "state": "stopped", "deaths": 0, "last_death": None}
+    assert to_builtins(process.status) == {
+        "name": "child",
+        "pid": None,
+        "state": "stopped",
+        "deaths": 0,
+        "last_death": None,
+    }
 
 
 async def test_process_fails_at_the_crash_limit(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", crashes_per_minute=3)
     await process.keep_running()
     assert process.gave_up.is_set()
-    assert process.status == {
+    assert to_builtins(process.status) == {
         "name": "child", "pid": None, "state": "failed", "deaths": 3, "last_death": "exit code 3",
     }  # fmt: skip
 
@@ -67,7 +76,7 @@ async def test_permanent_error_fails_the_process_at_once_with_its_reason(tmp_pat
     await process.keep_running()
     assert process.gave_up.is_set()
     assert process.reason == "log cannot be used: it is damaged"
-    assert process.status == {
+    assert to_builtins(process.status) == {
         "name": "child", "pid": None, "state": "failed", "deaths": 1, "last_death": "exit code 78",
     }  # fmt: skip
 
@@ -81,18 +90,18 @@ async def test_forced_stop_kills_a_process_that_ignores_sigterm(tmp_path: Path) 
     force.set()
     await stopping
     await task
-    assert process.state is State.STOPPED
+    assert process.state is ProcessState.STOPPED
 
 
 async def test_a_process_waiting_for_its_restart_stops_at_once(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", "raise SystemExit(3)")
     task = asyncio.ensure_future(process.keep_running())
     async with asyncio.timeout(60):
-        while process.state is not State.RESTARTING:  # noqa: ASYNC110 - no event signals this state
+        while process.state is not ProcessState.RESTARTING:  # noqa: ASYNC110 - no event signals this state
             await asyncio.sleep(0)
     await process.stop(30, asyncio.Event())
     await task
-    assert process.state is State.STOPPED
+    assert process.state is ProcessState.STOPPED
 
 
 BEFORE_LISTENING, BEFORE_READY = "server = await", "stop = asyncio.Event()"
@@ -117,8 +126,8 @@ async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None
     process = supervised(tmp_path / "s.sock", program, hang_s=1)
     task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    os.kill(process.status["pid"], signal.SIGUSR1)
-    await until(lambda: process.deaths and process.state is State.RUNNING)
+    os.kill(process.status.pid, signal.SIGUSR1)
+    await until(lambda: process.deaths and process.state is ProcessState.RUNNING)
     assert process.last_death == "signal SIGKILL"
     await process.stop(30, asyncio.Event())
     await task
@@ -134,7 +143,7 @@ async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None
 async def test_a_long_start_is_not_a_hang(tmp_path: Path, statement: str, before: str) -> None:
     process = supervised(tmp_path / "s.sock", program_with(statement, before), hang_s=1)
     task = asyncio.ensure_future(process.keep_running())
-    await until(lambda: process.deaths or process.state is State.RUNNING)
+    await until(lambda: process.deaths or process.state is ProcessState.RUNNING)
     await process.stop(30, asyncio.Event())
     await task
     assert process.deaths == 0
@@ -144,7 +153,7 @@ async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Pa
     process = supervised(tmp_path / "s.sock", STATUS_SERVER, hang_s=1)
     task = asyncio.ensure_future(process.keep_running())
     await asyncio.wait_for(process.became_ready.wait(), 30)
-    pid = process.status["pid"]
+    pid = process.status.pid
     os.kill(pid, signal.SIGSTOP)
     time.sleep(1.5)  # noqa: ASYNC251 - pauses the supervisor
     await asyncio.sleep(0.25)  # the supervisor resumes first

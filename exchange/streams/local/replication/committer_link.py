@@ -24,7 +24,7 @@ from exchange.streams.local.protocol.wire import (
 from exchange.streams.local.storage.lineage import LogState, SequencerStart, shared_end
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of, system_reason_of
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import CommitterLinkStatus
 from exchange.unix_sockets import unix_address
 
 _FIRST_RETRY_S = 0.02
@@ -218,6 +218,6 @@ class CommitterLink(asyncio.Protocol):
         if self._sequencer is not None:
             self._sequencer.on_committer_synced(number for number, _ in rows)
 
-    def status(self, log_end: int) -> ProcessStatus:
+    def status(self, log_end: int) -> CommitterLinkStatus:
         """Return the connection state and the committer's progress through a log of `log_end` bytes."""
-        return {"connected": self._next is not None, "reason": self.reason, "position": self.end, "end": log_end}
+        return CommitterLinkStatus(connected=self._next is not None, reason=self.reason, position=self.end, end=log_end)

@@ -25,7 +25,7 @@ from exchange.streams.local.storage.committer import Committed, write_file
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import CommitterStatus, FollowerStatus
 
 log = logger()
 
@@ -132,17 +132,17 @@ class LogFollower:
         if not self.failed.done():
             self.log.close()
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> CommitterStatus:
         """Return the document for the status socket."""
-        return {
-            "ready": True,
-            "damage": [str(damage) for damage in self.log.reader.damage.values()],
-            "follower": {
-                "connected": self._leader is not None,
-                "position": self.log.synced,
-                "free_bytes": self.free_bytes,
-            },
-        }
+        return CommitterStatus(
+            ready=True,
+            damage=[str(damage) for damage in self.log.reader.damage.values()],
+            follower=FollowerStatus(
+                connected=self._leader is not None,
+                position=self.log.synced,
+                free_bytes=self.free_bytes,
+            ),
+        )
 
 
 class LeaderConnection(asyncio.Protocol):

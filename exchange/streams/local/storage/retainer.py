@@ -11,7 +11,7 @@ from exchange.streams.local.storage.retention import KEEP, Retention, free_point
 from exchange.streams.local.storage.segment import Segment
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status import RetentionStatus
 
 POLL_S = 10.0
 _SECOND_NS = 1_000_000_000
@@ -87,9 +87,9 @@ class Retainer:
             outcome = error
         self._loop.call_soon_threadsafe(_resolve, done, outcome)
 
-    def status(self) -> ProcessStatus:
+    def status(self) -> RetentionStatus:
         """Return the policy, the free point as last computed, and the number of segments processed."""
-        return {"history": self.retention.history, "free_point": self._free_point, "segments": self._processed}
+        return RetentionStatus(history=self.retention.history, free_point=self._free_point, segments=self._processed)
 
 
 def _resolve(done: asyncio.Future[bool], outcome: bool | Exception) -> None:

@@ -124,10 +124,10 @@ async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Pat
             disk.free.clear()
             tape.stage([b"B"])
             await until(lambda: appender.end == 3)
-            await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
+            await until(lambda: running.status().committers["two"].position == running.log.end)
         shutil.rmtree(tmp_path / "two")
         async with committer(data, "two", DeferredDisk(), limits):
-            await until(lambda: running.status()["committers"]["two"]["position"] == 0)
+            await until(lambda: running.status().committers["two"].position == 0)
             disk.free.set()
             await until(lambda: appender.committed[0] == 3)
             assert appender.committed == [3, 2]
@@ -165,8 +165,8 @@ async def test_sequencer_reports_a_removed_log_directory_and_exits(tmp_path: Pat
     async with sequencer(tmp_path, LIMITS) as running, client(tmp_path, "writer") as writer:
         tape = await publish(writer, *[bytes(200)] * 5)  # the next record needs a new segment
         shutil.rmtree(tmp_path / "log")
-        log_status = running.status()["log"]
-        assert (log_status["failed"], log_status["free_bytes_low"]) == (
+        log_status = running.status().log
+        assert (log_status.failed, log_status.free_bytes_low) == (
             f"No such file or directory ({tmp_path}/log)",
             False,
         )
@@ -214,7 +214,7 @@ async def test_committer_fails_if_it_cannot_truncate_a_stale_tail(tmp_path: Path
         async with sequencer(data, committers=("two",)) as running:
             await until(follower.failed.done)
             assert str(follower.failed.exception()) == "[Errno 5] Input/output error"
-            await until(lambda: not running.status()["committers"]["two"]["connected"])
+            await until(lambda: not running.status().committers["two"].connected)
 
 
 async def test_committer_with_a_newer_log_is_never_truncated(tmp_path: Path) -> None:
@@ -231,7 +231,7 @@ async def test_committer_with_a_newer_log_is_never_truncated(tmp_path: Path) -> 
         backup.rename(data / "log")
         async with sequencer(data, committers=("two",)) as running:
             reason = "its log has an unknown epoch: back up its directory and give it an empty one"
-            await until(lambda: running.status()["committers"]["two"]["reason"] == reason)
+            await until(lambda: running.status().committers["two"].reason == reason)
         assert follower.log.end > running.log.end
     assert tape_of(tmp_path / "two") == [b"A"]
 
@@ -243,14 +243,14 @@ async def test_committer_disconnects_and_stops_acknowledging_on_disk_failure(tmp
         sequencer(data, committers=("two",)) as running,
         client(data, "writer") as writer,
     ):
-        await until(lambda: running.status()["committers"]["two"]["position"] == running.log.end)
+        await until(lambda: running.status().committers["two"].position == running.log.end)
         disk.full = True
         await publish(writer, b"A")
         await until(follower.failed.done)
         assert str(follower.failed.exception()) == "[Errno 28] No space left on device"
         await publish(writer, b"B")
         assert running.appenders["sym-1"].committed == [3, 0]
-        await until(lambda: not running.status()["committers"]["two"]["connected"])
+        await until(lambda: not running.status().committers["two"].connected)
 
 
 async def test_startup_timeout_names_the_missing_committers(tmp_path: Path) -> None:
@@ -294,7 +294,7 @@ async def test_damaged_history_stops_only_the_committer_that_needs_it(tmp_path: 
         sequencer(data, LIMITS, committers=("two",)) as running,
         client(data, "writer") as writer,
     ):
-        await until(lambda: "segment-00000002.log: damaged at" in running.status()["committers"]["two"]["reason"])
+        await until(lambda: "segment-00000002.log: damaged at" in running.status().committers["two"].reason)
         tape = await publish(writer, b"still trading")
         assert tape.settled == 21
 

@@ -17,6 +17,7 @@ from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.storage.retainer import Retainer
 from exchange.streams.local.storage.retention import ARCHIVE, REMOVE, Retention
+from exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
@@ -49,10 +50,10 @@ async def retain(data: Path, history: str, segments: int, checkpoints: tuple[str
     async with sequencer(data, LIMITS) as running:
         retainer = Retainer(running.log, retention, lambda: running.committed, lambda: 2**62, poll_s=0.001)
         running_retainer = asyncio.ensure_future(retainer.run())
-        await until(lambda: retainer.status()["segments"] == segments)
+        await until(lambda: retainer.status().segments == segments)
         for _ in range(5):  # check that it goes no further
             await asyncio.sleep(0.002)
-        assert retainer.status()["segments"] == segments
+        assert retainer.status().segments == segments
         running_retainer.cancel()
 
 
@@ -121,7 +122,7 @@ async def test_failed_archiving_is_retried_at_the_next_poll(tmp_path: Path) -> N
         disk.failing_file = "segment-00000002.index"
         retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62, poll_s=0.001)
         running_retainer = asyncio.ensure_future(retainer.run())
-        await until(lambda: retainer.status()["segments"] == SEALED)
+        await until(lambda: retainer.status().segments == SEALED)
         running_retainer.cancel()
     assert disk.failing_file is None
     assert read_all(tmp_path) == written
@@ -141,7 +142,7 @@ async def test_nothing_is_removed_before_the_ends_of_journals_are_durable(tmp_pa
         retainer = Retainer(running.log, Retention(REMOVE), poll, lambda: 2**62, poll_s=0.001)
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: polls > 5)
-        assert retainer.status() == {"history": REMOVE, "free_point": committed, "segments": 0}
+        assert retainer.status() == RetentionStatus(history=REMOVE, free_point=committed, segments=0)
         committed += 1
-        await until(lambda: retainer.status()["segments"] == SEALED)
+        await until(lambda: retainer.status().segments == SEALED)
         running_retainer.cancel()

@@ -1,0 +1,73 @@
+"""The status socket: each process reports its status as one JSON document per connection.
+
+The socket is `<data>/run/<name>.sock`, mode 0600. A client connects, sends nothing and reads until EOF. The monitor
+derives metrics and health from the document, and `ordinal status` displays it. A process that does not respond counts
+as disconnected.
+"""
+
+import asyncio
+import os
+import resource
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import cast
+
+import msgspec
+
+from exchange.telemetry.status import ProcessStatus, StatusDocument
+from exchange.unix_sockets import listen_unix, unix_address
+
+_DECODER: msgspec.json.Decoder[StatusDocument] = msgspec.json.Decoder(StatusDocument)
+
+
+class StatusProtocol(asyncio.Protocol):
+    """Writes the status document and closes the connection. Input is ignored."""
+
+    def __init__(self, status: Callable[[], ProcessStatus]) -> None:
+        self._status = status
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport = cast(asyncio.WriteTransport, transport)
+        transport.write(msgspec.json.encode(self._status()))
+        transport.close()
+
+
+async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus]) -> asyncio.Server:
+    """Listen on `path` and serve `status()`, with the name, pid, times, memory and CPU filled in."""
+    started = time.time_ns()
+
+    def document() -> ProcessStatus:
+        usage = resource.getrusage(resource.RUSAGE_SELF)
+        return msgspec.structs.replace(
+            status(),
+            name=name,
+            pid=os.getpid(),
+            started=started,
+            now=time.time_ns(),
+            rss_bytes=_resident_bytes(),
+            cpu_us=int((usage.ru_utime + usage.ru_stime) * 1_000_000),
+        )
+
+    return await listen_unix(lambda: StatusProtocol(document), path)
+
+
+def _resident_bytes() -> int:
+    with Path("/proc/self/statm").open() as statm:
+        return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+async def fetch_status(path: Path, timeout_s: float = 2.0) -> StatusDocument:
+    """Fetch a process's status. Raises OSError if it does not respond, and ValueError if the document is malformed."""
+    return _DECODER.decode(await read_status(path, timeout_s))
+
+
+async def read_status(path: Path, timeout_s: float | None = 2.0) -> bytes:
+    """Read a status document without decoding it. Raises OSError, such as TimeoutError, if there is no response."""
+    async with asyncio.timeout(timeout_s):
+        with unix_address(path) as address:
+            reader, writer = await asyncio.open_unix_connection(address)
+        try:
+            return await reader.read(-1)
+        finally:
+            writer.close()
