@@ -17,6 +17,9 @@ from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.projection import ProjectionEntry
 
+CLOCK = "clock"
+"""The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""
+
 
 @dataclass(frozen=True, slots=True)
 class Role:
@@ -33,6 +36,11 @@ class Role:
         if not all(parts) or len(parts) > 3:
             raise ValueError(f"{text!r} is not a valid role; use KIND, KIND:PARTITION or KIND:PARTITION:TAG")
         return cls(*parts)
+
+    @property
+    def family(self) -> str:
+        """`decoders` for a replica of a decoder or clock, otherwise the kind. A process runs roles of one family."""
+        return self.kind if self.tag is None else "decoders"
 
     def __str__(self) -> str:
         return ":".join(part for part in (self.kind, self.partition, self.tag) if part is not None)
@@ -124,6 +132,11 @@ class ProcessConfig:
     projections: Mapping[str, ProjectionEntry] = field(default_factory=dict)
     port_base: int = 0
     """The port base in effect, needed when adding processes to the running venue."""
+
+    @property
+    def family(self) -> str:
+        """The family of the process's roles."""
+        return Role.parse(self.roles[0]).family
 
     @property
     def path(self) -> Path:

@@ -9,7 +9,9 @@ from exchange.decoding.decisions import Decision, decisions_about
 from exchange.decoding.decisions_reader import DecisionsReader
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
+from exchange.decoding.spec import ReadLevel, SnapshotMode
 from exchange.hosting.clock_driver import ClockDriver
+from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process import (
     EXIT_RESTART,
     Stop,
@@ -20,11 +22,10 @@ from exchange.hosting.process import (
     serve,
     stream_clients,
 )
-from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import COMMAND
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
-from exchange.symbol_partition.decoders import decoders_with
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
@@ -146,17 +147,13 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     partition, tag = role.partition, role.tag
     assert partition is not None
     assert tag is not None
-    if role.kind == "clock":
+    if role.kind == CLOCK:
         return ClockDriver(partition, tag, clients[partition])
-    # A matcher writes to its input partition, so it may read the live edge (architecture, rule 3). Its state is large,
-    # whereas encoding a partitioner's state is faster than forking.
-    level, encode = (
-        (SEQUENCED, encode_in_child) if role.kind == Matcher.kind else (config.settle_level, encode_in_process)
-    )
+    spec = decoder_specs(config.projections)[role.kind]
+    level = SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level
+    encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process
     limits = CheckpointLimits(config.limits["checkpoint_records"], config.limits["checkpoint_s"])
-    return DecoderDriver(
-        partial(decoders_with(config.projections)[role.kind], partition), partition, tag, level, clients, limits, encode
-    )
+    return DecoderDriver(partial(spec.factory, partition), partition, tag, level, clients, limits, encode)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
 from exchange.hosting.process_config import ProcessConfig
-from exchange.records.partitions import COMMAND, is_symbol_partition
+from exchange.records.partitions import COMMAND, Ticks, select_by_ticks
 from exchange.records.platform.checkpoints import STREAMS
 from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.access import AccessTable
@@ -108,7 +108,7 @@ async def _start(
     partitions, secret = _local_partitions(config), config.sequencers[config.name].secret
     sequencer = Sequencer(
         repaired, partitions, AccessTable(config.access), limits, secret, wall_clock, committers,
-        config.settle_level, loss, tuple(filter(is_symbol_partition, partitions)),
+        config.settle_level, loss, select_by_ticks(partitions, Ticks.CLOCK),
     )  # fmt: skip
     await asyncio.wait(
         (sequencer.begun, sequencer.stopped), timeout=limits.committer_wait_s, return_when=asyncio.FIRST_COMPLETED

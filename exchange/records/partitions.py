@@ -1,6 +1,8 @@
-"""Partition names, and the built-in partitions that every venue has (architecture, streams)."""
+"""Partition kinds, and the built-in partitions that every venue has (architecture, streams)."""
 
 import re
+from collections.abc import Iterable
+from enum import Enum
 
 COMMAND = "command"
 """Holds control records: epochs, checkpoints, quarantines and activations."""
@@ -14,9 +16,40 @@ SESSION = "session"
 VENUE_PARTITIONS = (COMMAND, STATE, SESSION)
 """The built-in partitions. They have no clock ticks and may be idle for hours."""
 
-_SYMBOL_PARTITION = re.compile(r"sym-[1-9][0-9]{0,3}")
+
+class Ticks(Enum):
+    """How clock ticks reach a partition. Health expects a partition with ticks to advance even without trading."""
+
+    CLOCK = "from its own clock pair"
+    FORWARDED = "as heartbeats from a decoder of another partition"
+    NONE = "not at all"
 
 
-def is_symbol_partition(name: str) -> bool:
-    """Return whether `name` is a symbol partition, which matches orders and has clock ticks."""
-    return _SYMBOL_PARTITION.fullmatch(name) is not None
+class PartitionKind(Enum):
+    """The kinds of partition. A config selects the kind by the partition's name, which only this class interprets.
+
+    `naming` lists the allowed names, in which N is a number from 1 to 9999.
+    """
+
+    SYMBOL = ("sym-N",), Ticks.CLOCK
+    USER = ("user-N",), Ticks.FORWARDED
+    BUILT_IN = VENUE_PARTITIONS, Ticks.NONE
+
+    def __init__(self, naming: tuple[str, ...], ticks: Ticks) -> None:
+        self.naming = naming
+        self.ticks = ticks
+        self._pattern = re.compile("|".join(naming).replace("N", "[1-9][0-9]{0,3}"))
+
+    @classmethod
+    def of(cls, partition: str) -> "PartitionKind | None":
+        """Return the kind of a partition, or None if the name is invalid."""
+        return next((kind for kind in cls if kind._pattern.fullmatch(partition)), None)
+
+    def select(self, partitions: Iterable[str]) -> tuple[str, ...]:
+        """Return the partitions of this kind, in the given order."""
+        return tuple(filter(self._pattern.fullmatch, partitions))
+
+
+def select_by_ticks(partitions: Iterable[str], ticks: Ticks) -> tuple[str, ...]:
+    """Return the partitions that clock ticks reach in the given way, in the given order."""
+    return tuple(name for name in partitions if (kind := PartitionKind.of(name)) is not None and kind.ticks is ticks)

@@ -2,11 +2,12 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """One process's permissions in one partition. A pattern is a stream name, or a prefix ending in `*`."""
+    """One process's permissions in one partition. A pattern is a stream name in which `*` matches any text."""
 
     process: str
     partition: str
@@ -43,4 +44,4 @@ class AccessTable:
 
 
 def _matches(patterns: Iterable[str], stream: str) -> bool:
-    return any(stream.startswith(pattern[:-1]) if pattern.endswith("*") else stream == pattern for pattern in patterns)
+    return any(fnmatchcase(stream, pattern) for pattern in patterns)

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from exchange.decoding.snapshot import Part
 from exchange.records.codec import MalformedPayloadError, decode, decode_fields, encode
 from exchange.records.kinds import Kind
-from exchange.records.partitions import is_symbol_partition
+from exchange.records.partitions import PartitionKind
 from exchange.records.platform.projection import (
     STREAMS,
     not_projected,
@@ -72,7 +72,7 @@ class Projection:
         self.kind = kind_of_projection(name)
         self.version = f"{VERSION}+{sha256(encode(tuple(entry))).hexdigest()[:12]}"
         self._partition = entry.partition
-        self._is_user_partition = not is_symbol_partition(entry.partition)
+        self._is_user_partition = PartitionKind.of(entry.partition) is PartitionKind.USER
         self._destination = entry.into, projection_stream(entry.partition, name)
         self._matches = _FILTERS[entry.key]
         self._value: Any = entry.value

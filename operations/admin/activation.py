@@ -8,11 +8,9 @@ version must first reproduce the output published since that checkpoint.
 import asyncio
 import time
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.decisions import decisions_about, decode_decision
 from exchange.decoding.source_digest import SOURCE_DIGEST
 from exchange.records.codec import encode
@@ -21,16 +19,13 @@ from exchange.records.platform.decoder_commands import STREAM, DecoderActivated,
 from exchange.records.positions import End
 from exchange.records.trading.reference_data import CONFIG
 from exchange.streams.levels import SEQUENCED, level_name
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import PartitionStatus
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
-from operations.audit.replay import DifferenceError, PartitionAudit, log_ends
+from operations.audit.replay import DifferenceError, published_input_end
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
-from operations.history.published_output import published_input_end
 from operations.history.venue_log import level_end, read_log, sequencer_status
 
 log = logger()
@@ -46,7 +41,7 @@ class ReplicaPair(NamedTuple):
 
     def installed_version(self, venue: Venue) -> str:
         """Return the locally installed version of the decoder."""
-        return venue.decoders[self.kind](self.partition).version
+        return venue.decoders[self.kind].factory(self.partition).version
 
     def __str__(self) -> str:
         return f"{self.kind} of {self.partition}"
@@ -82,10 +77,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
 
 
 def _pairs(venue: Venue) -> list[ReplicaPair]:
-    roles = [role for process in venue.processes_in_family("decoders") for role in process.roles]
-    return list(
-        dict.fromkeys(ReplicaPair(role.kind, str(role.partition)) for role in roles if role.kind in venue.decoders)
-    )
+    return [ReplicaPair(*pair) for pair in venue.decoder_pairs]
 
 
 async def _build_activation(venue: Venue, data_dir: Path, pair: ReplicaPair, who: str, why: str) -> DecoderActivated:
@@ -118,28 +110,15 @@ def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[s
 
 
 def _takeover_position(venue: Venue, data_dir: Path, pair: ReplicaPair) -> End:
-    venue_log = read_log(data_dir)
-    end = log_ends(venue_log).get(pair.partition, End(0))
-    _, checkpoint = restore_nearest(venue_log, partial(venue.decoders[pair.kind], pair.partition), pair.partition, end)
-    position = published_input_end(venue_log, *pair)
-    if position > checkpoint.end:
-        into = {kind_of_projection(name): (entry.into,) for name, entry in venue.projections.items()}
-        targets = into.get(pair.kind) or ((pair.partition,) if pair.kind == Matcher.kind else venue.user_partitions)
-        try:
-            for target in targets:
-                audit = PartitionAudit(
-                    venue_log, target, venue.symbol_partitions, from_checkpoint=True, projections=venue.projections
-                )
-                audit.advance(venue_log, log_ends(venue_log), lambda *_: None)
-        except DifferenceError as difference:
-            version = pair.installed_version(venue)
-            first = (
-                f"{pair}: installed version {version} cannot take over: since the last checkpoint, at "
-                f"{checkpoint.end}, the previous version has published output that this one does not reproduce. "
-                "Run the previous version and stop it cleanly, which writes a checkpoint"
-            )
-            raise CheckFailedError((first, *difference.lines)) from difference
-    return max(position, checkpoint.end)
+    try:
+        return published_input_end(read_log(data_dir), venue.decoders[pair.kind], pair.partition)
+    except DifferenceError as difference:
+        first = (
+            f"{pair}: installed version {pair.installed_version(venue)} cannot take over: since the last checkpoint, "
+            "the previous version has published output that this one does not reproduce. "
+            "Run the previous version and stop it cleanly, which writes a checkpoint"
+        )
+        raise CheckFailedError((first, *difference.lines)) from difference
 
 
 async def activate(

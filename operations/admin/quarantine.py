@@ -18,9 +18,9 @@ from exchange.records.positions import End, Position
 from exchange.records.record import Record
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer
 from operations.admin.replicas import fetch_replica_status, poll_replica_status
+from operations.audit.replay import published_input_end
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
-from operations.history.published_output import published_input_end
 from operations.history.record_text import payload_text
 from operations.history.venue_log import read_log, settled_ends
 
@@ -52,12 +52,12 @@ async def quarantine(
         raise UsageError(f"{target}: is already quarantined")
     running = await _check_replicas_paused(venue, data_dir, target)
     venue_log = read_log(data_dir)
-    end = published_input_end(venue_log, target.kind, target.partition)
-    if end > target.position:
-        raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
     applied = next(checkpoints_from(venue_log, target.kind, target.partition, End(target.position + 1)), None)
     if applied is not None:
         raise _usage_error(target, f"a replica has already applied it and has a checkpoint at {applied.end}")
+    end = await asyncio.to_thread(published_input_end, venue_log, venue.decoders[target.kind], target.partition)
+    if end > target.position:
+        raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
     payload = encode(position_quarantined(target.kind, target.partition, target.position, who, why))
     publication = await peer.publish(COMMAND, STREAM, [payload])
     decision = f"{target} quarantined: {COMMAND} position {publication.positions[0]}"
@@ -67,18 +67,17 @@ async def quarantine(
 
 async def _record_at(venue: Venue, data_dir: Path, target: QuarantineTarget) -> Record:
     """Read the target record. It must be settled, or a new epoch could assign its position to another record."""
-    read = dict.fromkeys([*venue.symbol_partitions, *(entry.partition for entry in venue.projections.values())])
+    read = dict.fromkeys(partition for _, partition in venue.decoder_pairs)
     if target.partition not in read:
         raise UsageError(f"{target.partition} has no decoders; allowed: {', '.join(read)}")
-    roles = [role for process in venue.processes_in_family("decoders") for role in process.roles]
-    kinds = dict.fromkeys(it.kind for it in roles if it.partition == target.partition and it.kind in venue.decoders)
+    kinds = [kind for kind, partition in venue.decoder_pairs if partition == target.partition]
     if target.kind not in kinds:
         raise UsageError(f"--decoder: {target.partition} has no {target.kind}; allowed: {', '.join(kinds)}")
     end = (await settled_ends(venue, data_dir))[target.partition]
     if target.position >= end:
         raise UsageError(f"{target}: is not settled; allowed: below {end}")
     record = next(read_log(data_dir).records(target.partition, Position(target.position)))
-    if not venue.decoders[target.kind](target.partition).reads(record.stream):
+    if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
         raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")
     return record
 

@@ -5,20 +5,20 @@ only cost to the order path is reading from the same disk.
 """
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from types import MappingProxyType
 from typing import NamedTuple
 
 import uvloop
 
-from exchange.records.partitions import COMMAND, VENUE_PARTITIONS
+from exchange.decoding.spec import DecoderSpec
+from exchange.hosting.decoders import is_upstream
+from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM as DECISIONS
 from exchange.records.positions import End, StreamEnd
 from exchange.streams.api import LogError
 from exchange.streams.levels import level_name
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more
-from exchange.symbol_partition.projection import ProjectionEntry
 from exchange.telemetry.status import PartitionStatus
 from operations.audit.replay import (
     AuditedStream,
@@ -28,7 +28,7 @@ from operations.audit.replay import (
     Progress,
     collect_results,
 )
-from operations.config.venue import Venue, symbol_partitions_of
+from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
 from operations.history.venue_log import VenueLog, check_partition, log_directories, sequencer_status
 
@@ -49,17 +49,17 @@ def merge_settled_ends(
 ) -> SettledEnds:
     """Combine two consecutive polls of the sequencers into consistent ends.
 
-    Sequencers respond at different times, and the cause of a report may be on another sequencer. Taking the symbol
+    Sequencers respond at different times, and the cause of a report may be on another sequencer. Taking the upstream
     partitions from the second poll and the others from the first ensures that every cause is included.
     """
     level = level_name(settle_level)
     earlier, later = ({entry.name: End(entry.levels[level]) for entry in status} for status in (first, second))
-    ends = earlier | {name: later[name] for name in symbol_partitions_of(later)}
+    ends = earlier | {name: later[name] for name in later if is_upstream(name)}
     return SettledEnds(ends, {entry.name: entry.epoch for entry in second})
 
 
 class ContinuousAudit:
-    """Audits each of `partitions` until its first mismatch, which is kept in `differences`.
+    """Audits each partition in `audited` until its first mismatch, which is kept in `differences`.
 
     `stopped` holds the reason for each partition that cannot be audited, until the next operator decision about a
     decoder. With `only_active`, this includes partitions whose active version is not the installed one, so that another
@@ -69,15 +69,15 @@ class ContinuousAudit:
     def __init__(
         self,
         data_dir: Path,
-        partitions: Sequence[str],
-        symbol_partitions: Sequence[str],
+        audited: Sequence[str],
+        decoders: Collection[DecoderSpec],
+        partitions: Collection[str],
         only_active: bool = False,
-        projections: Mapping[str, ProjectionEntry] = MappingProxyType({}),
     ) -> None:
-        self._projections = projections
         self._data_dir = data_dir
+        self._audited = audited
+        self._decoders = decoders
         self._partitions = partitions
-        self._symbol_partitions = symbol_partitions
         self._loaded: dict[Path, LoadedLog] = {}
         self.settled = SettledEnds({}, {})
         self.audits: dict[str, PartitionAudit] = {}
@@ -95,12 +95,12 @@ class ContinuousAudit:
         log = self._refresh_log(settled)
         self.settled = settled
         self._apply_decisions(log)
-        for partition in self._partitions:
+        for partition in self._audited:
             if partition in self.differences or partition in self.stopped or partition not in log.partitions:
                 continue
             if partition not in self.audits:
                 self.audits[partition] = PartitionAudit(
-                    log, partition, self._symbol_partitions, from_checkpoint=True, projections=self._projections
+                    log, partition, self._decoders, self._partitions, from_checkpoint=True
                 )
             try:
                 if self._only_active:
@@ -156,8 +156,8 @@ def follow_audit(
     """
     if only is not None:
         check_partition(venue, only)
-    partitions = [name for name in venue.partitions if name not in VENUE_PARTITIONS and only in (None, name)]
-    audit = ContinuousAudit(data_dir, partitions, venue.symbol_partitions, projections=venue.projections)
+    audited = [name for name in venue.audited_partitions if only in (None, name)]
+    audit = ContinuousAudit(data_dir, audited, venue.decoders.values(), venue.partitions)
     last_response = -float(_UNREACHABLE_TIMEOUT_S)
     try:
         while True:

@@ -11,12 +11,12 @@ continues from the checkpoint at which the next version took over.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
+from heapq import merge
 from itertools import chain
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from exchange.decoding.checkpoints.logged_checkpoints import LoggedCheckpoint, checkpoints_from, restore_nearest
@@ -27,18 +27,12 @@ from exchange.decoding.decoder import Decoder
 from exchange.decoding.quarantine import under_quarantine
 from exchange.decoding.rederive import Derived, rederive
 from exchange.decoding.runner import DecoderCrashedError
+from exchange.decoding.spec import DecoderSpec
 from exchange.records.codec import encode
-from exchange.records.partitions import COMMAND, VENUE_PARTITIONS
-from exchange.records.platform.projection import STREAMS as PROJECTIONS
-from exchange.records.platform.projection import projection_stream, scope_projection_of
-from exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.records.trading.heartbeat import STREAM as HEARTBEAT
-from exchange.records.trading.trade_tape import STREAM as TAPE
 from exchange.streams.local.storage.log_reader import RecordLog
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import ProjectionEntry, make_projection
-from exchange.symbol_partition.user_partitioner import UserPartitioner
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import describe_payload, payload_text, record_to_json
@@ -136,9 +130,9 @@ def audit_venue(
     log = read_log(data_dir)
     audits = []
     for partition in venue.partitions if only is None else (only,):
-        if partition not in log.partitions or partition in VENUE_PARTITIONS:
+        if partition not in log.partitions or partition not in venue.audited_partitions:
             continue  # the partition is empty, or holds no decoder output
-        audit = PartitionAudit(log, partition, venue.symbol_partitions, from_checkpoint, venue.projections)
+        audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
         audit.advance(log, log_ends(log), progress)
         audits.append(audit)
     streams = collect_results(audits)
@@ -146,7 +140,7 @@ def audit_venue(
 
 
 def collect_results(audits: Iterable["PartitionAudit"]) -> list[AuditedStream]:
-    """Return one result per stream. Audits of different user partitions verify the same partitioner checkpoints."""
+    """Return one result per stream. A decoder's checkpoints are verified once for each partition that it writes."""
     audited = [entry for audit in audits for entry in audit.results()]
     return list({(entry.partition, entry.stream): entry for entry in audited}.values())
 
@@ -158,22 +152,33 @@ def log_ends(log: RecordLog) -> Mapping[str, End]:
     return {name: table.end for name, table in log.partitions.items()}
 
 
-def _symbol_partition_of(stream: str) -> str | None:
-    """Return a user stream's source, `sym-1` for `sym-1/ACME`, or None for the appender's name-binding stream."""
-    source, slash, _ = stream.partition("/")
-    return source if slash else None
+def published_input_end(log: RecordLog, spec: DecoderSpec, partition: str) -> End:
+    """Return the end of the input that a pair's latest checkpoint or published output covers.
+
+    Only later positions can be quarantined or given to another version. The installed decoder replays the input since
+    the checkpoint. Raises DifferenceError if it does not reproduce the output, and NotComparableError if it crashes.
+    """
+    end = End(0)
+    for target in log.partitions:
+        if spec.output_patterns(target, partition):
+            source = _Source(log, spec, partition, target, from_checkpoint=True)
+            source.extend_input(log, log_ends(log).get(partition, End(0)))
+            for record in source.read_output():
+                source.prove(record)
+            end = max(end, source.replays[-1].proved_input)
+    return end
 
 
 class _Source:
     """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
 
-    def __init__(
-        self, log: RecordLog, name: str, target: str, make: Callable[[], Decoder], from_checkpoint: bool
-    ) -> None:
+    def __init__(self, log: RecordLog, spec: DecoderSpec, name: str, target: str, from_checkpoint: bool) -> None:
+        self.spec = spec
         self.name = name
         self.target = target
         self.log = log
         self.input_end = End(0)
+        make = partial(spec.factory, name)
         fresh = make()
         self.kind, self.version = fresh.kind, fresh.version
         self.decisions = logged_decisions(log, fresh.kind, name)
@@ -192,6 +197,19 @@ class _Source:
                 self.replays.insert(0, _Replay(self, decoder, begin, following))
                 following = begin
         self.begin = self.replays[0].begin
+
+    def writes(self, stream: str) -> bool:
+        """Return whether a stream of the target partition is this decoder's output."""
+        return self.spec.writes(self.target, stream, self.name)
+
+    def read_output(self) -> Iterator[Record]:
+        """Iterate over the published output that the starting checkpoint does not cover, by position."""
+        names = (stream.name for stream in self.log.partitions[self.target].streams.values())
+        streams = (
+            self.log.stream_records(self.target, name, StreamPosition(self.begin.emitted.get((self.target, name), 0)))
+            for name in filter(self.writes, names)
+        )
+        return merge(*streams, key=lambda record: record.position)
 
     def extend_input(self, log: RecordLog, end: End) -> None:
         """Extend the input to `end`."""
@@ -220,6 +238,8 @@ class _Replay:
         self.begin = begin
         self._following = following
         self._read = begin.end
+        self.proved_input = begin.end
+        """One past the last input position with a proved output record."""
         self._emitted = dict(begin.emitted)
         self._derived: Iterator[Derived] = iter(())
         self._waiting: dict[str, deque[Derived]] = {}
@@ -240,6 +260,7 @@ class _Replay:
             and derived.stream_position == record.stream_position
             and derived.payload == record.payload
         ):
+            self.proved_input = max(self.proved_input, End(derived.cause + 1))
             return True
         source = self._source
         cause, payload = (self._end - 1, None) if derived is None else (derived.cause, derived.payload)
@@ -331,45 +352,43 @@ class _Replay:
 class PartitionAudit:
     """Compares the records of one partition with replays of the decoders that write to it.
 
-    A symbol partition holds the output of its matcher, and a user partition that of the partitioners of all
-    `symbol_partitions`. Both may hold the output of `projections`. The verified range is `start` to `proved`.
+    `decoders` and `partitions` are those of the whole venue. The verified range is `start` to `proved`.
     """
 
     def __init__(
         self,
         log: RecordLog,
         partition: str,
-        symbol_partitions: Sequence[str],
+        decoders: Collection[DecoderSpec],
+        partitions: Collection[str],
         from_checkpoint: bool,
-        projections: Mapping[str, ProjectionEntry] = MappingProxyType({}),
     ) -> None:
         self._partition = partition
+        self._decoders = decoders
         self._streams: dict[str, AuditedStream] = {}
-        self._is_tape = partition in symbol_partitions
-        self._sources = {
-            name: _Source(
-                log, name, partition, partial(Matcher if self._is_tape else UserPartitioner, name), from_checkpoint
-            )
-            for name in ((partition,) if self._is_tape else symbol_partitions)
-        }
-        for name, entry in projections.items():
-            if entry.into == partition and entry.partition in log.partitions:
-                make = partial(make_projection, name, entry)
-                source = _Source(log, entry.partition, partition, make, from_checkpoint)
-                self._sources[projection_stream(entry.partition, name)] = source
-        if self._is_tape:
-            self._result_for(TAPE, partition)
-        self.start = min(self._first_output_position(log, name) for name in self._sources)
+        self._writers: dict[str, _Source | None] = {}
+        self._sources = [
+            _Source(log, spec, name, partition, from_checkpoint)
+            for spec in decoders
+            for name in filter(spec.reads, partitions)
+            if spec.output_patterns(partition, name)
+            and (spec.required or logged_decisions(log, spec.kind, name).version_ranges)
+        ]
+        for source in self._sources:
+            for pattern in source.spec.output_patterns(partition, source.name):
+                if "*" not in pattern:  # report a stream with a fixed name even if it is empty
+                    self._result_for(pattern, source)
+        self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
         self.proved = End(self.start)
 
     @property
     def version(self) -> str:
-        """The version of the replaying decoder."""
-        return next(iter(self._sources.values())).version
+        """The version of the first replaying decoder."""
+        return self._sources[0].version if self._sources else ""
 
     def check_active(self) -> None:
         """Raise NotComparableError if any installed version was not active when the audit started."""
-        for source in self._sources.values():
+        for source in self._sources:
             source.check_active()
 
     def advance(self, log: RecordLog, ends: Mapping[str, End], progress: Progress) -> None:
@@ -378,67 +397,56 @@ class PartitionAudit:
         Raises DifferenceError at the first mismatch.
         """
         end = ends[self._partition]
-        for source in self._sources.values():
+        for source in self._sources:
             source.extend_input(log, ends.get(source.name, End(0)))
         for record in log.records(self._partition, Position(self.proved), end):
             if record.position % _REPORT_EVERY == 0:
                 progress(self._partition, record.position, end)
-            name = self._source_of(record.stream)
-            if name is not None:
-                self._compare(record, self._sources.get(name), name)
+            if record.stream not in self._writers:
+                self._writers[record.stream] = self._find_writer(record)
+            writer = self._writers[record.stream]
+            if writer is not None and writer.prove(record):
+                self._result_for(record.stream, writer).equal += 1
             self.proved = End(record.position + 1)
         progress(self._partition, end, end)
 
     def results(self) -> list[AuditedStream]:
         """Return the result for each stream, including checkpoint streams."""
-        for name, source in self._sources.items():
+        for source in self._sources:
             unwritten: Counter[str] = Counter()
             for replay in source.replays:
                 unwritten.update(replay.unwritten())
             for stream, count in unwritten.items():
-                self._result_for(stream, name).unwritten = count
-        states = [entry for source in self._sources.values() for entry in source.states.values()]
+                self._result_for(stream, source).unwritten = count
+        states = [entry for source in self._sources for entry in source.states.values()]
         return [*self._streams.values(), *states]
 
     @property
     def unproved(self) -> list[UnprovedRange]:
         """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
-        return [replay.unproved for source in self._sources.values() for replay in source.replays if replay.unproved]
+        return [replay.unproved for source in self._sources for replay in source.replays if replay.unproved]
 
-    def _first_output_position(self, log: RecordLog, name: str) -> Position:
+    def _first_output_position(self, log: RecordLog, source: _Source) -> Position:
         """Return the position of a source's first output that its starting checkpoint does not cover."""
-        begin, table = self._sources[name].begin, log.partitions[self._partition]
-        if begin.end == 0:
+        if source.begin.end == 0:
             return Position(0)
-        first = Position(table.end)
-        for stream in table.streams.values():
-            if self._source_of(stream.name) == name:
-                emitted = begin.emitted.get((self._partition, stream.name), StreamEnd(0))
-                following = next(log.stream_records(self._partition, stream.name, StreamPosition(emitted)), None)
-                first = first if following is None else min(first, following.position)
-        return first
+        first = next(source.read_output(), None)
+        return Position(log.partitions[self._partition].end) if first is None else first.position
 
-    def _source_of(self, stream: str) -> str | None:
-        """Return the source that derives a stream, or None if no currently configured decoder writes it."""
-        if stream.startswith(PROJECTIONS):
-            return stream if stream in self._sources else None
-        if self._is_tape:
-            return self._partition if stream in (TAPE, HEARTBEAT) else None
-        scoped = scope_projection_of(stream)
-        if scoped is not None:
-            return self._source_of(projection_stream(self._partition, scoped))
-        return _symbol_partition_of(stream)
+    def _find_writer(self, record: Record) -> _Source | None:
+        """Return the source of a record's stream, or None if the stream is not decoder output.
 
-    def _compare(self, record: Record, source: _Source | None, name: str) -> None:
-        if source is None:
-            raise DifferenceError(record, self._partition, name, None, None)
-        if source.prove(record):
-            self._result_for(record.stream, name).equal += 1
+        Raises DifferenceError for the output stream of a pair that the venue does not have.
+        """
+        writer = next((source for source in self._sources if source.writes(record.stream)), None)
+        if writer is None and any(spec.writes(self._partition, record.stream) for spec in self._decoders):
+            raise DifferenceError(record, self._partition, "the configured decoders", None, None)
+        return writer
 
-    def _result_for(self, stream: str, source: str) -> AuditedStream:
+    def _result_for(self, stream: str, source: _Source) -> AuditedStream:
         """Return a stream's result, creating it if needed."""
         entry = self._streams.get(stream)
         if entry is None:
-            begin = self._sources[source].begin.emitted.get((self._partition, stream), 0)
-            entry = self._streams[stream] = AuditedStream(self._partition, stream, self._sources[source].name, begin)
+            begin = source.begin.emitted.get((self._partition, stream), 0)
+            entry = self._streams[stream] = AuditedStream(self._partition, stream, source.name, begin)
         return entry

@@ -5,12 +5,12 @@ import os
 import time
 from pathlib import Path
 
+from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process import EXIT_RESTART, Stop, run_process, serve
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus, SequencerStatus
 from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
-from operations.config.venue import symbol_partitions_of
 from operations.monitoring.status_poller import StatusPoller, select_statuses
 
 _NICENESS = 10
@@ -29,11 +29,9 @@ class Auditor:
         self._config = config
         self._stop = stop
         self._roles = [Role.parse(role) for role in config.roles]
-        partitions = [str(role.partition) for role in self._roles]
-        symbol_partitions = symbol_partitions_of(home.name for home in config.partitions)
-        self._audit = ContinuousAudit(
-            Path(config.data_dir), partitions, symbol_partitions, only_active=True, projections=config.projections
-        )
+        audited = [str(role.partition) for role in self._roles]
+        decoders, partitions = decoder_specs(config.projections).values(), [home.name for home in config.partitions]
+        self._audit = ContinuousAudit(Path(config.data_dir), audited, decoders, partitions, only_active=True)
         self._sequencers = list(dict.fromkeys(home.sequencer for home in config.partitions))
         self._reloaded = False
         self._reasons = dict.fromkeys(self._sequencers, "not polled yet")

@@ -226,7 +226,7 @@ def quarantine_position(
     partition: Annotated[str, typer.Argument(metavar="PARTITION", help="A symbol partition, such as sym-1.")],
     position: Annotated[int, typer.Argument(metavar="POSITION", min=0, help="Record position reported by health.")],
     why: Annotated[str, typer.Option("--why", metavar="TEXT", help="Reason to record with the command.")],
-    decoder: Annotated[str, typer.Option(help="The decoder that crashes: matcher or partitioner.")] = "matcher",
+    decoder: Annotated[str, typer.Option(help="The kind of decoder that crashes.")] = "matcher",
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,
@@ -243,7 +243,7 @@ def quarantine_position(
 @admin_app.command("activate")
 def activate_version(
     context: typer.Context,
-    kind: Annotated[str, typer.Argument(metavar="KIND", help="matcher or partitioner.")],
+    kind: Annotated[str, typer.Argument(metavar="KIND", help="A decoder kind, such as matcher.")],
     partition: Annotated[str, typer.Argument(metavar="PARTITION", help="The symbol partition that it reads.")],
     version: Annotated[str, typer.Option(help="The installed version, as shown by `ordinal status`.")],
     why: Annotated[str, typer.Option("--why", metavar="TEXT", help="Reason to record with the command.")],

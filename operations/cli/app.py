@@ -190,8 +190,8 @@ def process(
     running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
     if running is not None:
         raise UsageError(f"{config}: {name} is already running with pid {running}; stop it first")
-    config_path = write_process_config(plan_processes(venue, data_dir)[name])
-    command = command_line(entry_module(venue.processes[name]), config_path)
+    process_config = plan_processes(venue, data_dir)[name]
+    command = command_line(entry_module(process_config), write_process_config(process_config))
     os.execv(command[0], command)
 
 

@@ -6,9 +6,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.process_config import CLOCK
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
-from exchange.records.partitions import VENUE_PARTITIONS
+from exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
 from exchange.records.trading.reference_data import CONFIG
 from exchange.records.trading.user_feed import user_stream
 from exchange.streams.tls import check_streams_certificate
@@ -20,7 +22,7 @@ from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.limits import MAXIMUMS, MINIMUMS, ORDERED
 from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
-from operations.config.venue import DECODER_KINDS, PORT_KEYS, REPLICA_TAGS, Process, Venue
+from operations.config.venue import AUDITOR, PORT_KEYS, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
 
 
@@ -28,10 +30,9 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
     """Check that every referenced name exists and that every defined name is unique."""
     symbol, user = venue.symbol_partitions, venue.user_partitions
     for name, partition in venue.partitions.items():
-        if name not in symbol + user + VENUE_PARTITIONS:
-            errors.add(
-                f"partition.{name}", f"no such kind; allowed: sym-N and user-N, N from 1, {', '.join(VENUE_PARTITIONS)}"
-            )
+        if PartitionKind.of(name) is None:
+            names = ", ".join(naming for kind in PartitionKind for naming in kind.naming)
+            errors.add(f"partition.{name}", f"no such kind; allowed: {names}, with N from 1")
         check_one_of(
             f"partition.{name}.home", partition.home, [p.name for p in venue.processes_in_family("sequencer")], errors
         )
@@ -211,17 +212,25 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
         for role in process.roles:
             running.setdefault(str(role), []).append(process.name)
             if role.partition is not None:
-                any_kind = role.kind not in DECODER_KINDS  # auditors and projections read user partitions, too
-                audited = venue.user_partitions if any_kind else ()
-                check_one_of(key, role.partition, venue.symbol_partitions + audited, errors)
+                check_one_of(key, role.partition, _partitions_for(venue, role.kind), errors)
         for kind, partition in _colocated_replicas(process):
             errors.add(key, f"both replicas of {kind}:{partition}; run them in separate processes")
     for role_text, names in running.items():
-        if len(names) > 1 and role_text not in ("sequencer", "gateway", "monitor", "committer"):
+        if len(names) > 1 and role_text not in SERVICE_KINDS:
             errors.add(f"process.{names[1]}.runs", f"{role_text} runs in {names[0]} too; assign it to one process")
     for key, message in _missing_roles(venue, running):
         errors.add(key, message)
     _check_ports(venue, errors)
+
+
+def _partitions_for(venue: Venue, kind: str) -> tuple[str, ...]:
+    """Return the partitions on which a role kind can run. A decoder also needs a partition for its output."""
+    if kind == AUDITOR:
+        return venue.audited_partitions
+    if kind == CLOCK:
+        return select_by_ticks(venue.partitions, Ticks.CLOCK)
+    spec = venue.decoders[kind]
+    return tuple(filter(spec.reads, venue.partitions)) if any(map(spec.output_patterns, venue.partitions)) else ()
 
 
 def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
@@ -238,8 +247,9 @@ def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[t
     for sequencer in venue.processes_in_family("sequencer"):
         if sequencer.name not in homes:
             yield f"process.{sequencer.name}", "hosts no partition; make it the home of at least one"
-    for partition in () if venue.echoes else venue.symbol_partitions:
-        for kind in DECODER_KINDS:
+    required = () if venue.echoes else (*(spec.kind for spec in DECODERS if spec.required), CLOCK)
+    for kind in required:
+        for partition in _partitions_for(venue, kind):
             if not any(f"{kind}:{partition}:{tag}" in running for tag in REPLICA_TAGS):
                 yield f"partition.{partition}", f"no process runs {kind}:{partition}:a or b; add at least one replica"
     for name, projection in venue.projections.items():

@@ -14,7 +14,8 @@ from typing import Any, TypeVar
 import argon2
 from pydantic import ValidationError
 
-from exchange.hosting.process_config import Role
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.process_config import CLOCK, Role
 from exchange.records.partitions import VENUE_PARTITIONS
 from exchange.streams.tls import TlsEntry, server_context
 from exchange.symbol_partition.projection import kind_of_projection
@@ -49,18 +50,17 @@ from operations.config.tables import (
 )
 from operations.config.venue import (
     AUDITOR,
-    DECODER_KINDS,
-    FAMILIES,
     PORT_KEYS,
     PROJECTION,
     REPLICA_TAGS,
+    SERVICE_KINDS,
     Process,
     Venue,
-    family_of,
 )
 from operations.errors import ConfigError, ConfigErrors
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator")
+_PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
 _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
@@ -245,14 +245,12 @@ def _parse_process(
     for text in table.runs:
         role = _parse_role(text, projections)
         if role is None:
-            kinds = (
-                "sequencer, committer, gateway, monitor, auditor:P, or matcher:P:T, partitioner:P:T, clock:P:T, "
-                "projection:NAME:T"
-            )
+            pairs = ", ".join(f"{kind}:P:T" for kind in _PAIR_KINDS)
+            kinds = f"{', '.join(SERVICE_KINDS)}, {AUDITOR}:P, or {pairs}, {PROJECTION}:NAME:T"
             errors.add(f"{key}.runs", f"{format_value(text)} is not a role; allowed: {kinds} with T = a or b")
         else:
             roles.append(role)
-    families = sorted({family_of(role.kind) for role in roles})
+    families = sorted({role.family for role in roles})
     if len(families) > 1:
         errors.add(f"{key}.runs", f"{' and '.join(families)} in one process; allowed: roles of one family")
     if len(families) != 1:
@@ -283,11 +281,9 @@ def _parse_role(text: str, projections: Mapping[str, ProjectionTable]) -> Role |
         if table is None or role.tag not in REPLICA_TAGS:
             return None
         return Role(kind_of_projection(str(role.partition)), table.partition, role.tag)
-    if role.kind not in FAMILIES or (role.tag is not None) != (role.kind in DECODER_KINDS):
-        return None
-    if (role.partition is not None) != (role.kind in (*DECODER_KINDS, AUDITOR)):
-        return None
-    return role if role.tag is None or role.tag in REPLICA_TAGS else None
+    if role.tag is not None:
+        return role if role.kind in _PAIR_KINDS and role.tag in REPLICA_TAGS else None
+    return role if role.kind in (SERVICE_KINDS if role.partition is None else (AUDITOR,)) else None
 
 
 def _with_credentials(venue: Venue, file: Path | None) -> Venue:

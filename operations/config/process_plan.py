@@ -3,7 +3,9 @@
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import (
+    CLOCK,
     CommitterEntry,
     GatewayEntry,
     MonitorEntry,
@@ -15,14 +17,10 @@ from exchange.hosting.process_config import (
 from exchange.records.partitions import COMMAND, SESSION, STATE
 from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
-from exchange.records.platform.projection import projected_user_stream, projection_stream
-from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
-from exchange.records.trading.user_feed import ALL_PARTICIPANTS, user_stream
+from exchange.records.trading import clock, operator_commands, reference_data
 from exchange.streams.access import Access
 from exchange.streams.local.protocol.address import SequencerAddress
-from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, kind_of_projection
-from operations.config.venue import AUDITOR, Process, Venue, family_of
+from operations.config.venue import AUDITOR, Process, Venue
 
 OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
@@ -31,28 +29,8 @@ SEQUENCERS = "sequencers"
 OBSERVER = "observer"
 """The peer name of read-only tools such as `tail`."""
 
-START_ORDER = (
-    "committer",
-    "sequencer",
-    "clock",
-    "matcher",
-    "partitioner",
-    "projection",
-    "gateway",
-    "monitor",
-    "auditor",
-)
-STOP_ORDER = (
-    "auditor",
-    "gateway",
-    "projection",
-    "partitioner",
-    "matcher",
-    "clock",
-    "monitor",
-    "sequencer",
-    "committer",
-)
+_START_ORDER = ("committer", "sequencer", "decoders", "gateway", "monitor", "auditor")
+_STOP_ORDER = ("auditor", "gateway", "decoders", "monitor", "sequencer", "committer")
 """Publishers stop first. The sequencer and its committers stop last, because they settle the others' final records."""
 
 _ENTRY_MODULES = {
@@ -80,33 +58,32 @@ def sequencer_dir(venue: Venue, data_dir: Path, sequencer: str) -> Path:
     return data_dir if venue.partitions[COMMAND].home == sequencer else data_dir / SEQUENCERS / sequencer
 
 
-def entry_module(process: Process) -> str:
+def entry_module(config: ProcessConfig) -> str:
     """Return the module that the process runs."""
-    return _ENTRY_MODULES[process.family]
+    return _ENTRY_MODULES[config.family]
 
 
-def process_from_config(config: ProcessConfig) -> Process:
-    """Build a Process from a process config, with only the fields needed to start and stop it."""
-    roles = tuple(map(Role.parse, config.roles))
-    return Process(config.name, family_of(roles[0].kind), roles, None, None, None, "unix")
-
-
-def start_rank(process: Process) -> int:
+def start_rank(config: ProcessConfig) -> tuple[int, int]:
     """Return the process's rank in the start order. Processes of equal rank start together."""
-    return min(START_ORDER.index(role.kind.partition(".")[0]) for role in process.roles)
+    return _START_ORDER.index(config.family), _first_start_order(config)
 
 
-def stop_rank(process: Process) -> int:
+def stop_rank(config: ProcessConfig) -> tuple[int, int]:
     """Return the process's rank in the stop order. A process with several roles stops with the last of them."""
-    return max(STOP_ORDER.index(role.kind.partition(".")[0]) for role in process.roles)
+    return _STOP_ORDER.index(config.family), -_first_start_order(config)
+
+
+def _first_start_order(config: ProcessConfig) -> int:
+    orders = {kind: spec.start_order for kind, spec in decoder_specs(config.projections).items()}
+    return min(orders.get(Role.parse(role).kind, 0) for role in config.roles)
 
 
 def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
     """Return the config of every process, in start order."""
     data_dir = data_dir.resolve()
     access = access_table(venue)
-    ordered = sorted(venue.processes.values(), key=start_rank)
-    return {process.name: _process_config(venue, process, data_dir, access) for process in ordered}
+    configs = (_process_config(venue, process, data_dir, access) for process in venue.processes.values())
+    return {config.name: config for config in sorted(configs, key=start_rank)}
 
 
 def peer_config(venue: Venue, data_dir: Path, peer: str) -> ProcessConfig:
@@ -155,36 +132,20 @@ def _role_permissions(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ..
         return [*orders, *((name, ("*",), ()) for name in venue.user_partitions), journal]
     if role.partition is None or role.kind == AUDITOR:  # an auditor reads the log
         return []
-    if role.kind == "clock":
+    if role.kind == CLOCK:
         return [(role.partition, (), (clock.STREAM,))]
     assert role.tag is not None  # checked by load_venue
     own_checkpoints = checkpoint_stream(role.kind, role.partition, role.tag)
     own_snapshots = snapshot_stream(role.kind, role.partition, role.tag)
     pair_checkpoints = checkpoint_stream(role.kind, role.partition, "*")
     pair_snapshots = snapshot_stream(role.kind, role.partition, "*")
-    checkpoint_access = [
+    spec = venue.decoders[role.kind]
+    return [
+        (role.partition, ("*",), ()),
+        *((name, (), writes) for name in venue.partitions if (writes := spec.output_patterns(name, role.partition))),
         (COMMAND, (decoder_commands.STREAM, pair_checkpoints), (own_checkpoints,)),
         (STATE, (pair_snapshots,), (own_snapshots,)),
     ]
-    if role.kind == "matcher":
-        return [(role.partition, ("*",), (trade_tape.STREAM, heartbeat.STREAM)), *checkpoint_access]
-    for name, projection in venue.projections.items():
-        if role.kind == kind_of_projection(name):
-            return [
-                (projection.partition, ("*",), ()),
-                (projection.into, (), _projection_outputs(venue, name, projection)),
-                *checkpoint_access,
-            ]
-    into = [(name, (), (f"{role.partition}/*",)) for name in venue.user_partitions]
-    return [(role.partition, ("*",), ()), *into, *checkpoint_access]
-
-
-def _projection_outputs(venue: Venue, name: str, projection: ProjectionEntry) -> tuple[str, ...]:
-    if projection.key != SCOPE:
-        return (projection_stream(projection.partition, name),)
-    owners = (ALL_PARTICIPANTS, *Scope.of(*projection.value).owners())
-    read = [user_stream(partition, owner) for partition in venue.symbol_partitions for owner in owners]
-    return tuple(projected_user_stream(stream, name) for stream in read)
 
 
 def _process_config(venue: Venue, process: Process, data_dir: Path, access: tuple[Access, ...]) -> ProcessConfig:

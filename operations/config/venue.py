@@ -1,40 +1,28 @@
 """The validated venue config, as used by the rest of `operations`."""
 
-import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from exchange.decoding.decoder import Decoder
+from exchange.decoding.spec import DecoderSpec
+from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import Role
-from exchange.records.partitions import is_symbol_partition
+from exchange.records.partitions import PartitionKind
 from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.decoders import decoders_with
 from exchange.symbol_partition.projection import ProjectionEntry
 
 if TYPE_CHECKING:  # lets the monitor and auditors import this module without loading pydantic
     from operations.config.tables import AccountTable, InstrumentTable, ParticipantTable, PartitionTable, SessionTable
 
-DECODER_KINDS = ("matcher", "partitioner", "clock")
-"""Role kinds that run as a replica pair on a symbol partition."""
+SERVICE_KINDS = ("sequencer", "committer", "gateway", "monitor")
+"""Role kinds that name no partition. Several processes may run the same one."""
 
 AUDITOR = "auditor"
 """The role kind that audits one partition continuously."""
 
-FAMILIES = {kind: kind for kind in ("sequencer", "committer", "gateway", "monitor", AUDITOR)} | dict.fromkeys(
-    DECODER_KINDS, "decoders"
-)
-"""The family of each role kind. Roles of the same family may share a process."""
-
 PROJECTION = "projection"
 """The role kind that runs a projection. Each projection is a separate decoder kind."""
-
-
-def family_of(kind: str) -> str:
-    """Return the family of a role kind."""
-    return "decoders" if kind.startswith(f"{PROJECTION}.") else FAMILIES[kind]
-
 
 REPLICA_TAGS = ("a", "b")
 """The tags of the two replicas in a pair."""
@@ -46,8 +34,6 @@ PORT_KEYS = {
     "streams_port": "sequencer",
 }
 """Maps each port key to the process family that listens on the port."""
-
-_USER_PARTITION = re.compile(r"user-[1-9][0-9]{0,3}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,19 +87,32 @@ class Venue:
         return not self.instruments and not self.processes_in_family("decoders")
 
     @property
-    def decoders(self) -> Mapping[str, Callable[[str], Decoder]]:
-        """Decoder factories by kind, including projections. Each takes a partition name."""
-        return decoders_with(self.projections)
+    def decoders(self) -> Mapping[str, DecoderSpec]:
+        """The decoders that the venue can run, including its projections, by kind."""
+        return decoder_specs(self.projections)
+
+    @property
+    def decoder_pairs(self) -> tuple[tuple[str, str], ...]:
+        """The (kind, input partition) of each decoder with at least one configured replica."""
+        kinds = self.decoders
+        roles = (role for process in self.processes.values() for role in process.roles if role.kind in kinds)
+        return tuple(dict.fromkeys((role.kind, str(role.partition)) for role in roles))
+
+    @property
+    def audited_partitions(self) -> tuple[str, ...]:
+        """The names of the partitions that can hold decoder output, in config order."""
+        specs = self.decoders.values()
+        return tuple(name for name in self.partitions if any(spec.output_patterns(name) for spec in specs))
 
     @property
     def symbol_partitions(self) -> tuple[str, ...]:
         """The names of the partitions that hold order books, in config order."""
-        return symbol_partitions_of(self.partitions)
+        return PartitionKind.SYMBOL.select(self.partitions)
 
     @property
     def user_partitions(self) -> tuple[str, ...]:
         """The names of the partitions that hold participants' reports, in config order."""
-        return tuple(name for name in self.partitions if _USER_PARTITION.fullmatch(name))
+        return PartitionKind.USER.select(self.partitions)
 
     def replicated_sequencer(self, committer: Process) -> str:
         """Return the name of the sequencer whose log an extra committer replicates."""
@@ -122,8 +121,3 @@ class Venue:
     def processes_in_family(self, family: str) -> tuple[Process, ...]:
         """Return the processes of a family: `sequencer`, `committer`, `decoders`, `gateway`, `monitor` or `auditor`."""
         return tuple(process for process in self.processes.values() if process.family == family)
-
-
-def symbol_partitions_of(partitions: Iterable[str]) -> tuple[str, ...]:
-    """Return the symbol partitions among `partitions`."""
-    return tuple(name for name in partitions if is_symbol_partition(name))

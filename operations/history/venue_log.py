@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.hosting.decoders import is_upstream
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading import reference_data
@@ -17,7 +18,7 @@ from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import PartitionStatus, SequencerStatus
 from gateway.order_entry.converter import order_position
 from operations.config.process_plan import SEQUENCERS, run_dir
-from operations.config.venue import Venue, symbol_partitions_of
+from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.monitoring.status_poller import StatusPoller, select_statuses
 
@@ -75,8 +76,8 @@ def read_log(data_dir: Path) -> VenueLog:
         logs = [load_log(directory) for directory in directories]
     except (LogError, OSError) as error:
         raise CheckFailedError(reason_of(error)) from error
-    symbols = symbol_partitions_of(ends)
-    later = {table.name: table.end for log in logs for table in log.table.partitions.values() if table.name in symbols}
+    causes = set(filter(is_upstream, ends))
+    later = {table.name: table.end for log in logs for table in log.table.partitions.values() if table.name in causes}
     return VenueLog(map(LogReader, logs), ends | later)
 
 

@@ -5,6 +5,7 @@ forward scan finds them. Most blocks are skipped without parsing: a relevant rec
 of its ClOrdIDs, or the position of a request that refers to it, and each of these has exactly one encoding.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -13,7 +14,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from exchange.records.codec import encode
+from exchange.records.codec import decode, encode
+from exchange.records.kinds import Kind
 from exchange.records.positions import End, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading import operator_commands, trade_tape
@@ -24,7 +26,6 @@ from exchange.streams.local.storage.log_reader import records_of
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
-from operations.history.published_output import find_by_cause
 from operations.history.record_text import (
     describe_payload,
     price_text,
@@ -177,7 +178,7 @@ class _Search:
 
     def _reports_since_order(self, partition: str) -> Iterator[Record]:
         """Yield the participant's reports since the order from another log, which the forward scan does not cover."""
-        first = find_by_cause(self._venue_log, partition, self._user_stream, self._order.position)
+        first = _find_by_cause(self._venue_log, partition, self._user_stream, self._order.position)
         yield from self._venue_log.stream_records(partition, self._user_stream, StreamPosition(first))
 
     def _add_needle(self, identifier: int | str) -> None:
@@ -290,3 +291,14 @@ def _text(name: str, value: Any, units: Units | None) -> str:
     if units is not None and name in _QUANTITIES:
         return quantity_text(value, units)
     return value_text(name, value)
+
+
+def _find_by_cause(log: VenueLog, partition: str, user_stream: str, position: int) -> int:
+    """Return the first position in a user stream whose cause is at or after the symbol partition's `position`."""
+
+    def cause(index: int) -> int:
+        fields = decode(next(log.stream_records(partition, user_stream, StreamPosition(index))).payload)
+        return int(fields[2 if fields[0] == Kind.FEED_HEARTBEAT else 1])
+
+    table = log.partitions[partition].stream(user_stream)
+    return 0 if table is None else bisect_left(range(table.end), position, key=cause)

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
+from exchange.hosting.decoders import DECODERS
 from exchange.hosting.process_config import ProcessConfig, Role
-from exchange.records.partitions import VENUE_PARTITIONS
+from exchange.records.partitions import Ticks, select_by_ticks
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
     CommitterStatus,
@@ -83,7 +84,8 @@ class HealthEvaluator:
             added = {home.name for home in config.partitions} - self._homes.keys()
             self._grace_deadlines |= dict.fromkeys(added, math.inf)
         self._homes = {home.name: home.sequencer for home in config.partitions}
-        self._without_ticks = {*VENUE_PARTITIONS, *config.monitor.without_participants}
+        self._without_ticks = {*select_by_ticks(self._homes, Ticks.NONE), *config.monitor.without_participants}
+        self._optional = {AUDITOR, *(spec.kind for spec in DECODERS if not spec.required)}
         self._replicas = [
             (process, Role.parse(role)) for process, roles in config.monitor.decoder_roles.items() for role in roles
         ]
@@ -116,7 +118,7 @@ class HealthEvaluator:
         """Whether every partition is sequencing and has a live replica of each pair. New partitions are exempt."""
         pairs: dict[tuple[str | None, str], list[Check]] = {}
         for role, check in replicas:
-            if role.kind != AUDITOR:  # the venue trades without it
+            if role.kind not in self._optional:
                 pairs.setdefault((role.partition, role.kind), []).append(check)
         idle = {name for name, check in partitions.items() if not check.alive}
         idle |= {str(partition) for (partition, _), pair in pairs.items() if not any(check.alive for check in pair)}

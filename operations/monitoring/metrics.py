@@ -6,6 +6,7 @@ from msgspec.structs import asdict
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from exchange.decoding.spec import DecoderSpec
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Health
 from exchange.telemetry.status import (
     DecoderHostStatus,
@@ -30,7 +31,8 @@ Samples = Iterable[tuple[tuple[str, ...], float | None]]
 class VenueCollector(Collector):
     """Exports the latest poll results. A scrape does not contact any process."""
 
-    def __init__(self) -> None:
+    def __init__(self, decoders: Mapping[str, DecoderSpec]) -> None:
+        self.decoders = decoders
         self._polled: Mapping[str, PollResult] = {}
         self._health: Health | None = None
 
@@ -45,7 +47,7 @@ class VenueCollector(Collector):
         yield from _health_metrics(self._health)
         yield from _process_metrics(self._polled)
         sequencers = select_statuses(self._polled, SequencerStatus)
-        yield from _partition_metrics(sequencers)
+        yield from _partition_metrics(sequencers, self.decoders)
         yield from _log_metrics(sequencers)
         yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
         yield from _gateway_metrics(select_statuses(self._polled, GatewayStatus))
@@ -108,7 +110,9 @@ def _process_metrics(polled: Mapping[str, PollResult]) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _partition_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
+def _partition_metrics(
+    sequencers: Mapping[str, SequencerStatus], decoders: Mapping[str, DecoderSpec]
+) -> Iterator[Metric]:
     partitions = [partition for status in sequencers.values() for partition in status.partitions]
     label = ("partition",)
     yield _gauge(
@@ -118,36 +122,33 @@ def _partition_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Me
     yield _gauge("epoch", "The partition's current epoch.", label, (((p.name,), p.epoch) for p in partitions))
     yield _gauge("streams", "Streams in the partition.", label, (((p.name,), p.streams) for p in partitions))
     labels = ("partition", "writer", "tag")
-    appended = _by_writer(status.appended for status in sequencers.values())
-    absorbed = _by_writer(status.absorbed for status in sequencers.values())
+    appended = _by_writer((status.appended for status in sequencers.values()), decoders)
+    absorbed = _by_writer((status.absorbed for status in sequencers.values()), decoders)
     yield _counter("records_appended", "Published records that were appended.", labels, appended.items())
     yield _counter("absorbed", "Published records that were absorbed as duplicates.", labels, absorbed.items())
 
 
-def _by_writer(sequencers: Iterable[RecordCounts]) -> dict[tuple[str, ...], float]:
+def _by_writer(sequencers: Iterable[RecordCounts], decoders: Mapping[str, DecoderSpec]) -> dict[tuple[str, ...], float]:
     """Sum a counter by partition, writer kind and tag. Stream names may contain member names, so are not labels."""
     counts: dict[tuple[str, ...], float] = {}
     for partitions in sequencers:
         for partition, streams in partitions.items():
             for stream, by_tag in streams.items():
-                writer = _writer_of(stream)
+                writer = _writer_of(partition, stream, decoders)
                 for tag, count in by_tag.items():
                     key = (partition, writer, tag if tag in ("a", "b") else "")
                     counts[key] = counts.get(key, 0) + count
     return counts
 
 
-def _writer_of(stream: str) -> str:
-    known = {
-        "tape": "matcher",
-        "heartbeat": "heartbeat",
-        "clock": "clock",
-        "refdata": "operator",
-        "operator": "operator",
-    }
+def _writer_of(partition: str, stream: str, decoders: Mapping[str, DecoderSpec]) -> str:
+    # Heartbeats have a label of their own, so that the matcher's count shows only trading.
+    known = {"heartbeat": "heartbeat", "clock": "clock", "refdata": "operator", "operator": "operator"}
     if stream in known:
         return known[stream]
-    return "gateway" if stream.startswith(("orders/", "gateways/")) else "partitioner"
+    if stream.startswith(("orders/", "gateways/")):
+        return "gateway"
+    return next((kind for kind, spec in decoders.items() if spec.writes(partition, stream)), "other")
 
 
 def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:

@@ -12,6 +12,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
+from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import ProcessConfig
 from exchange.telemetry.health import FAILED, OK, Health
 from exchange.telemetry.log import logger
@@ -32,7 +33,7 @@ class Monitor:
         self._config = config
         self._poller = StatusPoller(Path(config.run_dir), (*config.monitor.processes, NODE))
         self._evaluator = HealthEvaluator(config)
-        self._collector = VenueCollector()
+        self._collector = VenueCollector(decoder_specs(config.projections))
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
         self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
@@ -54,6 +55,7 @@ class Monitor:
         self._config = config
         self._poller.add(config.monitor.processes)
         self._evaluator.expect(config)
+        self._collector.decoders = decoder_specs(config.projections)
 
     async def _evaluate_forever(self) -> None:
         while True:

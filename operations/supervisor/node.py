@@ -20,7 +20,6 @@ from operations.admin.reference_data import publish_reference_data
 from operations.config.process_plan import (
     entry_module,
     plan_processes,
-    process_from_config,
     run_dir,
     start_rank,
     stop_rank,
@@ -132,14 +131,14 @@ class _Node:
         self._venue = venue
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
-        self._known = dict(venue.processes)
+        self._configs = dict(plan)
         self._processes = {name: self._supervise(config) for name, config in plan.items()}
         self._tasks: list[asyncio.Task[None]] = []
         self._stop_requested = asyncio.Event()
         self._force_stop = asyncio.Event()
 
     def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
-        command = command_line(entry_module(self._known[config.name]), config.path)
+        command = command_line(entry_module(config), config.path)
         policy = RestartPolicy(self._venue.limits["crashes_per_minute"])
         hang_timeout_s = self._venue.limits["hang_timeout_s"]
         return SupervisedProcess(config.name, command, config.status_path, config.reason_path, policy, hang_timeout_s)
@@ -197,7 +196,7 @@ class _Node:
             added = [name for name in added_processes(self._data_dir) if name not in self._processes]
             for name in added:
                 added_config = load_process_config(run_dir(self._data_dir) / f"{name}.json")
-                self._known[name] = process_from_config(added_config)
+                self._configs[name] = added_config
                 self._processes[name] = self._supervise(added_config)
             for group in self._group_by_rank(start_rank):
                 starting = (self._start(process) for process in group if process.name in added)
@@ -209,7 +208,7 @@ class _Node:
 
     async def _start(self, process: SupervisedProcess) -> None:
         self._tasks.append(asyncio.ensure_future(process.keep_running()))
-        if self._known[process.name].family == "committer":
+        if self._configs[process.name].family == "committer":
             return  # the sequencer itself waits for the committers that it needs
         ready = asyncio.ensure_future(process.became_ready.wait())
         gave_up = asyncio.ensure_future(process.gave_up.wait())
@@ -231,9 +230,9 @@ class _Node:
         await asyncio.gather(*self._tasks)
         self._log.info("venue stopped")
 
-    def _group_by_rank(self, rank: Callable[..., int]) -> list[list[SupervisedProcess]]:
+    def _group_by_rank(self, rank: Callable[[ProcessConfig], tuple[int, int]]) -> list[list[SupervisedProcess]]:
         """Group the processes by rank, lowest first."""
-        ranks = {name: rank(self._known[name]) for name in self._processes}
+        ranks = {name: rank(self._configs[name]) for name in self._processes}
         return [
             [process for name, process in self._processes.items() if ranks[name] == number]
             for number in sorted(set(ranks.values()))

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
 from exchange.records.codec import encode
+from exchange.records.partitions import PartitionKind
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import CONFIG, SessionRemoved
 from exchange.streams.tls import TlsEntry
@@ -23,8 +24,8 @@ from operations.admin.activation import activate_installed
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.reference_data import RefdataRecord, config_key, missing_records
 from operations.config.loader import load_venue
-from operations.config.process_plan import plan_processes, process_from_config, run_dir
-from operations.config.venue import Venue, symbol_partitions_of
+from operations.config.process_plan import plan_processes, run_dir
+from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UnreachableError
 from operations.monitoring.status_poller import poll_statuses
 from operations.supervisor.node import NODE, check_ports_free, start_processes, write_process_config
@@ -87,7 +88,7 @@ def _ports(current: Mapping[str, ProcessConfig]) -> set[int]:
 def _reject_changes(venue: Venue, current: Mapping[str, ProcessConfig], plan: Mapping[str, ProcessConfig]) -> None:
     errors = ConfigErrors(venue.file)
     for name, config in plan.items():
-        if name not in current and process_from_config(config).family in _STARTUP_ONLY_FAMILIES:
+        if name not in current and config.family in _STARTUP_ONLY_FAMILIES:
             errors.add(f"process.{name}", "cannot be added by a reload; restart the venue to add it")
     wanted = _fixed_settings(plan)
     for table, keys in _fixed_settings(current).items():
@@ -198,7 +199,9 @@ class _Reloader:
             (process.name for process in self._venue.processes_in_family("sequencer")),
             SequencerStatus,
         )
-        existing = symbol_partitions_of(entry.name for status in sequencers.values() for entry in status.partitions)
+        existing = PartitionKind.SYMBOL.select(
+            entry.name for status in sequencers.values() for entry in status.partitions
+        )
         for partition in existing:
             await self._peer.open(partition, _REFDATA)
         published: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
@@ -222,9 +225,7 @@ class _Reloader:
 
     async def _update_configs(self, *families: str) -> None:
         """Write the config files for these process families, and wait until the running processes have applied them."""
-        configs = [
-            self._plan[name] for name in self._current if process_from_config(self._plan[name]).family in families
-        ]
+        configs = [self._plan[name] for name in self._current if self._plan[name].family in families]
         for config in configs:
             write_process_config(config)
         wanted = {config.name: config.digest for config in configs}

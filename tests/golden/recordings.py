@@ -10,8 +10,9 @@ from typing import Any
 import msgpack
 
 from exchange.decoding.decoder import Decoder
+from exchange.hosting.decoders import DECODERS
 from exchange.records.record import Record
-from exchange.symbol_partition.decoders import DECODERS
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import ProjectionEntry, make_projection
 from tests.laws.programs import DESK
 
@@ -28,8 +29,8 @@ def _projection(entry: ProjectionEntry) -> tuple[str, Callable[[], Decoder]]:
 
 
 CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
-    **{kind: ("sym-1", partial(make, "sym-1")) for kind, make in DECODERS.items()},
-    "matcher-full-page": ("full-page", partial(DECODERS["matcher"], "sym-1")),
+    **{spec.kind: ("sym-1", partial(spec.factory, "sym-1")) for spec in DECODERS if spec.reads("sym-1")},
+    "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
     "projection-scope": _projection(DESK),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))

@@ -77,8 +77,8 @@ def test_projection_requires_one_filter_and_a_process(tmp_path: Path) -> None:
         for name in ("alfa", "acme", "trades")
     ]
     assert config_errors(tmp_path, append=PROJECTIONS.replace('fills_of = "ACME"\n', "")) == [
-        "venue.toml: projection.acme: needs one filter; allowed: instrument, fills_of, account, records or a scope "
-        "of scope_ keys",
+        "venue.toml: projection.acme: needs one filter; allowed: instrument, fills_of, account, records or the "
+        "scope_ keys",
     ]
     wrong = PROJECTIONS.replace('partition = "user-1"', 'partition = "user-1"\ninto = "sym-1"')
     assert config_errors(tmp_path, append=wrong) == [
@@ -135,8 +135,8 @@ def test_projection_scope_must_belong_to_its_user_partition(tmp_path: Path) -> N
     assert config_errors(
         tmp_path, append=DESK.replace('partition = "user-1"', 'partition = "user-1"\nrecords = "fill"')
     ) == [
-        "venue.toml: projection.desk: needs one filter; allowed: instrument, fills_of, account, records or a scope "
-        "of scope_ keys"
+        "venue.toml: projection.desk: needs one filter; allowed: instrument, fills_of, account, records or the "
+        "scope_ keys"
     ]
 
 

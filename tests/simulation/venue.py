@@ -21,7 +21,6 @@ from exchange.records.trading import operator_commands
 from exchange.records.trading.operator_commands import session_reset
 from exchange.records.trading.reference_data import CONFIG
 from exchange.streams.local.storage.disk import Disk
-from exchange.symbol_partition.decoders import DECODERS
 from operations.admin.operator_peer import operator_peer
 from operations.admin.reference_data import publish_reference_data
 from operations.errors import CheckFailedError, UnreachableError
@@ -230,12 +229,14 @@ async def _prepare() -> None:
     async with operator_peer(simulated_venue(), DATA) as peer:
         await peer.open(COMMAND, decoder_commands.STREAM)
         if not await peer.read(COMMAND, decoder_commands.STREAM):
+            specs = simulated_venue().decoders
             activated = [
                 encode(
-                    decoder_commands.decoder_activated(kind, partition, End(0), make(partition).version, "", CONFIG, "")
+                    decoder_commands.decoder_activated(
+                        kind, partition, End(0), specs[kind].factory(partition).version, "", CONFIG, ""
+                    )
                 )
-                for partition in simulated_venue().symbol_partitions
-                for kind, make in DECODERS.items()
+                for kind, partition in sorted(simulated_venue().decoder_pairs, key=lambda pair: pair[1])
             ]
             await peer.publish(COMMAND, decoder_commands.STREAM, activated)
 

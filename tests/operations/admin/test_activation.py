@@ -179,7 +179,7 @@ async def test_version_that_does_not_reproduce_published_output_cannot_take_over
     assert (rejected.returncode, rejected.stdout) == (1, "")
     error_lines = [line for line in rejected.stderr.splitlines() if not line.startswith("{")]
     assert error_lines[0].startswith("matcher of sym-1: installed version ")
-    assert "cannot take over: since the last checkpoint, at 0, the previous version has published" in error_lines[0]
+    assert "cannot take over: since the last checkpoint, the previous version has published" in error_lines[0]
     assert error_lines[1:] == difference.splitlines()
     with running_demo(data):
         pass

@@ -1,6 +1,7 @@
 """Poison records on a running venue: the replicas pause, and resume once the record is quarantined."""
 
 import json
+import re
 import subprocess
 import time
 from collections.abc import Iterator
@@ -160,17 +161,28 @@ async def test_partitioner_quarantine_leaves_a_marker_in_the_user_stream(venue: 
 
 
 @pytest.mark.long
-async def test_record_with_published_output_cannot_be_quarantined_with_replicas_down(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("killed", "why"),
+    [
+        (True, r"the output of position \d+ is already published and cannot change"),
+        (False, r"a replica has already applied it and has a checkpoint at \d+"),
+    ],
+    ids=["killed", "stopped"],
+)
+async def test_applied_record_cannot_be_quarantined_with_replicas_down(tmp_path: Path, killed: bool, why: str) -> None:
     with running_demo(tmp_path / "data") as venue:
         acme = await logged_on(venue, "ACME-1")
         await acme.order("A1", "buy 10 ALFA 9.90")
         (order_id,) = values(await acme.frames(1), 37)
         acme.close()
+        if killed:
+            venue.process.kill()
+            venue.process.wait(DEADLINE_S)
     position = int(order_id.removeprefix("sym-1-"))
     with run_process(venue, "sequencer"):
         late = admin(venue, "quarantine", "sym-1", str(position), "--why", "too late")
-        why = f"the output of position {position} is already published and cannot change"
-        assert (late.returncode, late.stderr.split(";")[0]) == (2, f"sym-1 position {position}: {why}")
+        assert late.returncode == 2
+        assert re.match(f"sym-1 position {position}: {why};", late.stderr)
         before = tick = last_tick(venue)
         with run_process(venue, "clock-a"):  # get a new tick: the final checkpoints may cover the last one
             while tick == before:

@@ -75,6 +75,7 @@ TAPES = [
     AuditedStream("sym-1", "tape", "sym-1", equal=3),
     AuditedStream("sym-1", "heartbeat", "sym-1", equal=1),
     AuditedStream("sym-2", "tape", "sym-2"),
+    AuditedStream("sym-2", "heartbeat", "sym-2"),
 ]
 
 
@@ -158,6 +159,11 @@ async def test_a_report_to_the_wrong_participant_is_a_difference(tmp_path: Path)
         "user-1 position 1: sym-1/CRUX[0] differs from sym-1",
         f"  written: {payload_text(payloads[0])}",
     ]
+
+
+async def test_output_of_a_pair_that_the_venue_lacks_is_a_difference(tmp_path: Path) -> None:
+    await write_log(tmp_path, [("user-1", stream, "a", [TICK_PAYLOAD]) for stream in ("sym-1/ACME/old", "sym-9/ACME")])
+    assert difference(tmp_path)[0] == "user-1 position 3: sym-9/ACME[0] differs from the configured decoders"
 
 
 def test_a_directory_where_no_venue_has_run_cannot_be_audited(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ import pytest
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.snapshot import encode_snapshot
+from exchange.hosting.decoders import DECODERS
 from exchange.hosting.process_config import Role
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
@@ -131,6 +132,7 @@ async def test_correct_replicas_have_equal_states_and_pass_the_audit(tmp_path: P
     assert sorted(audited(tmp_path), key=lambda entry: entry.stream) == [
         AuditedStream("command", "checkpoints/matcher/sym-1/a", "sym-1", equal=2),
         AuditedStream("command", "checkpoints/matcher/sym-1/b", "sym-1", equal=2),
+        AuditedStream("sym-1", "heartbeat", "sym-1"),
         AuditedStream("sym-1", "tape", "sym-1", equal=11),
     ]
 
@@ -189,7 +191,7 @@ def advance(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[st
 async def test_continuous_audit_advances_until_a_record_without_a_cause(
     tmp_path: Path,
 ) -> None:
-    audit = ContinuousAudit(tmp_path, ["sym-1"], ["sym-1"])
+    audit = ContinuousAudit(tmp_path, ["sym-1"], DECODERS, ["sym-1"])
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorrectMatcher)
         assert advance(audit, venue) == (22, 26, [])
@@ -204,7 +206,7 @@ async def test_continuous_audit_advances_until_a_record_without_a_cause(
 
 
 async def test_continuous_audit_survives_truncation_by_a_new_epoch(tmp_path: Path) -> None:
-    audit = ContinuousAudit(tmp_path, ["sym-1"], ["sym-1"])
+    audit = ContinuousAudit(tmp_path, ["sym-1"], DECODERS, ["sym-1"])
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorrectMatcher)
         await publish(venue, "last", [bytes(1000)], "user-1")

@@ -102,7 +102,7 @@ def test_invalid_process_config_names_the_field(tmp_path: Path) -> None:
 
 
 def test_start_and_stop_order() -> None:
-    processes = demo_venue().processes
+    processes = plan_processes(demo_venue(), DATA)
     assert sorted(processes, key=lambda name: start_rank(processes[name])) == [
         "sequencer", "clock-a", "clock-b", "matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "gateway-1",
         "monitor",
@@ -119,7 +119,7 @@ def test_a_process_of_several_roles_starts_with_its_first_and_stops_with_its_las
         ('"matcher:sym-1:a", "matcher:sym-2:a"', '"matcher:sym-1:a", "matcher:sym-2:a", "clock:sym-1:a"'),
         ('"clock:sym-1:a", "clock:sym-2:a"', '"clock:sym-2:a"'),
     )
-    processes = load_venue(file).processes
+    processes = plan_processes(load_venue(file), DATA)
     assert start_rank(processes["matcher-a"]) == start_rank(processes["clock-b"])
     assert stop_rank(processes["matcher-a"]) == stop_rank(processes["clock-b"])
 
