@@ -42,6 +42,11 @@ class AccessTable:
             return False
         return all(_matches(entry.reads, stream) for stream in (("*",) if streams is None else streams))
 
+    def may_see_ends(self, process: str, partition: str, streams: Iterable[str]) -> bool:
+        """Whether the process may query the ends of the partition and the streams, as their reader or writer."""
+        entry = self._entries.get((process, partition))
+        return entry is not None and all(_matches(entry.reads + entry.writes, stream) for stream in streams)
+
 
 def _matches(patterns: Iterable[str], stream: str) -> bool:
     return any(fnmatchcase(stream, pattern) for pattern in patterns)

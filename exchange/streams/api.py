@@ -185,7 +185,7 @@ class SubscriptionHandler(Protocol):
     """Receives a subscription's events, never from within `subscribe`. An exception fails the client."""
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Handle a new or renewed subscription. `ends` are the current ends of the partition's streams."""
+        """Handle a new or renewed subscription. `ends` are the current ends of the subscribed streams."""
 
     def on_truncated(self, cut: Position) -> Position | None:
         """Handle the loss of the records from `cut` on, which the subscription had passed (architecture, rule 5).
@@ -281,9 +281,10 @@ class StreamClient(Protocol):
         """
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
-        """Return the ends of a partition and of those `streams` that exist, by default all that it has.
+        """Return the ends of a partition and of those `streams` that exist.
 
-        Raises ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
+        The process must be allowed to read or write each stream, and None selects all such streams. Raises
+        ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
         """
 
     def epoch(self, partition: str) -> Epoch | None:

@@ -45,12 +45,12 @@ def fenced_owner_reclaims(_: World) -> Iterator[Replacement]:
     """Make a fenced writer reclaim its stream from the new owner."""
     original = client.LocalClient._on_claim_reply
 
-    def claimed(self: Any, writer: OwnedWriter, answer: Any, kind: Any, fields: Any) -> None:
-        if answer is None and kind == client.FrameType.FAILED:
+    def claimed(self: Any, writer: OwnedWriter, answer: Any, reply: Any) -> None:
+        if answer is None and isinstance(reply, client.replies.Failed):
             self._claim(writer, writer.fencing_token + 1, None)
             writer.fencing_token += 1
         else:
-            original(self, writer, answer, kind, fields)
+            original(self, writer, answer, reply)
 
     yield client.LocalClient, "_on_claim_reply", claimed
 

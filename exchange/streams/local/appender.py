@@ -8,7 +8,7 @@ import zlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from exchange.records.platform.bindings import binding_payload, owner_payload
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
@@ -31,8 +31,12 @@ _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024
 _LEVEL_1_ONLY = (COMMITTED_1,)
 
-Writer = object
-"""An opaque handle for the writer of a stream, compared by identity."""
+
+class Writer(Protocol):
+    """The connection that writes a stream, compared by identity."""
+
+    def mark_progress(self, appender: "Appender", stream: int) -> None:
+        """Note that the stream's end or settled end has advanced."""
 
 
 @dataclass(slots=True, eq=False)

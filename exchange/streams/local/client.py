@@ -11,7 +11,10 @@ import contextlib
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, cast
+from functools import partial
+from typing import TypeVar, cast
+
+from msgspec.msgpack import decode
 
 from exchange.records.positions import Epoch, Position, StreamPosition
 from exchange.streams.api import (
@@ -28,6 +31,7 @@ from exchange.streams.api import (
     SubscriptionHandler,
 )
 from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol import replies
 from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_header, parse_runs
 from exchange.streams.local.protocol.block_reader import BlockReader
@@ -41,7 +45,6 @@ from exchange.streams.local.protocol.wire import (
     FrameSplitter,
     FrameType,
     ProtocolError,
-    control_fields,
     control_frame,
     proof_of_secret,
     publish_frame,
@@ -57,7 +60,8 @@ _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
 _LINGER_S = 2.0
-_ClaimReply = asyncio.Future[tuple[ClaimRejectReason, str] | None]
+_Reply = TypeVar("_Reply", bound=replies.Reply)
+_ClaimResult = asyncio.Future[replies.Failed | None]
 _CLAIM_REJECTIONS = frozenset(map(str, ClaimRejectReason))
 log = logger()
 
@@ -87,6 +91,7 @@ class LocalClient(asyncio.Protocol):
         self._process = process
         self._limits = limits
         self.wall_clock = wall_clock
+        self.run_bytes = min(limits.block_bytes, limits.frame_bytes // 2)
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self._loop.create_future()
         self._reason = "not connected yet"
@@ -95,12 +100,12 @@ class LocalClient(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._lost: asyncio.Future[None] | None = None
         self._splitter = FrameSplitter(limits.frame_bytes)
-        self._partitions: dict[str, tuple[int, Epoch]] = {}
+        self._partitions: dict[str, replies.HostedPartition] = {}
         self._writers: dict[tuple[str, str], StreamWriter] = {}
         self._open_writers: dict[tuple[int, int], StreamWriter] = {}
         self._readers: dict[int, _Reader] = {}
         self._subscribing: set[int] = set()
-        self._waiting: dict[int, Callable[[FrameType, Any], None]] = {}
+        self._waiting: dict[int, Callable[[replies.Reply], None]] = {}
         self._progress_waiter: asyncio.Future[None] | None = None
         self._requests = 0
         self._flush_due = False
@@ -114,11 +119,11 @@ class LocalClient(asyncio.Protocol):
             FrameType.GREETING: self._on_greeting,
             FrameType.WELCOME: self._on_welcome,
             FrameType.PARTITIONS_ADDED: self._on_partitions_added,
-            FrameType.OPENED: lambda body: self._on_reply(FrameType.OPENED, body),
-            FrameType.SUBSCRIBED: lambda body: self._on_reply(FrameType.SUBSCRIBED, body),
-            FrameType.STATE_REPLY: lambda body: self._on_reply(FrameType.STATE_REPLY, body),
-            FrameType.FAILED: lambda body: self._on_reply(FrameType.FAILED, body),
-            FrameType.OWNED: lambda body: self._on_reply(FrameType.OWNED, body),
+            FrameType.OPENED: partial(self._on_reply, replies.Opened),
+            FrameType.SUBSCRIBED: partial(self._on_reply, replies.Subscribed),
+            FrameType.TRUNCATED: partial(self._on_reply, replies.Truncated),
+            FrameType.STATE_REPLY: partial(self._on_reply, replies.State),
+            FrameType.FAILED: partial(self._on_reply, replies.Failed),
             FrameType.APPENDED: self._on_appended,
             FrameType.FENCED_OUT: self._on_fenced,
             FrameType.WANTED: self._on_wanted,
@@ -188,18 +193,18 @@ class LocalClient(asyncio.Protocol):
             if not self.connected:
                 await asyncio.sleep(_FIRST_RETRY_S)
                 continue
-            reply: _ClaimReply = self._loop.create_future()
-            self._claim(writer, fencing_token, reply, is_wanted)
+            outcome: _ClaimResult = self._loop.create_future()
+            self._claim(writer, fencing_token, outcome, is_wanted)
             assert self._lost is not None
             try:
-                await asyncio.wait((reply, self._lost), return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait((outcome, self._lost), return_when=asyncio.FIRST_COMPLETED)
             except asyncio.CancelledError:
-                reply.cancel()  # the stream is yielded when the reply arrives
+                outcome.cancel()  # the stream is yielded when the reply arrives
                 raise
-            if reply.done():
-                rejected = reply.result()
+            if outcome.done():
+                rejected = outcome.result()
                 if rejected is not None:
-                    raise ClaimRejectedError(*rejected)
+                    raise ClaimRejectedError(ClaimRejectReason(rejected.code), rejected.reason)
                 return writer
 
     def schedule_flush(self, writer: StreamWriter) -> None:
@@ -235,43 +240,20 @@ class LocalClient(asyncio.Protocol):
         self, partition: str, stream: str, first: StreamPosition, max_records: int | None = None
     ) -> StreamBatch:
         """Request a batch of a stream's records, starting at `first`."""
-        kind, body = await self._call(FrameType.READ, partition, stream, first, max_records or _NO_LIMIT)
-        if kind == FrameType.FAILED and body[1] == HISTORY_REMOVED:
-            raise HistoryRemovedError(body[2])
-        if kind == FrameType.FAILED and body[1] == HISTORY_DAMAGED:
-            raise LogError(body[2])
-        if kind == FrameType.FAILED and body[1] == HISTORY_LOST:
-            raise RecordsLostError(body[2], body[3])
-        if kind == FrameType.FAILED:
-            raise StreamClientError(body[2])
-        last, blocks = body
-        return StreamBatch(_extract_payloads(blocks, partition, stream, first), last)
+        reply = await self._call(FrameType.READ, partition, stream, first, max_records or _NO_LIMIT)
+        records = _expect(reply, replies.Records)
+        return StreamBatch(_extract_payloads(records.blocks, partition, stream, first), records.is_last)
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Request the current ends of a partition and its streams."""
-        kind, fields = await self._call(FrameType.STATE, partition, streams)
-        if kind == FrameType.FAILED:
-            raise StreamClientError(fields[2])
-        _, sequenced, settled, epochs, rows = fields
-        return PartitionState(
-            epochs[-1][0],
-            sequenced,
-            settled,
-            {name: end for _, name, end, _ in rows},
-            {name: end for _, name, _, end in rows},
-        )
+        return _expect(await self._call(FrameType.STATE, partition, streams), replies.State).state
 
-    async def _call(self, kind: FrameType, *fields: Any) -> tuple[FrameType, Any]:
+    async def _call(self, kind: FrameType, *fields: object) -> replies.Reply:
         if self._transport is None or not self._partitions:
             raise ConnectionError(self.reason)
         request = self._next_request_id()
-        reply: asyncio.Future[tuple[FrameType, Any]] = self._loop.create_future()
-
-        def on_reply(kind: FrameType, body: Any) -> None:
-            if not reply.done():
-                reply.set_result((kind, body))
-
-        self._waiting[request] = on_reply
+        reply: asyncio.Future[replies.Reply] = self._loop.create_future()
+        self._waiting[request] = reply.set_result
         self._transport.write(control_frame(kind, request, *fields))
         lost = self._lost
         assert lost is not None
@@ -283,7 +265,7 @@ class LocalClient(asyncio.Protocol):
 
     def epoch(self, partition: str) -> Epoch | None:
         """Return a partition's current epoch, or None while disconnected."""
-        return self._partitions[partition][1] if partition in self._partitions else None
+        return self._partitions[partition].epoch if partition in self._partitions else None
 
     def _next_request_id(self) -> int:
         self._requests += 1
@@ -357,48 +339,48 @@ class LocalClient(asyncio.Protocol):
             self._transport.abort()
 
     def _on_greeting(self, body: bytes) -> None:
-        version, nonce = control_fields(body, 2)[:2]
-        if version != PROTOCOL_VERSION:
-            raise ProtocolError(f"the sequencer uses protocol version {version}, not {PROTOCOL_VERSION}")
+        greeting = decode(body, type=replies.Greeting)
+        if greeting.version != PROTOCOL_VERSION:
+            raise ProtocolError(f"the sequencer uses protocol version {greeting.version}, not {PROTOCOL_VERSION}")
         secret = self._address.secret
-        proof = None if secret is None else proof_of_secret(secret, nonce, self._process)
+        proof = None if secret is None else proof_of_secret(secret, greeting.nonce, self._process)
         assert self._transport is not None
         self._transport.write(control_frame(FrameType.HELLO, PROTOCOL_VERSION, self._process, proof))
 
     def _on_welcome(self, body: bytes) -> None:
-        (rows,) = control_fields(body, 1)[:1]
-        self._partitions = {name: (number, epoch) for name, number, epoch in rows}
+        self._partitions = decode(body, type=replies.Partitions).by_name
         self._reason = ""
-        log.info("sequencer connected", epochs={name: epoch for name, _, epoch in rows})
+        log.info("sequencer connected", epochs={name: hosted.epoch for name, hosted in self._partitions.items()})
         for number, reader in self._readers.items():
             self._subscribe(number, reader)
         self._open_when_subscribed()
 
     def _on_partitions_added(self, body: bytes) -> None:
         """Register partitions added since WELCOME and open the writers waiting for them."""
-        (rows,) = control_fields(body, 1)[:1]
         before = self._partitions
-        self._partitions = {name: (number, epoch) for name, number, epoch in rows}
+        self._partitions = decode(body, type=replies.Partitions).by_name
         if self.connected:
             for writer in self._writers.values():
                 if writer.partition not in before:
                     self._open(writer)
 
     def _on_rejected(self, body: bytes) -> None:
-        raise StreamClientError(f"the sequencer rejected this process: {control_fields(body, 1)[0]}")
+        raise StreamClientError(f"the sequencer rejected this process: {decode(body, type=replies.Rejected).reason}")
 
-    def _on_reply(self, kind: FrameType, body: bytes) -> None:
-        fields = control_fields(body, 2)
-        on_reply = self._waiting.pop(fields[0], None)
+    def _on_reply(self, reply_type: type[replies.Reply], body: bytes) -> None:
+        self._complete_request(decode(body, type=reply_type))
+
+    def _complete_request(self, reply: replies.Reply) -> None:
+        on_reply = self._waiting.pop(reply.request, None)
         if on_reply is not None:
-            on_reply(kind, fields)
+            on_reply(reply)
 
     # --- reading
 
     def _subscribe(self, number: int, reader: _Reader) -> None:
         assert self._transport is not None
         self._subscribing.add(number)
-        self._waiting[number] = lambda kind, fields: self._on_subscribe_reply(number, reader, kind, fields)
+        self._waiting[number] = partial(self._on_subscribe_reply, number, reader)
         block_reader = reader.block_reader
         self._transport.write(
             control_frame(
@@ -412,18 +394,16 @@ class LocalClient(asyncio.Protocol):
             )
         )
 
-    def _on_subscribe_reply(self, number: int, reader: _Reader, kind: FrameType, fields: Any) -> None:
-        if kind == FrameType.FAILED:
-            raise StreamClientError(fields[2])
-        _, _, epoch, cut, start, streams = fields
-        if cut is not None:
-            log.warning("read past the end of an epoch", partition=reader.block_reader.partition, cut=cut)
-            reader.block_reader.restart(reader.handler.on_truncated(cut))
-            reader.block_reader.epoch = epoch
+    def _on_subscribe_reply(self, number: int, reader: _Reader, reply: replies.Reply) -> None:
+        if isinstance(reply, replies.Truncated):
+            log.warning("read past the end of an epoch", partition=reader.block_reader.partition, cut=reply.cut)
+            reader.block_reader.restart(reader.handler.on_truncated(reply.cut))
+            reader.block_reader.epoch = reply.epoch
             self._subscribe(number, reader)
             return
-        reader.block_reader.on_subscribed(epoch, start, streams)
-        reader.handler.on_subscribed({name: end for _, name, end in streams})
+        subscribed = _expect(reply, replies.Subscribed)
+        reader.block_reader.on_subscribed(subscribed.epoch, subscribed.start, subscribed.streams)
+        reader.handler.on_subscribed({name: end for _, name, end in subscribed.streams})
         self._subscribing.discard(number)
         reader.ignored_sent = 0
         self._send_ignored(number, reader)
@@ -447,17 +427,14 @@ class LocalClient(asyncio.Protocol):
             self._transport.write(control_frame(FrameType.IGNORE, number, ignored))
 
     def _on_levels(self, body: bytes) -> None:
-        (rows,) = control_fields(body, 1)[:1]
-        for number, end, since, position in rows:
-            reader = self._readers[number]
-            reader.block_reader.skip_range(since, position)
-            reader.handler.on_level(end)
+        for update in decode(body, type=replies.Levels).updates:
+            reader = self._readers[update.subscription]
+            reader.block_reader.skip_range(update.skipped_from, update.skipped_to)
+            reader.handler.on_level(update.end)
 
     def _on_records(self, body: bytes) -> None:
         request, last = RECORDS_BODY.unpack_from(body)
-        on_reply = self._waiting.pop(request, None)
-        if on_reply is not None:
-            on_reply(FrameType.RECORDS, (bool(last), body[RECORDS_BODY.size :]))
+        self._complete_request(replies.Records(request, bool(last), body[RECORDS_BODY.size :]))
 
     # --- writing
 
@@ -470,34 +447,33 @@ class LocalClient(asyncio.Protocol):
             self._transport.write(control_frame(FrameType.RECLAIMED))
 
     def _claim(
-        self, writer: OwnedWriter, fencing_token: int, reply: _ClaimReply | None, is_wanted: bool = False
+        self, writer: OwnedWriter, fencing_token: int, outcome: _ClaimResult | None, is_wanted: bool = False
     ) -> None:
-        """Send a claim. `reply` is None when an owner reclaims its stream after reconnecting."""
+        """Send a claim. `outcome` is None when an owner reclaims its stream after reconnecting."""
         assert self._transport is not None
         request = self._next_request_id()
-        self._waiting[request] = lambda kind, fields: self._on_claim_reply(writer, reply, kind, fields)
+        self._waiting[request] = partial(self._on_claim_reply, writer, outcome)
         fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted
         self._transport.write(control_frame(FrameType.OWN, *fields))
 
-    def _on_claim_reply(self, writer: OwnedWriter, reply: _ClaimReply | None, kind: FrameType, fields: Any) -> None:
-        if kind == FrameType.FAILED:
-            if fields[1] not in _CLAIM_REJECTIONS:
-                raise StreamClientError(fields[2])
-            if reply is None:
+    def _on_claim_reply(self, writer: OwnedWriter, outcome: _ClaimResult | None, reply: replies.Reply) -> None:
+        if isinstance(reply, replies.Failed) and reply.code in _CLAIM_REJECTIONS:
+            if outcome is None:
                 self._mark_lost(writer)
-            elif not reply.done():
-                reply.set_result((ClaimRejectReason(fields[1]), fields[2]))
+            elif not outcome.done():
+                outcome.set_result(reply)
             return
-        _, number, _, end, settled, writer.fencing_token = fields
+        opened = _expect(reply, replies.Opened)
+        writer.fencing_token = opened.fencing_token
         self._writers[writer.partition, writer.name] = writer
-        self._open_writers[self._partitions[writer.partition][0], number] = writer
-        writer.opened(number, end, settled)
-        if writer.yielded or (reply is not None and reply.cancelled()):
+        self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
+        writer.opened(opened.stream, opened.end, opened.settled)
+        if writer.yielded or (outcome is not None and outcome.cancelled()):
             writer.release()
-        elif reply is not None:
-            reply.set_result(None)
+        elif outcome is not None:
+            outcome.set_result(None)
         self.schedule_flush(writer)
-        if reply is None and writer.on_resumed is not None:
+        if outcome is None and writer.on_resumed is not None:
             writer.on_resumed(writer)
         self._wake_waiters()
 
@@ -507,21 +483,21 @@ class LocalClient(asyncio.Protocol):
         self._wake_waiters()
 
     def _on_fenced(self, body: bytes) -> None:
-        partition, number = control_fields(body, 2)[:2]
-        writer = self._open_writers.get((partition, number))
+        notice = decode(body, type=replies.OwnerNotice)
+        writer = self._open_writers.get((notice.partition, notice.stream))
         if isinstance(writer, OwnedWriter):
             self._mark_lost(writer)
 
     def _on_wanted(self, body: bytes) -> None:
-        partition, number = control_fields(body, 2)[:2]
-        writer = self._open_writers.get((partition, number))
+        notice = decode(body, type=replies.OwnerNotice)
+        writer = self._open_writers.get((notice.partition, notice.stream))
         if isinstance(writer, OwnedWriter) and writer.on_wanted is not None:
             writer.on_wanted()
 
     def _on_appended(self, body: bytes) -> None:
-        partition, rows = control_fields(body, 2)[:2]
-        for number, end in rows:
-            writer = self._open_writers.get((partition, number))
+        appended = decode(body, type=replies.Appended)
+        for number, end in appended.streams:
+            writer = self._open_writers.get((appended.partition, number))
             if isinstance(writer, OwnedWriter):
                 writer.appended = end
                 if writer.on_appended is not None:
@@ -531,7 +507,7 @@ class LocalClient(asyncio.Protocol):
         """Send all unsent runs, then a YIELD for the writer's stream."""
         self._flush()
         assert self._transport is not None
-        partition = self._partitions[writer.partition][0]
+        partition = self._partitions[writer.partition].number
         self._transport.write(control_frame(FrameType.YIELD, partition, writer.number, writer.fencing_token))
 
     def _open(self, writer: StreamWriter) -> None:
@@ -542,23 +518,21 @@ class LocalClient(asyncio.Protocol):
                 self._claim(writer, writer.fencing_token, None)
             return
         request = self._next_request_id()
-        self._waiting[request] = lambda kind, fields: self._on_open_reply(writer, kind, fields)
+        self._waiting[request] = partial(self._on_open_reply, writer)
         self._transport.write(control_frame(FrameType.OPEN, request, writer.partition, writer.name, writer.tag))
 
-    def _on_open_reply(self, writer: StreamWriter, kind: FrameType, fields: Any) -> None:
-        if kind == FrameType.FAILED and fields[1] == "writer_alive":
-            log.warning("stream not opened yet", partition=writer.partition, stream=writer.name, reason=fields[2])
+    def _on_open_reply(self, writer: StreamWriter, reply: replies.Reply) -> None:
+        if isinstance(reply, replies.Failed) and reply.code == "writer_alive":
+            log.warning("stream not opened yet", partition=writer.partition, stream=writer.name, reason=reply.reason)
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
-        if kind == FrameType.FAILED:
-            raise StreamClientError(fields[2])
-        _, number, _, end, settled = fields
-        if writer.starts_at_end and settled < end:
+        opened = _expect(reply, replies.Opened)
+        if writer.starts_at_end and opened.settled < opened.end:
             # The previous writer's unsettled records may still be lost, which would leave a gap before ours.
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
-        writer.opened(number, end, settled)
-        self._open_writers[self._partitions[writer.partition][0], number] = writer
+        writer.opened(opened.stream, opened.end, opened.settled)
+        self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
         self.schedule_flush(writer)
         self._wake_waiters()
 
@@ -571,16 +545,16 @@ class LocalClient(asyncio.Protocol):
         for partition, writers in self._dirty.items():
             runs = [_with_stream_number(run, writer) for writer in writers for run in writer.take_unsent()]
             if runs:
-                number, epoch = self._partitions[partition]
-                frames += publish_frames(number, epoch, runs, self._limits.frame_bytes)
+                hosted = self._partitions[partition]
+                frames += publish_frames(hosted.number, hosted.epoch, runs, self._limits.frame_bytes)
         self._dirty.clear()
         if frames:
             self._transport.write(b"".join(frames))
 
     def _on_progress(self, body: bytes) -> None:
-        partition, _, rows = control_fields(body, 3)[:3]
-        for number, end, settled in rows:
-            writer = self._open_writers.get((partition, number))
+        progress = decode(body, type=replies.Progress)
+        for number, end, settled in progress.streams:
+            writer = self._open_writers.get((progress.partition, number))
             if writer is not None:
                 writer.update_ends(end, settled)
         self._wake_waiters()
@@ -591,10 +565,25 @@ class LocalClient(asyncio.Protocol):
             waiter.set_result(None)
 
     def _on_gap(self, body: bytes) -> None:
-        partition, number, first, end = control_fields(body, 4)[:4]
+        gap = decode(body, type=replies.Gap)
         raise StreamClientError(
-            f"published at {first} beyond the end {end} of stream {number} of partition {partition}"
+            f"published at {gap.first} beyond the end {gap.end} of stream {gap.stream} of partition {gap.partition}"
         )
+
+
+def _expect(reply: replies.Reply, expected: type[_Reply]) -> _Reply:
+    """Return a reply of the expected type, or raise the error that a FAILED reply reports."""
+    if isinstance(reply, expected):
+        return reply
+    if not isinstance(reply, replies.Failed):
+        raise ProtocolError(f"the reply to request {reply.request} is {type(reply).__name__}, not {expected.__name__}")
+    if reply.code == HISTORY_REMOVED:
+        raise HistoryRemovedError(reply.reason)
+    if reply.code == HISTORY_DAMAGED:
+        raise LogError(reply.reason)
+    if reply.code == HISTORY_LOST:
+        raise RecordsLostError(reply.reason, reply.resume_at)
+    raise StreamClientError(reply.reason)
 
 
 def _with_stream_number(run: Run, writer: StreamWriter) -> bytes:

@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import takewhile
+from typing import NamedTuple, Protocol
 
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
@@ -19,14 +20,13 @@ from exchange.records.positions import End, Nanoseconds, StreamPosition
 from exchange.streams.access import AccessTable
 from exchange.streams.levels import SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.appender import Appender, SealedBlock
+from exchange.streams.local.appender import Appender, SealedBlock, Stream
 from exchange.streams.local.epoch_records import epoch_payloads
 from exchange.streams.local.ownership import ReconnectTracker, is_settled
 from exchange.streams.local.protocol.block import make_run
 from exchange.streams.local.protocol.wire import FrameType
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
-from exchange.streams.local.sequencer_peer import Claim, Peer
 from exchange.streams.local.storage.committer import Committed
 from exchange.streams.local.storage.lineage import LogState
 from exchange.streams.local.storage.log import Log
@@ -36,6 +36,38 @@ from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDiffere
 
 _SYNC_SAMPLES = 1024
 log = logger()
+
+
+class ClientConnection(Protocol):
+    """The calls that the sequencer makes on a connected client."""
+
+    def send_partitions(self, kind: FrameType) -> None:
+        """Send the list of hosted partitions."""
+
+    def send_appended(self) -> None:
+        """Acknowledge the appends that have just been written."""
+
+    def send_progress(self) -> None:
+        """Send the stream ends and levels that have advanced."""
+
+    def reply_to_claim(self, pending: "Claim") -> None:
+        """Reply to a claim that is now settled."""
+
+    def set_reading_paused(self, paused: bool) -> None:
+        """Pause or resume reading from a publisher."""
+
+    def close(self) -> None:
+        """Send buffered data and disconnect."""
+
+
+class Claim(NamedTuple):
+    """A claim to a stream that waits to be settled."""
+
+    peer: ClientConnection
+    request: int
+    appender: Appender
+    stream: Stream
+    fencing_token: int
 
 
 class Sequencer:
@@ -72,7 +104,7 @@ class Sequencer:
         self._committers = committers
         self._levels = range(1, len(committers) + 2)
         self._now = max(table.sequencing_time for table in self.log.reader.partitions.values())
-        self.peers: dict[Peer, None] = {}
+        self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0
         self.rejected_requests = 0
         self.failed: str | None = None
@@ -94,7 +126,7 @@ class Sequencer:
         self._progress_due = False
         self._claims: list[Claim] = []
         self._reconnects = ReconnectTracker(limits.owner_grace_ms / 1000)
-        self._acknowledging: dict[Peer, None] = {}
+        self._acknowledging: dict[ClientConnection, None] = {}
         self._full = False
         self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)
         self._report_start()
@@ -275,7 +307,7 @@ class Sequencer:
                     return True
         return False
 
-    def schedule_ack(self, peer: Peer) -> None:
+    def schedule_ack(self, peer: ClientConnection) -> None:
         """Schedule an APPENDED frame for a peer, to be sent once this iteration's blocks are written."""
         self._acknowledging[peer] = None
 
@@ -314,7 +346,7 @@ class Sequencer:
         # The replica served first publishes first, so alternate the order to let replicas take turns.
         readers.reverse()
         for subscription in tuple(readers):
-            subscription.peer.deliver(subscription)
+            subscription.deliver(subscription)
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, OSError):
@@ -361,7 +393,6 @@ class Sequencer:
             appender.settle(sealed)
             for run in sealed.runs:
                 for writer in appender.streams[run.stream].writers.values():
-                    assert isinstance(writer, Peer)
                     writer.mark_progress(appender, run.stream)
 
     @property

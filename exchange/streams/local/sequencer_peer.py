@@ -1,7 +1,5 @@
 """The sequencer's side of one client connection: handshake, access checks, open streams and subscriptions."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets
@@ -9,13 +7,21 @@ import socket
 import struct
 from collections.abc import Callable, Iterator
 from hmac import compare_digest
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import cast
 
-from exchange.records.positions import Position, StreamPosition
-from exchange.streams.api import NEXT_TOKEN, ClaimRejectReason, HistoryRemovedError, LogError, RecordsLostError
+from exchange.records.positions import Position, StreamEnd, StreamPosition
+from exchange.streams.api import (
+    NEXT_TOKEN,
+    ClaimRejectReason,
+    HistoryRemovedError,
+    LogError,
+    PartitionState,
+    RecordsLostError,
+)
 from exchange.streams.levels import SETTLED
 from exchange.streams.local.appender import Appender, Stream
 from exchange.streams.local.ownership import claim
+from exchange.streams.local.protocol import replies
 from exchange.streams.local.protocol.block import HEADER_SIZE, MalformedRunError, filter_block, parse_runs
 from exchange.streams.local.protocol.wire import (
     HISTORY_DAMAGED,
@@ -26,18 +32,15 @@ from exchange.streams.local.protocol.wire import (
     FrameSplitter,
     FrameType,
     ProtocolError,
-    control_fields,
-    control_frame,
     proof_of_secret,
     records_frame,
+    reply_frame,
     typed_fields,
 )
+from exchange.streams.local.sequencer import Claim, Sequencer
 from exchange.streams.local.subscription import Subscription
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-
-if TYPE_CHECKING:
-    from exchange.streams.local.sequencer import Sequencer
 
 HELLO_S = 5.0
 _MAX_SUBSCRIPTION = 2**32 - 1
@@ -53,16 +56,6 @@ _CREDENTIALS = struct.Struct("3i")
 log = logger()
 
 
-class Claim(NamedTuple):
-    """A claim to a stream that waits to be settled."""
-
-    peer: Peer
-    request: int
-    appender: Appender
-    stream: Stream
-    fencing_token: int
-
-
 class Peer(asyncio.Protocol):
     """A connected client process. Invalid input disconnects this peer only."""
 
@@ -76,7 +69,6 @@ class Peer(asyncio.Protocol):
         self._open_streams: dict[tuple[int, int], str | None] = {}
         self._lost: set[tuple[int, int]] = set()
         self._acknowledged: set[tuple[int, int]] = set()
-        self._supports_wanted = False
         self._appended: dict[tuple[int, int], None] = {}
         self._subscriptions: dict[int, Subscription] = {}
         self._progressed: dict[tuple[int, int], None] = {}
@@ -88,7 +80,7 @@ class Peer(asyncio.Protocol):
         transport.set_write_buffer_limits(high=self._sequencer.limits.reader_buffer_bytes)
         self._sequencer.peers[self] = None
         self._hello_timer = asyncio.get_running_loop().call_later(HELLO_S, self._reject, "timed out waiting for HELLO")
-        transport.write(control_frame(FrameType.GREETING, PROTOCOL_VERSION, self._nonce))
+        transport.write(reply_frame(FrameType.GREETING, replies.Greeting(PROTOCOL_VERSION, self._nonce)))
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
@@ -133,7 +125,7 @@ class Peer(asyncio.Protocol):
             return
         self._sequencer.peer_rejected(reason, self.process)
         self._unsubscribe()
-        self._transport.write(control_frame(FrameType.REJECTED, reason))
+        self._transport.write(reply_frame(FrameType.REJECTED, replies.Rejected(reason)))
         self._transport.close()
 
     def _on_hello(self, kind: int, body: bytes) -> None:
@@ -155,11 +147,10 @@ class Peer(asyncio.Protocol):
         """Send the partition list to an authenticated peer: as WELCOME at first, later as PARTITIONS_ADDED."""
         if self.process is not None:
             appenders = self._sequencer.appenders.values()
-            self._send(
-                control_frame(kind, [[appender.name, appender.number, appender.epoch] for appender in appenders])
-            )
+            hosted = {appender.name: replies.HostedPartition(appender.number, appender.epoch) for appender in appenders}
+            self._send(reply_frame(kind, replies.Partitions(hosted)))
 
-    def _authenticate(self, process: str, proof: Any) -> bool:
+    def _authenticate(self, process: str, proof: bytes | None) -> bool:
         """Authenticate the peer: by user ID on a Unix socket, by proof of the shared secret on TCP."""
         assert self._transport is not None
         peer = self._transport.get_extra_info("socket")
@@ -195,7 +186,7 @@ class Peer(asyncio.Protocol):
             return
         stream.writers[tag] = self
         self._register_writer(appender, stream, tag)
-        self._send(control_frame(FrameType.OPENED, request, stream.number, appender.epoch, stream.end, stream.settled))
+        self._send(reply_frame(FrameType.OPENED, replies.Opened(request, stream.number, stream.end, stream.settled)))
 
     def _bind_for_writing(self, request: int, appender: Appender, stream_name: str) -> Stream | None:
         """Return the stream to write, binding it if necessary. If that is not allowed, send FAILED and return None."""
@@ -223,9 +214,9 @@ class Peer(asyncio.Protocol):
 
     def _on_own(self, body: bytes) -> None:
         """Handle an ownership claim. It is confirmed once it is settled."""
-        request, name, stream_name, fencing_token, acknowledged = typed_fields(body, int, str, str, int, bool)
-        is_wanted = control_fields(body, 5)[5:6]
-        self._supports_wanted |= bool(is_wanted)  # older clients do not understand WANTED
+        request, name, stream_name, fencing_token, acknowledged, is_wanted = typed_fields(
+            body, int, str, str, int, bool, bool
+        )
         appender = self._appender(name)
         assert self.process is not None
         stream = self._bind_for_writing(request, appender, stream_name)
@@ -241,7 +232,7 @@ class Peer(asyncio.Protocol):
         if reject_reason is not None:
             reason = f"{appender.name} {stream_name} is owned with fencing token {stream.fencing_token}"
             self._fail(request, reject_reason, reason)
-            if reject_reason == ClaimRejectReason.HELD and isinstance(holder, Peer) and is_wanted == (True,):
+            if reject_reason == ClaimRejectReason.HELD and isinstance(holder, Peer) and is_wanted:
                 holder.send_wanted(appender, stream)
             return
         if isinstance(holder, Peer) and holder is not self:
@@ -265,20 +256,19 @@ class Peer(asyncio.Protocol):
             )
             return
         self._send(
-            control_frame(
-                FrameType.OWNED, request, stream.number, appender.epoch, stream.end, stream.settled, fencing_token
+            reply_frame(
+                FrameType.OPENED, replies.Opened(request, stream.number, stream.end, stream.settled, fencing_token)
             )
         )
 
     def send_wanted(self, appender: Appender, stream: Stream) -> None:
         """Notify the owner that another process wants the stream, so that it can yield it if unused."""
-        if self._supports_wanted:
-            self._send(control_frame(FrameType.WANTED, appender.number, stream.number))
+        self._send(reply_frame(FrameType.WANTED, replies.OwnerNotice(appender.number, stream.number)))
 
     def fence_out(self, appender: Appender, stream: Stream) -> None:
         """Notify the peer that the stream has a new owner, and drop its further writes to the stream."""
         self._lost.add((appender.number, stream.number))
-        self._send(control_frame(FrameType.FENCED_OUT, appender.number, stream.number))
+        self._send(reply_frame(FrameType.FENCED_OUT, replies.OwnerNotice(appender.number, stream.number)))
 
     def _on_yield(self, body: bytes) -> None:
         """Make a stream claimable. The owner may keep writing until another process claims it.
@@ -327,12 +317,12 @@ class Peer(asyncio.Protocol):
 
     def send_appended(self) -> None:
         """Send the sequenced and written ends of streams whose writer, such as a journal, waits for each append."""
-        ends: dict[int, list[tuple[int, int]]] = {}
+        ends: dict[int, list[tuple[int, StreamEnd]]] = {}
         for partition, number in self._appended:
             ends.setdefault(partition, []).append((number, self._sequencer.by_number[partition].streams[number].end))
         self._appended = {}
         for partition, rows in ends.items():
-            self._send(control_frame(FrameType.APPENDED, partition, rows))
+            self._send(reply_frame(FrameType.APPENDED, replies.Appended(partition, rows)))
 
     def _report_difference(self, appender: Appender, stream: Stream) -> None:
         log.error(
@@ -349,7 +339,7 @@ class Peer(asyncio.Protocol):
         log.warning(
             "gap rejected", peer=self.process, partition=appender.name, stream=stream.name, first=first, end=stream.end
         )
-        self._send(control_frame(FrameType.GAP, appender.number, stream.number, first, stream.end))
+        self._send(reply_frame(FrameType.GAP, replies.Gap(appender.number, stream.number, first, stream.end)))
 
     def _on_subscribe(self, body: bytes) -> None:
         absent = type(None)
@@ -376,17 +366,17 @@ class Peer(asyncio.Protocol):
         cut = table.cut_after(epoch) if epoch else None
         if cut is not None and first is not None and first > cut:
             # The reader is past the end of its epoch and must rewind before it receives more (architecture, rule 5).
-            self._send(control_frame(FrameType.SUBSCRIBED, request, appender.number, appender.epoch, cut, None, []))
+            self._send(reply_frame(FrameType.TRUNCATED, replies.Truncated(request, appender.epoch, cut)))
             return
         start = appender.sequenced if first is None else first
         if start > appender.sequenced:
             self._fail(request, "beyond_end", f"{appender.name} ends at {appender.sequenced}, before {start}")
             return
-        named = [[stream.number, stream.name, stream.end] for stream in appender.streams]
-        self._send(control_frame(FrameType.SUBSCRIBED, request, appender.number, appender.epoch, None, start, named))
-        wanted = None if streams is None else frozenset(streams)
         position = Position(start)
-        subscription = Subscription(self, request, appender, level, position, wanted, position)
+        named = [(stream.number, stream.name, stream.end) for stream in _select_streams(appender, streams)]
+        self._send(reply_frame(FrameType.SUBSCRIBED, replies.Subscribed(request, appender.epoch, position, named)))
+        wanted = None if streams is None else frozenset(streams)
+        subscription = Subscription(self.deliver, request, appender, level, position, wanted, position)
         self._subscriptions[request] = subscription
         self._sequencer.add_subscription(subscription)
         self.deliver(subscription)
@@ -418,7 +408,7 @@ class Peer(asyncio.Protocol):
         try:
             blocks, end = self._stream_blocks(appender, stream, StreamPosition(first), max_records)
         except RecordsLostError as error:
-            self._send(control_frame(FrameType.FAILED, request, HISTORY_LOST, str(error), error.end))
+            self._send(reply_frame(FrameType.FAILED, replies.Failed(request, HISTORY_LOST, str(error), error.end)))
             return
         except LogError as error:
             self._fail(
@@ -478,18 +468,28 @@ class Peer(asyncio.Protocol):
         if names is not None and not all(type(stream) is str for stream in names):
             raise ProtocolError("a stream name in STATE is not a string")
         appender = self._appender(name)
+        assert self.process is not None
+        access = self._sequencer.access
+        if not access.may_see_ends(self.process, name, names or ()):
+            self._fail(request, "no_access", f"{self.process} may not read {names or 'the state'} of {name}")
+            return
         self._sequencer.flush()
-        epochs = self._sequencer.log.reader.partitions[appender.name].epochs
-        wanted = appender.streams if names is None else filter(None, map(appender.stream, names))
-        streams = [[stream.number, stream.name, stream.end, stream.settled] for stream in wanted]
-        self._send(control_frame(FrameType.STATE_REPLY, request, appender.sequenced, appender.settled, epochs, streams))
+        streams = [
+            stream
+            for stream in _select_streams(appender, names)
+            if access.may_see_ends(self.process, name, (stream.name,))
+        ]
+        ends = {stream.name: stream.end for stream in streams}
+        settled_ends = {stream.name: stream.settled for stream in streams}
+        state = PartitionState(appender.epoch, appender.sequenced, appender.settled, ends, settled_ends)
+        self._send(reply_frame(FrameType.STATE_REPLY, replies.State(request, state)))
 
     def _fail(self, request: int, code: str, reason: str) -> None:
         self._sequencer.rejected_requests += 1
         # These two are routine and retried fifty times a second, so they are not logged.
         if code not in (ClaimRejectReason.HELD, ClaimRejectReason.RETURNING):
             log.warning("request rejected", peer=self.process, code=code, reason=reason)
-        self._send(control_frame(FrameType.FAILED, request, code, reason))
+        self._send(reply_frame(FrameType.FAILED, replies.Failed(request, code, reason)))
 
     def _send(self, frame: bytes) -> None:
         if self._transport is not None:
@@ -527,24 +527,22 @@ class Peer(asyncio.Protocol):
         """Send the ends of the streams this peer writes, and any level changes that blocks have not conveyed."""
         if self._transport is None or self._paused or (not self._progressed and not self._subscriptions):
             return  # a paused peer is updated when it resumes
-        ends: dict[int, list[tuple[int, int, int]]] = {}
+        ends: dict[int, list[tuple[int, StreamEnd, StreamEnd]]] = {}
         for partition, number in self._progressed:
             stream = self._sequencer.by_number[partition].streams[number]
             ends.setdefault(partition, []).append((number, stream.end, stream.settled))
         self._progressed = {}
-        epochs = self._sequencer.by_number
         frames = [
-            control_frame(FrameType.PROGRESS, partition, epochs[partition].epoch, rows)
-            for partition, rows in ends.items()
+            reply_frame(FrameType.PROGRESS, replies.Progress(partition, rows)) for partition, rows in ends.items()
         ]
         levels = self._collect_levels()
         if levels:
-            frames.append(control_frame(FrameType.LEVELS, levels))
+            frames.append(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
         if frames:
             self._send(b"".join(frames))
 
-    def _collect_levels(self) -> list[tuple[int, int, int, int]]:
-        levels: list[tuple[int, int, int, int]] = []
+    def _collect_levels(self) -> list[replies.LevelUpdate]:
+        levels: list[replies.LevelUpdate] = []
         for subscription in self._subscriptions.values():
             level_end = subscription.level_end
             # Blocks normally imply the level. A separate update is needed if the reader's socket was full or all blocks
@@ -555,7 +553,7 @@ class Peer(asyncio.Protocol):
             ):
                 since, subscription.sent_position = subscription.sent_position, subscription.next
                 subscription.sent_level_end = level_end
-                levels.append((subscription.number, level_end, since, subscription.next))
+                levels.append(replies.LevelUpdate(subscription.number, level_end, since, subscription.next))
         return levels
 
     def set_reading_paused(self, paused: bool) -> None:
@@ -571,6 +569,11 @@ class Peer(asyncio.Protocol):
         """Send buffered data and close the connection."""
         if self._transport is not None:
             self._transport.close()
+
+
+def _select_streams(appender: Appender, names: tuple[str, ...] | None) -> list[Stream]:
+    """Return the named streams that exist, or all streams."""
+    return appender.streams if names is None else list(filter(None, map(appender.stream, names)))
 
 
 # Unbound functions: bound methods would put each peer in a reference cycle, and garbage collection is disabled.

@@ -10,10 +10,10 @@ from typing import Protocol
 
 from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, ForeignRecordsError
-from exchange.streams.local.protocol.block import Run, make_run, tail_of_run
+from exchange.streams.local.protocol.block import Run, make_run, split_run, tail_of_run
 
 _RUN_RECORDS = 4096
-"""Maximum records per run, so that an input with many outputs does not produce a run too large for a frame."""
+"""Maximum records per run, because a reader handles a whole run in one call."""
 
 
 class LostRecordsError(AssertionError):
@@ -24,6 +24,8 @@ class WriterConnection(Protocol):
     """The connection that performs a writer's I/O."""
 
     wall_clock: Callable[[], int]
+    run_bytes: int
+    """Maximum encoded size of a run of several records, so that it fits in a frame."""
 
     def schedule_flush(self, writer: "StreamWriter") -> None:
         """Send the writer's unsent runs at the end of this event loop iteration."""
@@ -110,13 +112,14 @@ class StreamWriter:
         assert not self._from_end, "staged before the end was known"
         first = self.next
         self.next = StreamPosition(first + len(payloads))
-        if self.next <= self.settled:
+        if self.next <= self.settled or not payloads:
             return
         if event_time is None:
             event_time = Nanoseconds(self._connection.wall_clock())
-        for start in range(0, len(payloads), _RUN_RECORDS):
-            piece = payloads[start : start + _RUN_RECORDS]
-            run = make_run(self.number or 0, StreamPosition(first + start), event_time, piece)
+        whole = make_run(self.number or 0, first, event_time, payloads)
+        max_bytes = self._connection.run_bytes
+        fits = whole.record_count <= _RUN_RECORDS and len(whole.data) <= max_bytes
+        for run in (whole,) if fits else split_run(whole, _RUN_RECORDS, max_bytes):
             self._retained.append(run)
             self._unsent.append(run)
             self.retained_bytes += len(run.data)

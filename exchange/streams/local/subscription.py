@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from exchange.records.positions import End, Position
 from exchange.streams.api import LogError
@@ -13,9 +12,6 @@ from exchange.streams.local.appender import Appender, DeliveryBlock
 from exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
 from exchange.streams.local.protocol.wire import block_frame
 from exchange.streams.local.storage.log_reader import LogReader
-
-if TYPE_CHECKING:
-    from exchange.streams.local.sequencer_peer import Peer
 
 
 @dataclass(slots=True, eq=False)
@@ -26,7 +22,8 @@ class Subscription:
     subscription's position and `sent_position` is the position last sent to the reader.
     """
 
-    peer: Peer
+    deliver: Callable[[Subscription], None]
+    """Sends the next frames on the subscriber's connection."""
     number: int
     appender: Appender
     level: int

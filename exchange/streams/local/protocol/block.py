@@ -102,6 +102,19 @@ def make_run(stream: int, first: StreamPosition, event_time: Nanoseconds, payloa
     return Run(stream, 0, first, event_time, Count(count), data)
 
 
+def split_run(run: Run, max_records: int, max_bytes: int) -> Iterator[Run]:
+    """Split an unplaced run into runs within both limits. A record that exceeds `max_bytes` gets its own run."""
+    payloads = run.payloads()
+    start, size = 0, RUN_HEADER_SIZE
+    for index, payload in enumerate(payloads):
+        record_size = 4 + len(payload)  # including its entry in the length table
+        if index > start and (index - start == max_records or size + record_size > max_bytes):
+            yield make_run(run.stream, StreamPosition(run.first + start), run.event_time, payloads[start:index])
+            start, size = index, RUN_HEADER_SIZE
+        size += record_size
+    yield make_run(run.stream, StreamPosition(run.first + start), run.event_time, payloads[start:])
+
+
 def place_run(run: Run, stream: int, offset: int) -> Run:
     """Return the run with its stream number and its offset within the block set."""
     data = _RUN_PREFIX.pack(stream, offset) + run.data[_RUN_PREFIX.size :]

@@ -10,8 +10,9 @@ from enum import IntEnum
 from typing import Any
 
 import msgpack
+import msgspec
 
-PROTOCOL_VERSION = 5
+PROTOCOL_VERSION = 6
 _FRAME = struct.Struct("<IB")
 FRAME_HEADER_SIZE = _FRAME.size
 _PUBLISH = struct.Struct("<IBHI")
@@ -28,7 +29,7 @@ LOG_BATCH_BYTES = 512 * 1024
 HISTORY_REMOVED = "history_removed"
 """FAILED code for a READ of records that retention has removed."""
 HISTORY_LOST = "history_lost"
-"""FAILED code for a READ of records whose loss was accepted. A fourth field is the position to resume at."""
+"""FAILED code for a READ of records whose loss was accepted."""
 HISTORY_DAMAGED = "history_damaged"
 """FAILED code for a READ of records that are damaged on disk."""
 
@@ -67,7 +68,7 @@ class FrameType(IntEnum):
     FAILED = 73
     REJECTED = 74
     STATE_REPLY = 75
-    OWNED = 76
+    TRUNCATED = 76
     FENCED_OUT = 77
     APPENDED = 78
     PARTITIONS_ADDED = 79
@@ -85,6 +86,12 @@ class ProtocolError(ValueError):
 def control_frame(kind: FrameType, *fields: Any) -> bytes:
     """Encode a frame whose body is one msgpack array."""
     body: bytes = msgpack.packb(fields)
+    return _FRAME.pack(1 + len(body), kind) + body
+
+
+def reply_frame(kind: FrameType, reply: msgspec.Struct) -> bytes:
+    """Encode a control frame from one of the bodies in `replies`."""
+    body = msgspec.msgpack.encode(reply)
     return _FRAME.pack(1 + len(body), kind) + body
 
 

@@ -93,6 +93,8 @@ async def committer(
 class IdleConnection:
     """The connection of a writer whose runs the test collects itself."""
 
+    run_bytes = 100_000
+
     def schedule_flush(self, writer: object) -> None:
         pass
 

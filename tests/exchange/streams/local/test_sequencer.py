@@ -278,7 +278,7 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
     [
         (b"\xff\xff\xff\x7f\x01", "a frame of 2147483647 bytes is outside 1 to frame_bytes 16777216"),
         (b"GET / HTTP/1.1\r\n\r\n", "a frame of 542393671 bytes is outside 1 to frame_bytes 16777216"),
-        (control_frame(FrameType.HELLO, 1, "writer", None), "protocol version 1 is not 5"),
+        (control_frame(FrameType.HELLO, 1, "writer", None), "protocol version 1 is not 6"),
         (control_frame(FrameType.HELLO, PROTOCOL_VERSION, "nobody", None), "process 'nobody' is not configured"),
         (control_frame(FrameType.OPEN, 1, "sym-1", "tape", None), "the first frame is not HELLO"),
         (b"\x02\x00\x00\x00\x01\xc1", "a control frame is not msgpack: FormatError"),

@@ -199,7 +199,7 @@ async def test_deferred_block_is_synced_with_the_next_awaited_block(
         orders, tape = (writer.publication("sym-1", name, None) for name in ("orders/A/1", "tape"))
         reader = Recorder(COMMITTED_1, Position(0), ("tape",))
         reader.subscribe(writer)
-        await until(lambda: reader.ends and tape.number is not None and orders.number is not None)
+        await until(lambda: writer.connected and tape.number is not None and orders.number is not None)
         ordered = running.appenders["sym-1"].stream("orders/A/1")
         assert ordered is not None
         orders.stage([b"order"])

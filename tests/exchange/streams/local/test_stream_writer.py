@@ -113,6 +113,22 @@ def test_large_batch_is_split_into_runs() -> None:
     assert [payload for run in runs for payload in run.payloads()] == payloads
 
 
+def test_batch_of_large_records_is_split_by_bytes() -> None:
+    writer = opened_writer()
+    payloads = [bytes(size) for size in (150_000, 49_980, 49_980, 49_980, 49_981, 1)]
+    writer.stage(payloads, NOW)
+    runs = writer.take_unsent()
+    assert [(run.first, len(run.data)) for run in runs] == [(0, 150_036), (1, 100_000), (3, 50_016), (4, 50_022)]
+    assert [payload for run in runs for payload in run.payloads()] == payloads
+
+
+def test_empty_batch_sends_nothing() -> None:
+    writer = opened_writer()
+    writer.stage([b"x"], NOW)
+    writer.stage([], NOW)
+    assert sent(writer.take_unsent()) == [(0, [b"x"])]
+
+
 def test_sole_writer_rejects_foreign_records() -> None:
     writer = StreamWriter(IdleConnection(), "sym-1", "orders/A/1", None, from_end=True)
     writer.opened(4, StreamEnd(7), StreamEnd(7))

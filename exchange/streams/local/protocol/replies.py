@@ -1,0 +1,135 @@
+"""The bodies of the control frames that a sequencer sends to its clients. Each is one MessagePack array.
+
+`partition` and `stream` are numbers, and `request` repeats the number that the client gave to its request.
+"""
+
+import msgspec
+
+from exchange.records.positions import End, Epoch, Position, StreamEnd
+from exchange.streams.api import PartitionState
+
+
+class Body(msgspec.Struct, array_like=True):
+    """The base class of frame bodies."""
+
+
+class Greeting(Body):
+    """GREETING: a TCP client proves the shared secret with `nonce`."""
+
+    version: int
+    nonce: bytes
+
+
+class HostedPartition(Body):
+    """A partition's number in other frames, and its current epoch."""
+
+    number: int
+    epoch: Epoch
+
+
+class Partitions(Body):
+    """WELCOME and PARTITIONS_ADDED: all partitions of the sequencer."""
+
+    by_name: dict[str, HostedPartition]
+
+
+class Rejected(Body):
+    """REJECTED: the sequencer is closing the connection."""
+
+    reason: str
+
+
+class Progress(Body):
+    """PROGRESS: (stream, end, settled end) of streams that the client writes."""
+
+    partition: int
+    streams: list[tuple[int, StreamEnd, StreamEnd]]
+
+
+class Appended(Body):
+    """APPENDED: (stream, end) of streams that were claimed with `acknowledged`."""
+
+    partition: int
+    streams: list[tuple[int, StreamEnd]]
+
+
+class LevelUpdate(Body):
+    """A subscription's level has reached `end`, and a range of positions held no records for it."""
+
+    subscription: int
+    end: End
+    skipped_from: Position
+    skipped_to: Position
+
+
+class Levels(Body):
+    """LEVELS: progress that BLOCK frames have not conveyed."""
+
+    updates: list[LevelUpdate]
+
+
+class OwnerNotice(Body):
+    """FENCED_OUT and WANTED: another process has claimed the client's stream, or has tried to."""
+
+    partition: int
+    stream: int
+
+
+class Gap(Body):
+    """GAP: a run was rejected because it starts at `first`, beyond the stream's `end`."""
+
+    partition: int
+    stream: int
+    first: int
+    end: StreamEnd
+
+
+class Reply(Body):
+    """The base class of replies to a request."""
+
+    request: int
+
+
+class Failed(Reply):
+    """FAILED: the request was rejected. With HISTORY_LOST, `resume_at` is the next readable stream position."""
+
+    code: str
+    reason: str
+    resume_at: int = 0
+
+
+class Opened(Reply):
+    """OPENED: the reply to OPEN or, with a fencing token, to OWN."""
+
+    stream: int
+    end: StreamEnd
+    settled: StreamEnd
+    fencing_token: int = 0
+
+
+class Subscribed(Reply):
+    """SUBSCRIBED: delivery begins at `start`. `streams` holds (stream, name, end) of the subscribed streams."""
+
+    epoch: Epoch
+    start: Position
+    streams: list[tuple[int, str, StreamEnd]]
+
+
+class Truncated(Reply):
+    """TRUNCATED: the subscriber's epoch ended at `cut`, below its position. It must subscribe again in `epoch`."""
+
+    epoch: Epoch
+    cut: Position
+
+
+class State(Reply):
+    """STATE_REPLY: the ends of a partition and its streams."""
+
+    state: PartitionState
+
+
+class Records(Reply):
+    """RECORDS: the reply to READ. It is encoded by `wire.records_frame`, not as MessagePack."""
+
+    is_last: bool
+    blocks: bytes
