@@ -5,7 +5,7 @@ import ssl
 from collections import Counter
 from contextlib import suppress
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from exchange.hosting.process import (
@@ -18,8 +18,8 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
-from exchange.records.trading.reference_data import STALL_TIMEOUT_MS
 from exchange.streams.tls import server_context
+from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from gateway.clock import instant
@@ -29,6 +29,7 @@ from gateway.echo.acceptor import EchoAcceptor, EchoSessionAcquirer
 from gateway.echo.replies import ECHOED_TYPES
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
+from gateway.limits import GatewayLimits
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
@@ -48,7 +49,6 @@ from gateway.transport.fix_connection import STALL_CHECK_MS
 _LOGOUT_S = 2.0
 _FIRST_HEARTBEAT_POLL_S = 0.01
 _ORDER_ENTRY_TYPES = APPLICATION_TYPES | MASS_REQUEST_TYPES
-_Kind = TypeVar("_Kind", Limits, LogonLimits)
 log = logger()
 
 
@@ -58,7 +58,7 @@ class Gateway:
     def __init__(self, config: ProcessConfig, entry: GatewayEntry) -> None:
         self._config = config
         self._entry = entry
-        self._limits = _limits(config, Limits)
+        self._limits = config.limits.select(Limits)
         self._clients = stream_clients(config)
         self._distinct = list(dict.fromkeys(self._clients.values()))
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -92,8 +92,8 @@ class Gateway:
             order_entry,
             cancel_on_disconnect,
             self._limits,
-            _limits(config, LogonLimits),
-            config.limits["in_flight_orders"],
+            config.limits.select(LogonLimits),
+            config.limits.select(GatewayLimits).in_flight_orders,
             self._resets_of,
             pacer,
         )
@@ -109,8 +109,8 @@ class Gateway:
             order_entry,
             cancel_on_disconnect,
             self._limits,
-            _limits(config, LogonLimits),
-            config.limits["in_flight_orders"],
+            config.limits.select(LogonLimits),
+            config.limits.select(GatewayLimits).in_flight_orders,
             self._resets_of,
             pacer,
             scopes_of=self._scopes_of,
@@ -217,6 +217,7 @@ class Gateway:
 
     async def monitor_stalls(self) -> None:
         """Log stalled partitions and notify order-entry clients, until cancelled."""
+        timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
             if not self.acceptor.listening:
@@ -230,7 +231,7 @@ class Gateway:
                 log.info("gate open")
             self._stalled_partitions = stalled
             for connection in list(self.acceptor.connections):
-                connection.check_stalls(self._config.limits[STALL_TIMEOUT_MS], now)
+                connection.check_stalls(timeout_ms, now)
 
     async def reload(self, config: ProcessConfig) -> None:
         """Apply a new config: add symbol partitions, then add sessions and update passwords.
@@ -344,7 +345,9 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
     opening = loop.create_task(gateway.open())
     schedule = loop.create_task(gateway.run_reset_schedule())
     stalls = loop.create_task(gateway.monitor_stalls())
-    awake = loop.create_task(keep_awake_while_busy(lambda: gateway.acceptor.requests, config.limits["cpus_awake_ms"]))
+    awake = loop.create_task(
+        keep_awake_while_busy(lambda: gateway.acceptor.requests, config.limits.select(GatewayLimits).cpus_awake_ms)
+    )
     try:
         failures = [*gateway.failures, schedule, stalls]
         first: list[asyncio.Future[Any]] = [opening, stop.requested, *failures]
@@ -367,12 +370,6 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
 def _tls(entry: GatewayEntry) -> ssl.SSLContext | None:
     """Create the TLS context for a port, or return None if TLS is disabled."""
     return None if entry.tls is None else server_context(entry.tls)
-
-
-def _limits(config: ProcessConfig, kind: type[_Kind]) -> _Kind:
-    """Build `kind` from the venue limits that match its fields."""
-    names = kind.__dataclass_fields__
-    return kind(**{name: value for name, value in config.limits.items() if name in names})
 
 
 def _session_status(gateway: str, session: SessionContext) -> SessionStatus:

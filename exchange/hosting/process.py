@@ -143,15 +143,9 @@ def freeze_memory() -> None:
     gc.disable()
 
 
-def stream_limits(config: ProcessConfig) -> StreamLimits:
-    """Extract the stream limits from the venue's limits."""
-    names = StreamLimits.__dataclass_fields__
-    return StreamLimits(**{name: value for name, value in config.limits.items() if name in names})
-
-
 def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
     """Create a client for each partition. Partitions on the same sequencer share one client and connection."""
-    limits = stream_limits(config)
+    limits = config.limits.select(StreamLimits)
     by_sequencer = {name: LocalClient(address, config.name, limits) for name, address in config.sequencers.items()}
     return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.hosting.limits import LimitTable
 from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from exchange.streams.access import Access
 from exchange.streams.local.protocol.address import SequencerAddress
@@ -113,7 +114,7 @@ class MonitorEntry:
 
 @dataclass(frozen=True, slots=True)
 class ProcessConfig:
-    """Everything one process needs. `limits` holds every `[limits]` key with its resolved value."""
+    """Everything one process needs."""
 
     name: str
     venue: str
@@ -125,7 +126,7 @@ class ProcessConfig:
     access: tuple[Access, ...]
     settle_level: int
     history: str
-    limits: Mapping[str, int]
+    limits: LimitTable
     gateway: GatewayEntry | None = None
     monitor: MonitorEntry | None = None
     committers: Mapping[str, CommitterEntry] = field(default_factory=dict)

@@ -4,9 +4,10 @@ import asyncio
 from errno import ENOSPC
 from pathlib import Path
 
-from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
+from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
 from exchange.hosting.process_config import ProcessConfig
 from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
 from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.scrubber import Scrubber
@@ -19,7 +20,7 @@ log = logger()
 
 async def run_committer(config: ProcessConfig, stop: Stop, disk: Disk = DISK) -> int:
     """Open the local log and follow the sequencer until shutdown. Return the exit code."""
-    entry, limits = config.committers[config.name], stream_limits(config)
+    entry, limits = config.committers[config.name], config.limits.select(StreamLimits)
     try:
         follower = LogFollower(Path(entry.directory), limits, disk)
     except (LogError, OSError) as error:

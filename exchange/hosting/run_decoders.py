@@ -12,6 +12,7 @@ from exchange.decoding.limits import CheckpointLimits
 from exchange.decoding.spec import ReadLevel, SnapshotMode
 from exchange.hosting.clock_driver import ClockDriver
 from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process import (
     EXIT_RESTART,
     Stop,
@@ -66,7 +67,7 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
     server = await serve(config, status, stop, reload)
     try:
         await stop.wait([decoders.exit_requested, *(client.failed for client in distinct)], starting)
-        await decoders.finish(config.limits["stop_grace_ms"] / 2000)
+        await decoders.finish(config.limits.select(SupervisionLimits).stop_grace_ms / 2000)
     finally:
         starting.cancel()
         server.close()
@@ -152,7 +153,7 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     spec = decoder_specs(config.projections)[role.kind]
     level = SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level
     encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process
-    limits = CheckpointLimits(config.limits["checkpoint_records"], config.limits["checkpoint_s"])
+    limits = config.limits.select(CheckpointLimits)
     return DecoderDriver(partial(spec.factory, partition), partition, tag, level, clients, limits, encode)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve, stream_limits
+from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.partitions import COMMAND, Ticks, select_by_ticks
 from exchange.records.platform.checkpoints import STREAMS
@@ -39,7 +39,7 @@ async def run_sequencer(
     config: ProcessConfig, stop: Stop, disk: Disk = DISK, wall_clock: Callable[[], int] = time.time_ns
 ) -> int:
     """Repair the log, begin new epochs and serve until shutdown. Return the exit code."""
-    limits = stream_limits(config)
+    limits = config.limits.select(StreamLimits)
     committers = [CommitterLink(name, Path(entry.unix_path), limits) for name, entry in config.committers.items()]
     for committer in committers:
         committer.start()
@@ -132,7 +132,7 @@ def _build_retention(config: ProcessConfig) -> Retention:
     named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
     return Retention(
         config.history,
-        config.limits["history_s"],
+        config.limits.select(StreamLimits).history_s,
         tuple(stream for stream in named if stream.startswith(STREAMS)),
         (operator_commands.STREAM, reference_data.STREAM),
     )

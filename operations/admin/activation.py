@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from exchange.decoding.decisions import decisions_about, decode_decision
 from exchange.decoding.source_digest import SOURCE_DIGEST
+from exchange.hosting.limits import SupervisionLimits
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, decoder_activated, decoder_suspended
@@ -196,7 +197,7 @@ async def _wait_until_restarted(
     venue: Venue, data_dir: Path, pairs: list[ReplicaPair], running: dict[str, int]
 ) -> None:
     """Wait until every replica in `running` has restarted with the installed version and paused."""
-    deadline = time.monotonic() + TIMEOUT_S + venue.limits["stop_grace_ms"] / 1000
+    deadline = time.monotonic() + TIMEOUT_S + venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
     awaited = dict(running)
     while awaited:
         if time.monotonic() > deadline:

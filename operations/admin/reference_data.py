@@ -35,11 +35,11 @@ from exchange.records.trading.reference_data import (
     session_added,
     session_removed,
 )
+from exchange.symbol_partition.limits import MatcherLimits
 from exchange.symbol_partition.reference_data import ReferenceData, ReferenceDataChange, decode_reference_data
 from exchange.telemetry.log import logger
 from operations.admin.operator_peer import operator_peer
 from operations.config.drop_copy_scopes import missing_scopes
-from operations.config.limits import REMEMBERED_ORDERS
 from operations.config.tables import percent_text, time_of_day_text
 from operations.config.venue import Venue
 from operations.errors import ConfigError
@@ -53,7 +53,7 @@ RefdataRecord = ReferenceData | ReferenceDataChange
 
 def configured_entries(venue: Venue, partition: str) -> list[ReferenceData]:
     """Return the config's entries for a symbol partition's `refdata` stream, in publishing order."""
-    limits = [limit_set(REMEMBERED_ORDERS, venue.limits[REMEMBERED_ORDERS])]
+    limits = [limit_set("remembered_orders", venue.limits.select(MatcherLimits).remembered_orders)]
     day_ends = [] if venue.day_end is None else [day_end_set(venue.day_end)]
     instruments = [
         instrument_added(instrument.symbol, instrument.units, instrument.largest_order, instrument.band)
@@ -253,7 +253,7 @@ def _missing_schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetSche
 
 def _missing_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
     """Return the record that sets the configured stall timeout, unless that value is already in force."""
-    configured = venue.limits[STALL_TIMEOUT_MS]
+    configured = venue.limits.select(MatcherLimits).stall_timeout_ms
     published = [entry.value for entry in map(decode_reference_data, payloads) if _is_stall_timeout(entry)]
     return [] if published[-1:] == [configured] else [limit_set(STALL_TIMEOUT_MS, configured)]
 

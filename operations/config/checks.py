@@ -13,6 +13,7 @@ from exchange.records.kinds import Kind
 from exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
 from exchange.records.trading.reference_data import CONFIG
 from exchange.records.trading.user_feed import user_stream
+from exchange.streams.limits import StreamLimits
 from exchange.streams.tls import check_streams_certificate
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
@@ -20,7 +21,6 @@ from exchange.symbol_partition.projection import SCOPE, kind_of_projection
 from exchange.telemetry.reasons import reason_of
 from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record
-from operations.config.limits import MAXIMUMS, MINIMUMS, ORDERED
 from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
 from operations.config.venue import AUDITOR, PORT_KEYS, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
@@ -71,7 +71,7 @@ def _check_drop_copy_sizes(venue: Venue, errors: ConfigErrors) -> None:
     """Check that a drop copy's scope fits in one record, and its positions in all its streams in another."""
     accounts = {account.name: account.participant for account in venue.accounts}
     sessions = {session.comp_id: session.participant for session in venue.sessions}
-    allowed = venue.limits["record_bytes"] * 3 // 4
+    allowed = venue.limits.select(StreamLimits).record_bytes * 3 // 4
     for session in venue.sessions:
         if session.purpose != "drop_copy":
             continue
@@ -308,19 +308,6 @@ def min_committer_count(venue: Venue) -> int:
     """Return the smallest number of committers of any sequencer, counting the sequencer itself."""
     followers = Counter(map(venue.replicated_sequencer, venue.processes_in_family("committer")))
     return 1 + min((followers[sequencer.name] for sequencer in venue.processes_in_family("sequencer")), default=0)
-
-
-def check_limits(venue: Venue, errors: ConfigErrors) -> None:
-    """Check each limit against its bounds and against related limits."""
-    for name, largest in MAXIMUMS.items():
-        if venue.limits[name] > largest:
-            errors.add(f"limits.{name}", f"too large; allowed: at most {largest}")
-    for name, smallest in MINIMUMS.items():
-        if venue.limits[name] < smallest:
-            errors.add(f"limits.{name}", f"{venue.limits[name]} is too small; allowed: at least {smallest}")
-    for smaller, larger in ORDERED:
-        if venue.limits[smaller] > venue.limits[larger]:
-            errors.add(f"limits.{smaller}", f"above limits.{larger}; allowed: at most {venue.limits[larger]}")
 
 
 def check_plain_tcp(venue: Venue, allowed: bool, errors: ConfigErrors) -> None:

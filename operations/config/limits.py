@@ -3,57 +3,73 @@
 Each component defines its limits next to the code that enforces them (architecture, rule 15). They are collected here.
 """
 
-from dataclasses import fields
-from typing import Any
+from dataclasses import asdict
 
 from exchange.decoding.limits import CheckpointLimits
-from exchange.records.trading.reference_data import STALL_TIMEOUT_MS
+from exchange.hosting.limits import LimitTable, SupervisionLimits
 from exchange.streams.limits import StreamLimits
-from exchange.symbol_partition.matching import cl_ord_ids
+from exchange.symbol_partition.limits import MatcherLimits
 from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from gateway.fix.limits import Limits as FixLimits
+from gateway.limits import GatewayLimits
 from gateway.sessions.credentials import LogonLimits
+from operations.config.tables import format_value
+from operations.errors import ConfigErrors
 
-REMEMBERED_ORDERS = "remembered_orders"
-"""A decoder limit, so it is delivered as a record and never as config (architecture, rule 1)."""
-
-_STREAM_LIMITS = {limit.name: limit.default for limit in fields(StreamLimits)}
-_DECODER_LIMITS = {limit.name: limit.default for limit in fields(CheckpointLimits)}
-_MATCHER_LIMITS = {REMEMBERED_ORDERS: cl_ord_ids.REMEMBERED_ORDERS, STALL_TIMEOUT_MS: 3_000}
-_FIX_LIMITS = {limit.name: limit.default for limit in fields(FixLimits)}
-_GATEWAY_LIMITS = {limit.name: limit.default for limit in fields(LogonLimits)}
-_GATEWAY_LIMITS |= {"in_flight_orders": 10_000, "cpus_awake_ms": 1_000}
-_NODE_LIMITS = {"crashes_per_minute": 5, "hang_timeout_s": 15, "stop_grace_ms": 10_000, "stale_after_ms": 2_000}
-
-
-def _merge(*sources: dict[str, Any]) -> dict[str, int]:
-    merged: dict[str, int] = {}
-    for source in sources:
-        assert not merged.keys() & source.keys(), "one key would set two limits"
-        merged |= source
-    return merged
-
-
-DEFAULTS: dict[str, int] = _merge(
-    _STREAM_LIMITS, _DECODER_LIMITS, _MATCHER_LIMITS, _FIX_LIMITS, _GATEWAY_LIMITS, _NODE_LIMITS
+GROUPS = (
+    StreamLimits(),
+    CheckpointLimits(),
+    MatcherLimits(),
+    FixLimits(),
+    LogonLimits(),
+    GatewayLimits(),
+    SupervisionLimits(),
 )
+"""Every group of limits, with its defaults. Each field is a key, so field names must be unique across groups."""
+
+DEFAULTS: dict[str, int] = {key: default for group in GROUPS for key, default in asdict(group).items()}
 """The default of each `[limits]` key."""
 
-ORDERED = (
-    ("record_bytes", "block_bytes"),
-    ("block_bytes", "frame_bytes"),
-    ("block_bytes", "segment_bytes"),
-    ("message_bytes", "record_bytes"),
-    ("heart_bt_int_min_s", "heart_bt_int_max_s"),
-)
-"""Pairs of limits in which the first must not exceed the second."""
+_MIN_STALL_TIMEOUT_MS = 300
+"""A stall timeout near the heartbeat interval of 100 ms would keep admission closed."""
+_MAX_IDENTIFIER_BYTES = MAX_PAYLOAD_BYTES // 64
+"""Three identifiers, at up to two encoded bytes per input byte, must fit in a matcher's input record together with a
+drop-copy scope, which takes up to three quarters of it."""
+_MAX_REPLAY_LOOP_PERCENT = 99
+"""Replays must leave some loop time to live sessions."""
 
-MINIMUMS = {STALL_TIMEOUT_MS: 300}
-"""Minimum values above 1. A stall timeout near the heartbeat interval of 100 ms would keep admission closed."""
 
-MAXIMUMS = {"identifier_bytes": MAX_PAYLOAD_BYTES // 64, "replay_loop_percent": 99}
-"""Maximum values.
+def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
+    """Read the `[limits]` table. Missing and invalid keys get their defaults; invalid ones are added to `errors`."""
+    if not isinstance(table, dict):
+        errors.add("limits", "not a table; allowed: [limits]")
+        return LimitTable(DEFAULTS)
+    values = dict(DEFAULTS)
+    for key, value in table.items():
+        if key not in DEFAULTS:
+            errors.add(f"limits.{key}", f"no such key; allowed: {', '.join(DEFAULTS)}")
+        elif type(value) is not int or not 1 <= value < 2**53:
+            errors.add(f"limits.{key}", f"{format_value(value)} is not allowed; allowed: a whole number from 1")
+        else:
+            values[key] = value
+    return LimitTable(values)
 
-Three identifiers, at up to two encoded bytes per input byte, must fit in a matcher's input record together with a
-drop-copy scope, which takes up to three quarters of it. Replays must leave some loop time to live sessions.
-"""
+
+def check_limits(limits: LimitTable, errors: ConfigErrors) -> None:
+    """Check each limit against its bounds and against related limits."""
+    streams, fix = limits.select(StreamLimits), limits.select(FixLimits)
+    if fix.identifier_bytes > _MAX_IDENTIFIER_BYTES:
+        errors.add("limits.identifier_bytes", f"too large; allowed: at most {_MAX_IDENTIFIER_BYTES}")
+    if fix.replay_loop_percent > _MAX_REPLAY_LOOP_PERCENT:
+        errors.add("limits.replay_loop_percent", f"too large; allowed: at most {_MAX_REPLAY_LOOP_PERCENT}")
+    if (timeout_ms := limits.select(MatcherLimits).stall_timeout_ms) < _MIN_STALL_TIMEOUT_MS:
+        errors.add("limits.stall_timeout_ms", f"{timeout_ms} is too small; allowed: at least {_MIN_STALL_TIMEOUT_MS}")
+    for key, value, bound_key, bound in (
+        ("record_bytes", streams.record_bytes, "block_bytes", streams.block_bytes),
+        ("block_bytes", streams.block_bytes, "frame_bytes", streams.frame_bytes),
+        ("block_bytes", streams.block_bytes, "segment_bytes", streams.segment_bytes),
+        ("message_bytes", fix.message_bytes, "record_bytes", streams.record_bytes),
+        ("heart_bt_int_min_s", fix.heart_bt_int_min_s, "heart_bt_int_max_s", fix.heart_bt_int_max_s),
+    ):
+        if value > bound:
+            errors.add(f"limits.{key}", f"above limits.{bound_key}; allowed: at most {bound}")

@@ -23,7 +23,6 @@ from exchange.telemetry.reasons import reason_of, system_reason_of
 from operations.config.checks import (
     check_durability,
     check_echo_options,
-    check_limits,
     check_names,
     check_plain_tcp,
     check_projected_scopes,
@@ -32,7 +31,7 @@ from operations.config.checks import (
     check_session_reset,
     check_streams_tls,
 )
-from operations.config.limits import DEFAULTS
+from operations.config.limits import check_limits, read_limits
 from operations.config.tables import (
     AccountTable,
     CredentialsTables,
@@ -81,7 +80,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_projected_scopes(venue, errors)
     check_roles(venue, errors)
     check_durability(venue, errors)
-    check_limits(venue, errors)
+    check_limits(venue.limits, errors)
     check_session_reset(venue, errors)
     check_streams_tls(venue, errors)
     check_echo_options(venue, errors)
@@ -128,7 +127,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     participants = _read_array(ParticipantTable, text, "participant", "name", errors)
     accounts = _read_array(AccountTable, text, "account", "name", errors)
     sessions = _read_array(SessionTable, text, "session", "comp_id", errors)
-    limits = _read_limits(text.get("limits", {}), errors)
+    limits = read_limits(text.get("limits", {}), errors)
     projections = _read_named(ProjectionTable, text, "projection", errors) if "projection" in text else {}
     check_projections(projections, errors)
     parsed = {name: _parse_process(name, table, projections, errors) for name, table in processes.items()}
@@ -221,18 +220,6 @@ def _read_array(
         name = table.get(name_key, number) if isinstance(table, dict) else number
         read.append(read_table(model, table, f"{key}[{name}]", errors))
     return tuple(table for table in read if table is not None)
-
-
-def _read_limits(table: object, errors: ConfigErrors) -> dict[str, int]:
-    if not isinstance(table, dict):
-        errors.add("limits", "not a table; allowed: [limits]")
-        return {}
-    for key, value in table.items():
-        if key not in DEFAULTS:
-            errors.add(f"limits.{key}", f"no such key; allowed: {', '.join(DEFAULTS)}")
-        elif type(value) is not int or not 1 <= value < 2**53:
-            errors.add(f"limits.{key}", f"{format_value(value)} is not allowed; allowed: a whole number from 1")
-    return DEFAULTS | {key: value for key, value in table.items() if key in DEFAULTS}
 
 
 def _parse_process(

@@ -162,7 +162,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         access=tuple(row for row in access if runs_sequencer or row.process == process.name),
         settle_level=venue.settle_level,
         history=venue.history,
-        limits=dict(venue.limits),
+        limits=venue.limits,
         gateway=_gateway_entry(venue, process) if process.family == "gateway" else None,
         monitor=_monitor_entry(venue, process) if process.family == "monitor" else None,
         committers={

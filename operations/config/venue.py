@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.limits import LimitTable
 from exchange.hosting.process_config import Role
 from exchange.records.partitions import PartitionKind
 from exchange.streams.tls import TlsEntry
@@ -73,7 +74,7 @@ class Venue:
     sessions: tuple["SessionTable", ...]
     settle_level: int
     history: str
-    limits: Mapping[str, int]
+    limits: LimitTable
     password_hashes: Mapping[str, str]
     secrets: Mapping[str, str]
     projections: Mapping[str, ProjectionEntry]

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from exchange.hosting.decoders import DECODERS
+from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.records.partitions import Ticks, select_by_ticks
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
@@ -69,7 +70,7 @@ class HealthEvaluator:
     """Evaluates rounds of poll results. `config` is the monitor's config, which lists the expected components."""
 
     def __init__(self, config: ProcessConfig) -> None:
-        self._stale_after_s = config.limits["stale_after_ms"] / 1000
+        self._stale_after_s = config.limits.select(SupervisionLimits).stale_after_ms / 1000
         self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()
         self._homes: dict[str, str] = {}

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from exchange.hosting.hangup import handle_hangup
+from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import system_reason_of
@@ -139,9 +140,11 @@ class _Node:
 
     def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
         command = command_line(entry_module(config), config.path)
-        policy = RestartPolicy(self._venue.limits["crashes_per_minute"])
-        hang_timeout_s = self._venue.limits["hang_timeout_s"]
-        return SupervisedProcess(config.name, command, config.status_path, config.reason_path, policy, hang_timeout_s)
+        limits = self._venue.limits.select(SupervisionLimits)
+        policy = RestartPolicy(limits.crashes_per_minute)
+        return SupervisedProcess(
+            config.name, command, config.status_path, config.reason_path, policy, limits.hang_timeout_s
+        )
 
     async def run(self, announce: Callable[[Venue], None]) -> None:
         loop = asyncio.get_running_loop()
@@ -222,7 +225,7 @@ class _Node:
             raise CheckFailedError(f"{process.name}: failed before the venue was open: {why}")
 
     async def _stop(self) -> None:
-        grace_s = self._venue.limits["stop_grace_ms"] / 1000
+        grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
         self._log.info("venue stopping")
         for group in self._group_by_rank(stop_rank):
             started = [process for process in group if process.state is not ProcessState.WAITING]

@@ -107,7 +107,7 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
     """Return the settings that a reload cannot change, by config key. Reference data is checked against the log."""
     fixed: FixedSettings = {}
     for name, config in plan.items():
-        fixed["limits"] = dict(config.limits)
+        fixed["limits"] = dict(config.limits.values)
         fixed["durability"] = {"settle_level": config.settle_level, "history": config.history}
         fixed |= {f"partition.{home.name}": {"home": home.sequencer} for home in config.partitions}
         fixed |= {f"projection.{name}": entry._asdict() for name, entry in config.projections.items()}

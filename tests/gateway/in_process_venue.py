@@ -22,6 +22,7 @@ import uvloop
 
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
+from exchange.hosting.limits import LimitTable
 from exchange.hosting.process_config import GatewayEntry, PartitionHome, ProcessConfig, SessionEntry
 from exchange.records.codec import encode
 from exchange.records.partitions import SESSION, VENUE_PARTITIONS
@@ -142,10 +143,8 @@ class Venue:
         path = self._address.unix_path
         assert path is not None
         Path(path).unlink(missing_ok=True)
-        named = StreamLimits.__dataclass_fields__
         threaded_sync = {"inline_sync_bytes": 0}  # a blocked sync must block a thread, not the test's event loop
-        given = {name: value for name, value in self.limits.items() if name in named}
-        stream_limits = StreamLimits(**(threaded_sync | given))
+        stream_limits = LimitTable(threaded_sync | self.limits).select(StreamLimits)
         log = open_own_log(self.directory, stream_limits, self.disk)
         self.sequencer = Sequencer(
             log, PARTITIONS, self.access, stream_limits, None, lambda: time.time_ns() + self.passed_ns
@@ -266,7 +265,7 @@ class Venue:
             access=(),
             settle_level=1,
             history="keep",
-            limits=DEFAULTS | self.limits,
+            limits=LimitTable(DEFAULTS | self.limits),
             gateway=GatewayEntry("ORDINAL", "127.0.0.1", 0, sessions, SYMBOL_PARTITIONS, USER_PARTITIONS, 0, self.tls),
         )
 

@@ -27,6 +27,7 @@ from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_pa
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.snapshot import Part
 from exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
+from exchange.hosting.limits import LimitTable
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.streams.api import StreamClient
@@ -247,7 +248,7 @@ def plan_simulation(
 ) -> dict[str, tuple[EntryPoint, ProcessConfig]]:
     """Return each process's entry point and config, with `limits` overridden. An observer replaces the monitor."""
     venue = simulated_venue(committers)
-    venue = replace(venue, limits={**venue.limits, **limits}, settle_level=settle_level)
+    venue = replace(venue, limits=LimitTable({**venue.limits.values, **limits}), settle_level=settle_level)
     plan = plan_processes(venue, DATA)
     families = {name: process.family for name, process in venue.processes.items()}
     bodies = {

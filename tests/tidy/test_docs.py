@@ -6,7 +6,7 @@ from dataclasses import fields
 import pytest
 
 from operations.cli.app import app
-from operations.config.limits import DEFAULTS
+from operations.config.limits import DEFAULTS, GROUPS
 from operations.config.tables import (
     CredentialsTables,
     DurabilityTable,
@@ -49,6 +49,10 @@ def test_a_document_links_only_to_files_that_exist(document) -> None:  # type: i
     targets = re.findall(r"\]\(([^)#]+)[^)]*\)", document.read_text())
     missing = [target for target in targets if "://" not in target and not (document.parent / target).exists()]
     assert missing == []
+
+
+def test_every_limit_is_declared_once() -> None:
+    assert [limit.name for group in GROUPS for limit in fields(group)] == list(DEFAULTS)
 
 
 def test_every_limit_is_documented_with_its_default() -> None:

@@ -1,11 +1,11 @@
 """Config reload: an invalid config stops the process with the reason, and a missing file changes nothing."""
 
 import asyncio
-import json
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from exchange.hosting.process import Stop
@@ -31,7 +31,7 @@ async def running_sequencer(data: Path, stop: Stop) -> tuple[ProcessConfig, "asy
 async def test_sequencer_exits_with_the_reason_on_invalid_config(tmp_path: Path) -> None:
     config, running = await running_sequencer(tmp_path, Stop())
     config.path.write_text("{")
-    with pytest.raises(json.JSONDecodeError):
+    with pytest.raises(msgspec.DecodeError, match="Input data was truncated"):
         await asyncio.wait_for(running, 10)
 
 

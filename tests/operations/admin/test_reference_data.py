@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.limits import LimitTable
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     CONFIG,
@@ -249,7 +250,7 @@ def test_changed_reset_schedule_is_published(tmp_path: Path) -> None:
 def test_a_changed_stall_timeout_is_published() -> None:
     venue = demo_venue()
     published = {"sym-1": [*map(encode, missing_records(venue, {"sym-1": []})["sym-1"])]}
-    changed = replace(venue, limits={**venue.limits, "stall_timeout_ms": 900})
+    changed = replace(venue, limits=LimitTable({**venue.limits.values, "stall_timeout_ms": 900}))
     assert missing_records(changed, published) == {"sym-1": [limit_set("stall_timeout_ms", 900)]}
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import SessionOptions
+from gateway.limits import GatewayLimits
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.loader import load_venue
 from operations.errors import ConfigError
@@ -240,7 +241,8 @@ def test_identifier_limit_must_fit_a_matcher_record(tmp_path: Path) -> None:
 
 def test_configured_limit_overrides_the_default(tmp_path: Path) -> None:
     venue = load_venue(write_demo(tmp_path, append="[limits]\nin_flight_orders = 7\n"))
-    assert venue.limits == load_venue(DEMO).limits | {"in_flight_orders": 7}
+    assert venue.limits.values == load_venue(DEMO).limits.values | {"in_flight_orders": 7}
+    assert venue.limits.select(GatewayLimits) == GatewayLimits(in_flight_orders=7, cpus_awake_ms=1_000)
 
 
 def test_missing_or_malformed_file_is_rejected(tmp_path: Path) -> None:

@@ -1,0 +1,15 @@
+"""The `[limits]` keys of the matcher, which receives them as records and never as config (architecture, rule 1)."""
+
+from dataclasses import dataclass
+
+from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS
+
+
+@dataclass(frozen=True, slots=True)
+class MatcherLimits:
+    """Each limit is published as a LimitSet record with the field's name."""
+
+    remembered_orders: int = REMEMBERED_ORDERS
+    """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
+    stall_timeout_ms: int = 3_000
+    """Maximum lag of a symbol partition. Beyond it, new orders and replaces are rejected."""
