@@ -47,8 +47,8 @@ class _Workload:
         self._positions = count()
         self._resting: list[tuple[str, str, int]] = []
         for added in (
-            reference_data.instrument_added("ALFA", (1, 2, 1, 0), 1_000_000),
-            *(reference_data.participant_added(name, "user-1") for name in PARTICIPANTS),
+            reference_data.InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
+            *(reference_data.ParticipantAdded(name, "user-1") for name in PARTICIPANTS),
         ):
             self._apply(reference_data.STREAM, encode(added))
 

@@ -3,8 +3,6 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.reference_data import (
@@ -16,11 +14,11 @@ from exchange.records.trading.reference_data import (
     SessionAdded,
     SessionRemoved,
     Units,
+    decode_reference_data,
 )
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SETTLED
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
@@ -132,9 +130,9 @@ class OperatorReader:
             is_new = stream_position >= self.commands_end
             self.commands_end = max(self.commands_end, stream_position + 1)
             self._commands_read = stream_position + 1
-            fields = decode_fields(payload)
-            if fields[0] == Kind.SESSION_RESET:
-                self._reset_commands[fields[1]] = stream_position
+            command = operator_commands.decode_operator_command(payload)
+            if isinstance(command, operator_commands.SessionReset):
+                self._reset_commands[command.session] = stream_position
                 if is_new:
                     self._on_reset()
         self.changed.set()

@@ -5,12 +5,23 @@ The first field is the kind.
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 import msgpack
 import msgspec
 
 from exchange.records.kinds import Kind
+
+MAX_INT = 2**63 - 1
+"""The largest int in a record, except for a Notional, so that readers can use signed 64-bit integers."""
+
+MAX_PAYLOAD_BYTES = 65_536
+"""The maximum size of an input payload. A larger one is rejected undecoded, which also bounds every text field.
+
+The largest payloads list the accounts of a drop-copy scope, which may number thousands.
+"""
+
+_Record = TypeVar("_Record")
 
 
 class MalformedPayloadError(ValueError):
@@ -31,8 +42,27 @@ class Payload(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unk
         return Kind(tag)
 
 
+class Options(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):
+    """The base of a record's optional settings, encoded as a map without the fields that are left at their defaults.
+
+    Adding a field keeps old records readable and changes no bytes of records that do not set it. Field names and
+    defaults are part of the stored format and must never change.
+    """
+
+
 DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """The exceptions that a typed decoder raises for a malformed payload."""
+
+
+def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record | None:
+    """Decode an untrusted payload. Return None if it is malformed or exceeds MAX_PAYLOAD_BYTES."""
+    if len(payload) > MAX_PAYLOAD_BYTES:
+        return None
+    try:
+        return decoder(payload)
+    except DECODE_ERRORS:
+        return None
+
 
 encode: Callable[[Payload | Sequence[Any]], bytes] = msgspec.msgpack.Encoder().encode
 """Encode a record as canonical bytes. There is no wrapper function, because this runs for every record."""

@@ -11,8 +11,10 @@ import msgspec
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import JournalRecord
+from exchange.records.trading.operator_commands import OperatorCommand
+from exchange.records.trading.reference_data import RefdataRecord
 
-AnyRecord = JournalRecord
+AnyRecord = JournalRecord | RefdataRecord | OperatorCommand
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

@@ -156,8 +156,7 @@ NO_SCOPE = Scope(frozenset())
 
 
 def _to_owned_name(pair: Iterable[str]) -> OwnedName:
-    name, participant = pair
-    return name, participant
+    return OwnedName(*pair)
 
 
 def _sort_pairs(pairs: frozenset[OwnedName]) -> tuple[OwnedName, ...]:

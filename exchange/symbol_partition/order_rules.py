@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 from msgpack import unpackb
 
+from exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES
 from exchange.records.kinds import Kind
 from exchange.records.trading.connection_state import (
     DisconnectCompleted,
@@ -18,15 +19,6 @@ from exchange.records.trading.connection_state import (
 )
 from exchange.records.trading.order_entry import BOOK_SIDES, SIDE_CODES, OrderType, TimeInForce
 from exchange.records.trading.reject_reasons import RejectReason
-
-MAX_INT = 2**63 - 1
-"""The largest int in a record, except for a Notional, so that readers can use signed 64-bit integers."""
-
-MAX_PAYLOAD_BYTES = 65_536
-"""The maximum size of an input payload. A larger one is rejected undecoded, which also bounds every text field.
-
-The largest payloads list the accounts of a drop-copy scope, which may number thousands.
-"""
 
 MARKET = int(OrderType.MARKET)
 LIMIT = int(OrderType.LIMIT)

@@ -14,10 +14,9 @@ from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.record import Destination, Draft, Outputs, Record
 from exchange.records.trading import heartbeat, reference_data, trade_tape
-from exchange.records.trading.reference_data import ParticipantAdded
+from exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
 from exchange.records.trading.user_feed import ALL_PARTICIPANTS, Liquidity, feed_heartbeat, not_delivered, user_stream
 from exchange.symbol_partition.order_rules import decode_input
-from exchange.symbol_partition.reference_data import decode_reference_data
 
 VERSION = 1
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from exchange.records.codec import encode
+from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND, SESSION
 from exchange.records.platform import damage
@@ -20,19 +20,20 @@ from exchange.records.platform.passwords import password_set
 from exchange.records.positions import Nanoseconds, Position
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.operator_commands import (
-    cancel_on_behalf,
-    instrument_halted,
-    instrument_resumed,
-    session_reset,
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    OperatorCommand,
+    SessionReset,
 )
 from exchange.records.trading.reference_data import (
     InstrumentAdded,
+    InstrumentOptions,
     ParticipantAdded,
+    RefdataRecord,
+    ReferenceData,
     SessionAdded,
-    instrument_added,
-    participant_added,
-    session_added,
-    session_removed,
+    SessionRemoved,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.api import LogError
@@ -40,13 +41,11 @@ from exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_
 from exchange.streams.local.replication.repair import load_log_state
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_reader import log_directory
-from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
-from exchange.symbol_partition.reference_data import ReferenceData
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.quarantine import QuarantineTarget, quarantine
-from operations.admin.reference_data import RefdataRecord, read_entries
+from operations.admin.reference_data import read_entries
 from operations.admin.segment_damage import find_unaccepted_damage
 from operations.config.checks import check_names
 from operations.config.drop_copy_scopes import build_scope_record
@@ -120,19 +119,19 @@ class AdminClient:
     async def halt(self, symbol: str) -> str:
         """Halt an instrument. No order enters its book until it is resumed."""
         partition = await self._partition_of(symbol)
-        position = await self._send_matcher_command(partition, instrument_halted(symbol, *self._who_and_why))
+        position = await self._send_matcher_command(partition, InstrumentHalted(symbol, *self._who_and_why))
         return f"{symbol} halted: {_format_position(partition, position)}"
 
     async def resume(self, symbol: str) -> str:
         """Resume trading in a halted instrument."""
         partition = await self._partition_of(symbol)
-        position = await self._send_matcher_command(partition, instrument_resumed(symbol, *self._who_and_why))
+        position = await self._send_matcher_command(partition, InstrumentResumed(symbol, *self._who_and_why))
         return f"{symbol} resumed: {_format_position(partition, position)}"
 
     async def cancel(self, order_id: str) -> str:
         """Cancel an order on behalf of its member."""
         partition, order_position = parse_order_id(self._venue, order_id)
-        position = await self._send_matcher_command(partition, cancel_on_behalf(order_position, *self._who_and_why))
+        position = await self._send_matcher_command(partition, CancelOnBehalf(order_position, *self._who_and_why))
         return f"{order_id} canceled: {_format_position(partition, position)}"
 
     async def _partition_of(self, symbol: str) -> str:
@@ -144,7 +143,7 @@ class AdminClient:
             raise UsageError(f"no instrument {symbol}; allowed: {', '.join(symbols)}")
         return symbols[symbol]
 
-    async def _send_matcher_command(self, partition: str, command: Sequence[Any]) -> Position:
+    async def _send_matcher_command(self, partition: str, command: OperatorCommand) -> Position:
         """Publish a command, wait for the matcher and return the position. Raise CheckFailedError on a reject."""
         payload = _encode_checked(command)
         await self._peer.open(partition, _COMMANDS)
@@ -169,8 +168,12 @@ class AdminClient:
         for partition, entries in published.items():
             if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
                 raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
-        entry = instrument_added(
-            symbol, instrument.units, instrument.largest_order, instrument.band, *self._who_and_why
+        entry = InstrumentAdded(
+            symbol,
+            instrument.units,
+            instrument.largest_order,
+            *self._who_and_why,
+            options=InstrumentOptions(instrument.band),
         )
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
@@ -181,7 +184,7 @@ class AdminClient:
         """
         name = table["name"]
         participant = self._validate_table(ParticipantTable, table, f"participant[{name}]", "participants")
-        entry = participant_added(name, participant.user_partition, *self._who_and_why)
+        entry = ParticipantAdded(name, participant.user_partition, *self._who_and_why)
         missing: dict[str, list[ReferenceData]] = {}
         for partition, entries in (await self._read_all_refdata()).items():
             existing = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
@@ -217,9 +220,7 @@ class AdminClient:
         if name in added or name in running:
             raise UsageError(f"session[{name}]: already exists; choose a new comp_id")
         entries: list[RefdataRecord] = [
-            session_added(
-                name, session.participant, session.purpose, password_hash, *self._who_and_why, session.options
-            )
+            SessionAdded(name, session.participant, session.purpose, password_hash, *self._who_and_why, session.options)
         ]
         if session.purpose == "drop_copy":
             accounts = {account.name: account.participant for account in self._venue.accounts}
@@ -246,7 +247,7 @@ class AdminClient:
         }
         if name not in homes:
             raise UsageError(f"no session {name} was added; allowed: {', '.join(homes) or 'none'}")
-        return f"{name} removed: {await self._publish({homes[name]: [session_removed(name, *self._who_and_why)]})}"
+        return f"{name} removed: {await self._publish({homes[name]: [SessionRemoved(name, *self._who_and_why)]})}"
 
     def _validate_table(
         self,
@@ -345,7 +346,7 @@ class AdminClient:
     async def reset_session(self, name: str) -> str:
         """Reset both sequence numbers of a FIX session to 1."""
         partition = (await self._fetch_session(name)).home_partition
-        payload = _encode_checked(session_reset(name, *self._who_and_why))
+        payload = _encode_checked(SessionReset(name, *self._who_and_why))
         await self._peer.open(partition, _COMMANDS)
         publication = await self._peer.publish(partition, _COMMANDS, [payload])
         location, end = _format_position(partition, publication.positions[0]), self._peer.end(partition, _COMMANDS)
@@ -406,7 +407,7 @@ def _to_session_table(session: SessionStatus) -> SessionTable:
     return SessionTable.model_validate(names | {"purpose": session.purpose})
 
 
-def _encode_checked(record: Sequence[Any]) -> bytes:
+def _encode_checked(record: Payload | Sequence[Any]) -> bytes:
     """Encode a record. Raise UsageError if its text is not UTF-8 or it is too long for a matcher."""
     try:
         payload = encode(record)

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeGuard
 
+import msgspec
+
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     CONFIG,
@@ -21,22 +23,17 @@ from exchange.records.trading.reference_data import (
     DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
+    InstrumentOptions,
     LimitSet,
     ParticipantAdded,
+    RefdataRecord,
+    ReferenceData,
     ResetScheduleSet,
     SessionAdded,
     SessionRemoved,
-    account_added,
-    day_end_set,
-    instrument_added,
-    limit_set,
-    participant_added,
-    reset_schedule_set,
-    session_added,
-    session_removed,
+    decode_reference_data,
 )
 from exchange.symbol_partition.limits import MatcherLimits
-from exchange.symbol_partition.reference_data import ReferenceData, ReferenceDataChange, decode_reference_data
 from exchange.telemetry.log import logger
 from operations.admin.operator_peer import operator_peer
 from operations.config.drop_copy_scopes import missing_scopes
@@ -47,21 +44,20 @@ from operations.history.record_text import price_text, quantity_text
 
 log = logger()
 
-RefdataRecord = ReferenceData | ReferenceDataChange
-"""Any record of a `refdata` stream."""
-
 
 def configured_entries(venue: Venue, partition: str) -> list[ReferenceData]:
     """Return the config's entries for a symbol partition's `refdata` stream, in publishing order."""
-    limits = [limit_set("remembered_orders", venue.limits.select(MatcherLimits).remembered_orders)]
-    day_ends = [] if venue.day_end is None else [day_end_set(venue.day_end)]
+    limits = [LimitSet("remembered_orders", venue.limits.select(MatcherLimits).remembered_orders)]
+    day_ends = [] if venue.day_end is None else [DayEndSet(venue.day_end)]
     instruments = [
-        instrument_added(instrument.symbol, instrument.units, instrument.largest_order, instrument.band)
+        InstrumentAdded(
+            instrument.symbol, instrument.units, instrument.largest_order, options=InstrumentOptions(instrument.band)
+        )
         for instrument in venue.instruments
         if instrument.partition == partition
     ]
-    participants = [participant_added(entry.name, entry.user_partition) for entry in venue.participants]
-    accounts = [account_added(entry.name, entry.participant) for entry in venue.accounts]
+    participants = [ParticipantAdded(entry.name, entry.user_partition) for entry in venue.participants]
+    accounts = [AccountAdded(entry.name, entry.participant) for entry in venue.accounts]
     return [*limits, *day_ends, *instruments, *participants, *accounts]
 
 
@@ -71,7 +67,7 @@ def configured_sessions(venue: Venue, partition: str) -> list[ReferenceData]:
     Gateways get these sessions from the config, which keeps their password hashes out of the log.
     """
     return [
-        session_added(
+        SessionAdded(
             entry.comp_id, entry.participant, entry.purpose, venue.password_hashes[entry.comp_id], CONFIG, "",
             entry.options,
         )
@@ -97,7 +93,7 @@ def missing_entries(venue: Venue, partition: str, published: Iterable[ReferenceD
     sessions = [entry for key, entry in existing.items() if isinstance(entry, SessionAdded) and key in configured]
     return [
         *(entry for key, entry in configured.items() if key not in existing and not isinstance(entry, SessionAdded)),
-        *(session_removed(entry.session, CONFIG, "") for entry in sessions),
+        *(SessionRemoved(entry.session, CONFIG, "") for entry in sessions),
     ]
 
 
@@ -163,17 +159,19 @@ def _values(entry: ReferenceData) -> dict[str, str]:
     """
     key = config_key(entry)
     if isinstance(entry, InstrumentAdded):
+        band = entry.options.price_band_bps
         return {
             f"{key}.tick": f'"{price_text(1, entry.units)}"',
             f"{key}.lot": f'"{quantity_text(1, entry.units)}"',
-            f"{key}.largest_order": str(entry.largest_order),
-            f"{key}.price_band": _ABSENT if entry.price_band is None else f'"{percent_text(entry.price_band)}"',
+            f"{key}.largest_order": str(entry.max_order_qty),
+            f"{key}.price_band": _ABSENT if band is None else f'"{percent_text(band)}"',
         }
     if isinstance(entry, ParticipantAdded):
         return {f"{key}.user_partition": f'"{entry.user_partition}"'}
     if isinstance(entry, SessionAdded):
         options = {
-            name: _ABSENT if value is None else json.dumps(value) for name, value in entry.options._asdict().items()
+            name: _ABSENT if value is None else json.dumps(value)
+            for name, value in msgspec.structs.asdict(entry.options).items()
         }
         named = {"participant": json.dumps(entry.participant), "purpose": json.dumps(entry.purpose)}
         return {f"{key}.{name}": value for name, value in (named | options).items()}
@@ -248,14 +246,14 @@ def missing_records(venue: Venue, recorded: Mapping[str, Sequence[bytes]]) -> di
 def _missing_schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetScheduleSet]:
     """Return the record that sets the configured session reset schedule, unless it is already in force."""
     recorded = [entry.schedule for entry in map(decode_reference_data, payloads) if isinstance(entry, ResetScheduleSet)]
-    return [] if ["", *recorded][-1] == venue.session_reset else [reset_schedule_set(venue.session_reset)]
+    return [] if ["", *recorded][-1] == venue.session_reset else [ResetScheduleSet(venue.session_reset)]
 
 
 def _missing_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
     """Return the record that sets the configured stall timeout, unless that value is already in force."""
     configured = venue.limits.select(MatcherLimits).stall_timeout_ms
     published = [entry.value for entry in map(decode_reference_data, payloads) if _is_stall_timeout(entry)]
-    return [] if published[-1:] == [configured] else [limit_set(STALL_TIMEOUT_MS, configured)]
+    return [] if published[-1:] == [configured] else [LimitSet(STALL_TIMEOUT_MS, configured)]
 
 
 def _is_stall_timeout(entry: RefdataRecord | None) -> TypeGuard[LimitSet]:

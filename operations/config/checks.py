@@ -8,7 +8,7 @@ from ipaddress import ip_address
 
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.process_config import CLOCK
-from exchange.records.codec import encode
+from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
 from exchange.records.trading.reference_data import CONFIG
@@ -16,7 +16,6 @@ from exchange.records.trading.user_feed import user_stream
 from exchange.streams.limits import StreamLimits
 from exchange.streams.tls import check_streams_certificate
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from exchange.symbol_partition.projection import SCOPE, kind_of_projection
 from exchange.telemetry.reasons import reason_of
 from gateway.sessions.reset_schedule import ResetSchedule

@@ -6,10 +6,15 @@ Unlike most reference data, a scope may change. The new scope applies from the t
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions, drop_copy_scope_set
+from exchange.records.trading.reference_data import (
+    CONFIG,
+    DropCopyScopeSet,
+    OwnedName,
+    SessionOptions,
+    decode_reference_data,
+)
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import ProjectionEntry
-from exchange.symbol_partition.reference_data import decode_reference_data
 from operations.config.venue import Venue
 
 
@@ -44,14 +49,16 @@ def build_scope_record(
     streams it reads.
     """
     if not options.scope_projections:
-        accounts_of = tuple((account, accounts[account]) for account in options.scope_accounts)
-        sessions_of = tuple((session, sessions[session]) for session in options.scope_sessions)
-        return drop_copy_scope_set(name, tuple(options.scope_participants), accounts_of, sessions_of, who, why)
+        accounts_of = tuple(OwnedName(account, accounts[account]) for account in options.scope_accounts)
+        sessions_of = tuple(OwnedName(session, sessions[session]) for session in options.scope_sessions)
+        return DropCopyScopeSet(name, tuple(options.scope_participants), accounts_of, sessions_of, who, why)
     scopes = {projection: Scope.of(*projections[projection].value) for projection in options.scope_projections}
     encoded = (scope.encoded() for scope in scopes.values())
     participants, accounts_of, sessions_of, _ = (tuple(chain(*parts)) for parts in zip(*encoded, strict=True))
-    read = tuple((projection, owner) for projection, scope in scopes.items() for owner in sorted(scope.owners()))
-    return drop_copy_scope_set(name, participants, accounts_of, sessions_of, who, why, read)
+    read = tuple(
+        OwnedName(projection, owner) for projection, scope in scopes.items() for owner in sorted(scope.owners())
+    )
+    return DropCopyScopeSet(name, participants, accounts_of, sessions_of, who, why, read)
 
 
 def _scope(entry: DropCopyScopeSet) -> tuple[object, ...]:

@@ -7,9 +7,9 @@ from dataclasses import asdict
 
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.limits import LimitTable, SupervisionLimits
+from exchange.records.codec import MAX_PAYLOAD_BYTES
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
-from exchange.symbol_partition.order_rules import MAX_PAYLOAD_BYTES
 from gateway.fix.limits import Limits as FixLimits
 from gateway.limits import GatewayLimits
 from gateway.sessions.credentials import LogonLimits

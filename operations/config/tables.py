@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.reference_data import SessionOptions, Units
+from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions, Units
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
 from gateway.fix.dictionary.version import Version
@@ -181,12 +181,14 @@ class SessionTable(Table):
     @property
     def options(self) -> SessionOptions:
         """The optional keys, as used by records and gateways. A drop copy's default scope is its participant."""
-        given = {name: getattr(self, name) for name in SessionOptions._fields}
+        given = {name: getattr(self, name) for name in SessionOptions.__struct_fields__}
         lists: dict[str, Any] = {name: tuple(value) for name, value in given.items() if isinstance(value, list)}
         copied = [value for name, value in lists.items() if name.startswith("scope_")]
         if self.purpose == "drop_copy" and not any(copied):
             lists["scope_participants"] = (self.participant,)
-        return SessionOptions(**given | lists)
+        # msgspec omits a default by identity, so an equal value from the config would be stored.
+        changed = {name: value for name, value in (given | lists).items() if value != getattr(NO_OPTIONS, name)}
+        return SessionOptions(**changed)
 
 
 class ProjectionTable(Table):

@@ -118,8 +118,6 @@ def _describe(fields: tuple[Any, ...]) -> tuple[str, dict[str, Any]]:
     del named["kind"]
     if "password_hash" in named:
         named["password_hash"] = HIDDEN
-    if type(named.get("options")) is tuple:
-        named["options"] = reference_data.SessionOptions(*named["options"])._asdict()
     for half in ("maker", "taker"):
         if half in named:
             named[half] = _describe_trade_half(named[half])

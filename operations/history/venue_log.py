@@ -9,11 +9,10 @@ from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading import reference_data
 from exchange.records.trading.order_entry import NO_ORDER
-from exchange.records.trading.reference_data import InstrumentAdded, Units
+from exchange.records.trading.reference_data import InstrumentAdded, Units, decode_reference_data
 from exchange.streams.api import LogError
 from exchange.streams.local.storage.log_reader import LogReader, RecordLog, load_log, log_directory
 from exchange.streams.local.storage.log_table import PartitionTable
-from exchange.symbol_partition.reference_data import decode_reference_data
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import PartitionStatus, SequencerStatus
 from gateway.order_entry.converter import order_position

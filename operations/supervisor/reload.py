@@ -13,16 +13,18 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, TypeVar
 
+import msgspec
+
 from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
 from exchange.records.codec import encode
 from exchange.records.partitions import PartitionKind
 from exchange.records.trading import reference_data
-from exchange.records.trading.reference_data import CONFIG, SessionRemoved
+from exchange.records.trading.reference_data import CONFIG, RefdataRecord, SessionRemoved
 from exchange.streams.tls import TlsEntry
 from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
 from operations.admin.activation import activate_installed
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
-from operations.admin.reference_data import RefdataRecord, config_key, missing_records
+from operations.admin.reference_data import config_key, missing_records
 from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes, run_dir
 from operations.config.venue import Venue
@@ -134,12 +136,12 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
 def _fixed_session_settings(session: SessionEntry) -> dict[str, Any]:
     """Return all of a session's settings except its password."""
     named = {key: getattr(session, key) for key in ("participant", "purpose", "home_partition")}
-    return named | session.options._asdict()
+    return named | msgspec.structs.asdict(session.options)
 
 
 def _with_reason(entry: RefdataRecord, why: str) -> RefdataRecord:
     """Set `why` on a config entry. An entry that a command added to another partition keeps its original reason."""
-    return entry._replace(why=why) if entry.who == CONFIG else entry
+    return msgspec.structs.replace(entry, why=why) if entry.who == CONFIG else entry
 
 
 def _is_added(entry: RefdataRecord) -> bool:

@@ -30,10 +30,10 @@ from exchange.records.record import Record
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import (
     CONFIG,
+    DropCopyScopeSet,
+    InstrumentAdded,
+    ParticipantAdded,
     SessionOptions,
-    drop_copy_scope_set,
-    instrument_added,
-    participant_added,
 )
 from exchange.streams.access import Access, AccessTable
 from exchange.streams.api import StreamClient
@@ -225,13 +225,13 @@ class Venue:
     async def publish_reference_data(self) -> None:
         self._client("operator")
         for name in SYMBOL_PARTITIONS:
-            records = [encode(instrument_added(SYMBOLS[name], CENTS, 1_000_000))]
-            records += [encode(participant_added(*entry)) for entry in USER_PARTITIONS.items()]
+            records = [encode(InstrumentAdded(SYMBOLS[name], CENTS, 1_000_000))]
+            records += [encode(ParticipantAdded(*entry)) for entry in USER_PARTITIONS.items()]
             await self.command(name, reference_data.STREAM, records)
 
     async def set_scopes(self, copies: Mapping[str, tuple[str, ...]] = COPIES) -> None:
         """Set the participants that each drop copy session covers."""
-        scopes = [encode(drop_copy_scope_set(*entry, (), (), CONFIG, "")) for entry in copies.items()]
+        scopes = [encode(DropCopyScopeSet(*entry, (), (), CONFIG, "")) for entry in copies.items()]
         await self.command("sym-1", reference_data.STREAM, scopes)
 
     async def command(self, partition: str, stream: str, records: list[bytes]) -> int:

@@ -11,8 +11,14 @@ from typing import NamedTuple
 from exchange.decoding.quarantine import under_quarantine
 from exchange.records.codec import decode, encode
 from exchange.records.trading import clock, operator_commands, reference_data
-from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted
-from exchange.records.trading.reference_data import Units, day_end_set, instrument_added, participant_added
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
+from exchange.records.trading.reference_data import (
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentOptions,
+    ParticipantAdded,
+    Units,
+)
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
@@ -63,13 +69,17 @@ class SansIoVenue:
         self._entry = OrderEntry({name: Instruments(symbols) for name, symbols in listed.items()})
         self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}
         for name, symbols in listed.items():
-            self.sequence(name, reference_data.STREAM, encode(day_end_set(0)))
+            self.sequence(name, reference_data.STREAM, encode(DayEndSet(0)))
             for participant in ("ACME", "BOLT"):
-                self.sequence(name, reference_data.STREAM, encode(participant_added(participant, "user-1")))
+                self.sequence(name, reference_data.STREAM, encode(ParticipantAdded(participant, "user-1")))
             for symbol, units in symbols.items():
                 band = 1_000 if symbol == "ABC" else None
-                self.sequence(name, reference_data.STREAM, encode(instrument_added(symbol, units, 1_000, band)))
-        self.sequence("sym-1", operator_commands.STREAM, encode(instrument_halted("OLD", "ops", "test")))
+                self.sequence(
+                    name,
+                    reference_data.STREAM,
+                    encode(InstrumentAdded(symbol, units, 1_000, options=InstrumentOptions(band))),
+                )
+        self.sequence("sym-1", operator_commands.STREAM, encode(InstrumentHalted("OLD", "ops", "test")))
 
     def sequence(self, partition: str, stream: str, payload: bytes) -> None:
         """Sequence a record and process all records that it causes."""
@@ -142,7 +152,7 @@ class SansIoVenue:
 
     def cancel_on_behalf(self, order_position: int) -> None:
         """Cancel an order in `sym-1` as the operator."""
-        self.sequence("sym-1", operator_commands.STREAM, encode(cancel_on_behalf(order_position, "ops", "test")))
+        self.sequence("sym-1", operator_commands.STREAM, encode(CancelOnBehalf(order_position, "ops", "test")))
 
     def end_day(self) -> None:
         """Sequence the first clock tick of the next day."""

@@ -5,8 +5,8 @@ from typing import Any
 import argon2
 
 from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import session_reset
-from exchange.records.trading.reference_data import instrument_added, participant_added, session_added, session_removed
+from exchange.records.trading.operator_commands import SessionReset
+from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, SessionAdded, SessionRemoved
 from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
 RESET = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
@@ -17,18 +17,18 @@ LOGON_REPLY = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"
 
 async def reset(running: Venue, session: str = "ACME-1") -> None:
     """Publish a reset command and wait until the gateway has read it."""
-    end = await running.command("sym-1", "operator", [encode(session_reset(session, "ana", "store lost"))])
+    end = await running.command("sym-1", "operator", [encode(SessionReset(session, "ana", "store lost"))])
     await until(lambda: running.gateway.status().operator["sym-1"] == end)
 
 
 async def add_dune(running: Venue) -> None:
     """Add a participant, an instrument and two sessions, as `ordinal admin` does."""
     for partition in SYMBOL_PARTITIONS:
-        await running.command(partition, "refdata", [encode(participant_added("DUNE", "user-2", "ana"))])
+        await running.command(partition, "refdata", [encode(ParticipantAdded("DUNE", "user-2", "ana"))])
     added = [
-        encode(instrument_added("EPSI", CENTS, 1000, who="ana")),
-        encode(session_added("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", "")),
-        encode(session_added("DUNE-DC", "DUNE", "drop_copy", PASSWORD_HASH, "ana", "")),
+        encode(InstrumentAdded("EPSI", CENTS, 1000, who="ana")),
+        encode(SessionAdded("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", "")),
+        encode(SessionAdded("DUNE-DC", "DUNE", "drop_copy", PASSWORD_HASH, "ana", "")),
     ]
     await running.command("sym-1", "refdata", added)
     await until(lambda: "DUNE-1" in running.gateway.sessions)
@@ -37,7 +37,7 @@ async def add_dune(running: Venue) -> None:
 @on_uvloop
 async def test_invalid_reference_data_is_ignored() -> None:
     async with venue() as running:
-        await running.command("sym-1", "refdata", [encode(instrument_added("", CENTS, 1000)), encode((99,)), b"\xc1"])
+        await running.command("sym-1", "refdata", [encode(InstrumentAdded("", CENTS, 1000)), encode((99,)), b"\xc1"])
         await add_dune(running)
 
 
@@ -69,10 +69,10 @@ async def test_restarted_gateway_loads_added_sessions_before_listening() -> None
 def dune_1(password: str) -> bytes:
     """Return a record that adds DUNE-1 with the given password."""
     password_hash = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(password)
-    return encode(session_added("DUNE-1", "DUNE", "order_entry", password_hash, "ana", ""))
+    return encode(SessionAdded("DUNE-1", "DUNE", "order_entry", password_hash, "ana", ""))
 
 
-REMOVAL = encode(session_removed("DUNE-1", "ana", "password lost"))
+REMOVAL = encode(SessionRemoved("DUNE-1", "ana", "password lost"))
 
 
 @on_uvloop
@@ -143,7 +143,7 @@ async def test_logon_fails_if_the_session_is_removed_during_authentication() -> 
 async def test_configured_session_cannot_be_removed_by_reference_data() -> None:
     async with venue() as running:
         client = await running.logged_on()
-        end = await running.command("sym-1", "refdata", [encode(session_removed("ACME-1", "config", ""))])
+        end = await running.command("sym-1", "refdata", [encode(SessionRemoved("ACME-1", "config", ""))])
         await until(lambda: running.gateway.status().refdata["sym-1"] == end)
         await client.order("A1", "buy 10 ALFA 9.90")
         assert "|150=0|39=0|" in (await client.frames(1))[0]
@@ -308,7 +308,7 @@ async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon
     async with venue() as running:
         await (await running.logged_on()).heartbeat("A")
         await running.stop_gateway()
-        await running.command("sym-1", "operator", [encode(session_reset("ACME-1", "ana", "store lost"))])
+        await running.command("sym-1", "operator", [encode(SessionReset("ACME-1", "ana", "store lost"))])
         for number in (1, 2):
             await running.start_gateway()
             client = await running.connect("ACME-1", number)

@@ -6,7 +6,7 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading import reference_data
-from exchange.records.trading.reference_data import account_added
+from exchange.records.trading.reference_data import AccountAdded
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
 from gateway.fix.limits import Limits
@@ -377,7 +377,7 @@ def test_wrong_comp_id_or_sending_time_ends_session(frame: bytes, reason: int, r
 
 def test_order_for_another_participants_account_is_rejected() -> None:
     venue = prepared()
-    venue.sequence("sym-1", reference_data.STREAM, encode(account_added("HOUSE", "BOLT")))
+    venue.sequence("sym-1", reference_data.STREAM, encode(AccountAdded("HOUSE", "BOLT")))
     assert venue.send("CL1", "D", f"11=X1|1=HOUSE|{A}38=10|44=9.90|") == [
         f"35=8|37=sym-1-21|17=sym-1-21-0|150=8|39=8|103=15|11=X1|1=HOUSE|55=ABC|54=1|40=2|59=0|38=10|44=9.90|"
         f"151=0|14=0|6=0|{AT}58=UNKNOWN_ACCOUNT: the participant has no such Account(1) (HOUSE)|"

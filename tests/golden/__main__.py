@@ -5,7 +5,7 @@ import sys
 
 from exchange.records.codec import encode
 from exchange.records.trading.order_entry import new_order
-from exchange.records.trading.reference_data import instrument_added, participant_added
+from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.symbol_partition.matching.cl_ord_ids import PAGE
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, path_of, replay, save
 from tests.laws.programs import SequencedPartition, program, user_program
@@ -16,8 +16,8 @@ SEED, LENGTH = 0, 600
 def generate_inputs() -> Inputs:
     """Generate mixed traffic, and enough unfilled IOC orders to fill a lasting part of the matcher's snapshot."""
     page = SequencedPartition()
-    page.put("refdata", encode(instrument_added("ALFA", (1, 2, 1, 0), 50)))
-    page.put("refdata", encode(participant_added("ACME", "user-1")))
+    page.put("refdata", encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 50)))
+    page.put("refdata", encode(ParticipantAdded("ACME", "user-1")))
     for number in range(PAGE + 2):
         page.put("orders/ACME/ACME-1", encode(new_order(1, number + 1, f"C{number}", None, "ALFA", 1, 2, 3, 1, 100)))
     now = page.records[0].event_time  # a constant time compresses better

@@ -19,7 +19,7 @@ from exchange.records.trading.connection_state import (
     session_connected,
     session_disconnected,
 )
-from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     cancel_order,
     invalid_cancel,
@@ -33,11 +33,12 @@ from exchange.records.trading.order_entry import (
     status_request,
 )
 from exchange.records.trading.reference_data import (
-    day_end_set,
-    instrument_added,
-    limit_set,
-    participant_added,
-    session_added,
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentOptions,
+    LimitSet,
+    ParticipantAdded,
+    SessionAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import split_route, with_route
@@ -110,17 +111,17 @@ def program(seed: int, length: int) -> list[Record]:
     """Generate a seeded partition with late reference data, requests, rejects, commands, expiry and corrupt bytes."""
     choice = random.Random(seed)
     sequence = SequencedPartition()
-    sequence.put("refdata", encode(instrument_added("ALFA", (1, 2, 1, 0), 50, 500)))
-    sequence.put("refdata", encode(participant_added("ACME", "user-1")))
-    sequence.put("refdata", encode(limit_set("remembered_orders", choice.choice((3, 10, 1000)))))
+    sequence.put("refdata", encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 50, options=InstrumentOptions(500))))
+    sequence.put("refdata", encode(ParticipantAdded("ACME", "user-1")))
+    sequence.put("refdata", encode(LimitSet("remembered_orders", choice.choice((3, 10, 1000)))))
     late = [
-        day_end_set(60_000),
-        instrument_added("BETA", (5, 1, 1, 0), 1000),
-        participant_added("BOLT", "user-2"),
-        participant_added("CRUX", "user-1"),
-        participant_added("ACME", "user-9"),
-        limit_set("remembered_orders", 4),
-        session_added("ACME-3", "ACME", "order_entry", "hash", "jane", ""),
+        DayEndSet(60_000),
+        InstrumentAdded("BETA", (5, 1, 1, 0), 1000),
+        ParticipantAdded("BOLT", "user-2"),
+        ParticipantAdded("CRUX", "user-1"),
+        ParticipantAdded("ACME", "user-9"),
+        LimitSet("remembered_orders", 4),
+        SessionAdded("ACME-3", "ACME", "order_entry", "hash", "jane", ""),
     ]
     for number in range(length):
         if number % 9 == 4 and late:
@@ -128,9 +129,9 @@ def program(seed: int, length: int) -> list[Record]:
         elif number % 11 == 7:
             sequence.put("clock", b"")
         elif number % 40 in (20, 24):
-            sequence.put("operator", encode((instrument_halted, instrument_resumed)[number % 40 == 24]("ALFA", "", "")))
+            sequence.put("operator", encode((InstrumentHalted, InstrumentResumed)[number % 40 == 24]("ALFA", "", "")))
         elif number % 40 == 30:
-            sequence.put("operator", encode(cancel_on_behalf(choice.randrange(len(sequence.records)), "jane", "")))
+            sequence.put("operator", encode(CancelOnBehalf(choice.randrange(len(sequence.records)), "jane", "")))
         elif number % 40 == 34:
             sequence.put(*_epoch_or_heartbeat(choice))
         else:

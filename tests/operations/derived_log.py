@@ -5,7 +5,7 @@ from pathlib import Path
 
 from exchange.decoding.rederive import rederive
 from exchange.records.codec import encode
-from exchange.records.trading.reference_data import instrument_added, participant_added
+from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
@@ -18,10 +18,10 @@ REFDATA: Writes = [
         "refdata",
         None,
         [
-            encode(instrument_added("ALFA", _CENTS, 1_000_000)),
-            encode(instrument_added("BETA", _CENTS, 1_000_000)),
-            encode(participant_added("ACME", "user-1")),
-            encode(participant_added("BOLT", "user-2")),
+            encode(InstrumentAdded("ALFA", _CENTS, 1_000_000)),
+            encode(InstrumentAdded("BETA", _CENTS, 1_000_000)),
+            encode(ParticipantAdded("ACME", "user-1")),
+            encode(ParticipantAdded("BOLT", "user-2")),
         ],
     )
 ]

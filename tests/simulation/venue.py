@@ -18,7 +18,7 @@ from exchange.records.partitions import COMMAND
 from exchange.records.platform import decoder_commands
 from exchange.records.positions import End
 from exchange.records.trading import operator_commands
-from exchange.records.trading.operator_commands import session_reset
+from exchange.records.trading.operator_commands import SessionReset
 from exchange.records.trading.reference_data import CONFIG
 from exchange.streams.local.storage.disk import Disk
 from operations.admin.operator_peer import operator_peer
@@ -247,7 +247,7 @@ async def _reset_numbers(session: str) -> None:
     async with operator_peer(simulated_venue(), DATA) as peer:
         await peer.open(home, operator_commands.STREAM)
         with suppress(CheckFailedError):  # a crash may lose the command, which is allowed
-            await peer.publish(home, operator_commands.STREAM, [encode(session_reset(session, CONFIG, ""))])
+            await peer.publish(home, operator_commands.STREAM, [encode(SessionReset(session, CONFIG, ""))])
 
 
 async def _run(body: Callable[[ProcessConfig, Stop], Any], config: ProcessConfig) -> int:

@@ -4,64 +4,52 @@ Each records the operator (`who`) and the reason (`why`); its sequencing time is
 outcome to the tape.
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
 
+import msgspec
+
+from exchange.records.codec import Payload, try_decode
 from exchange.records.kinds import Kind
 
 STREAM = "operator"
 
 
-class InstrumentHalted(NamedTuple):
+class InstrumentHalted(Payload, frozen=True, tag=Kind.INSTRUMENT_HALTED.value):
     """Halts an instrument. No order may enter its book until it is resumed; resting orders may be canceled."""
 
-    kind: int
     symbol: str
     who: str
     why: str
 
 
-class InstrumentResumed(NamedTuple):
+class InstrumentResumed(Payload, frozen=True, tag=Kind.INSTRUMENT_RESUMED.value):
     """Resumes trading in a halted instrument."""
 
-    kind: int
     symbol: str
     who: str
     why: str
 
 
-class CancelOnBehalf(NamedTuple):
+class CancelOnBehalf(Payload, frozen=True, tag=Kind.CANCEL_ON_BEHALF.value):
     """Cancels the order at `order_position` on behalf of its member."""
 
-    kind: int
     order_position: int
     who: str
     why: str
 
 
-class SessionReset(NamedTuple):
+class SessionReset(Payload, frozen=True, tag=Kind.SESSION_RESET.value):
     """Instructs the gateway to reset both sequence numbers to 1. Written to the session's home partition."""
 
-    kind: int
     session: str
     who: str
     why: str
 
 
-def instrument_halted(symbol: str, who: str, why: str) -> InstrumentHalted:
-    """Build an InstrumentHalted record."""
-    return InstrumentHalted(Kind.INSTRUMENT_HALTED, symbol, who, why)
+OperatorCommand = InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset
+_decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 
 
-def instrument_resumed(symbol: str, who: str, why: str) -> InstrumentResumed:
-    """Build an InstrumentResumed record."""
-    return InstrumentResumed(Kind.INSTRUMENT_RESUMED, symbol, who, why)
-
-
-def cancel_on_behalf(order_position: int, who: str, why: str) -> CancelOnBehalf:
-    """Build a CancelOnBehalf record."""
-    return CancelOnBehalf(Kind.CANCEL_ON_BEHALF, order_position, who, why)
-
-
-def session_reset(session: str, who: str, why: str) -> SessionReset:
-    """Build a SessionReset record."""
-    return SessionReset(Kind.SESSION_RESET, session, who, why)
+def decode_operator_command(payload: bytes) -> OperatorCommand | None:
+    """Decode an operator command. Return None if the payload is malformed."""
+    return try_decode(_decode, payload)

@@ -1,11 +1,16 @@
 """Records of a symbol partition's `refdata` stream.
 
 An instrument is identified by its creation order (architecture, time and reference data). Each record has the
-operator's name (`who`) and a reason (`why`); its sequencing time is the timestamp.
+operator's name (`who`) and a reason (`why`); its sequencing time is the timestamp. Decoders ignore a record that is
+malformed or adds an existing entry.
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Annotated, NamedTuple
 
+import msgspec
+
+from exchange.records.codec import MAX_INT, Options, Payload, try_decode
 from exchange.records.kinds import Kind
 
 STREAM = "refdata"
@@ -19,53 +24,65 @@ STALL_TIMEOUT_MS = "stall_timeout_ms"
 CONFIG = "config"
 """The `who` of records published from the config file."""
 
+_Text = Annotated[str, msgspec.Meta(min_length=1)]
+_StreamNamePart = Annotated[str, msgspec.Meta(pattern="^[^/]+$")]
+_Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
+_Decimals = Annotated[int, msgspec.Meta(ge=0, le=18)]
+"""10**18 is the largest power of ten that fits in a record."""
 
-class InstrumentAdded(NamedTuple):
-    """Lists an instrument in this partition.
 
-    `largest_order` is in lots. `price_band` is the maximum distance of a limit price from the last trade price, in
-    basis points (1,000 is 10%), or None for no band.
+class InstrumentOptions(Options, frozen=True):
+    """The optional settings of an instrument.
+
+    - `price_band_bps`: the maximum distance of a limit price from the last trade price, in basis points (1,000 is 10%).
     """
 
-    kind: int
-    symbol: str
-    units: Units
-    largest_order: int
-    price_band: int | None
-    who: str
-    why: str
+    price_band_bps: _Positive | None = None
 
 
-class ParticipantAdded(NamedTuple):
+class InstrumentAdded(Payload, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
+    """Lists an instrument in this partition. `units` is a `Units`, and `max_order_qty` is in lots."""
+
+    symbol: _Text
+    units: tuple[_Positive, _Decimals, _Positive, _Decimals]
+    max_order_qty: _Positive
+    who: str = CONFIG
+    why: str = ""
+    options: InstrumentOptions = InstrumentOptions()
+
+
+class ParticipantOptions(Options, frozen=True):
+    """The optional settings of a participant. None are defined yet."""
+
+
+class ParticipantAdded(Payload, frozen=True, tag=Kind.PARTICIPANT_ADDED.value):
     """A participant may trade in this partition; its reports go to `user_partition`."""
 
-    kind: int
-    participant: str
-    user_partition: str
-    who: str
-    why: str
+    participant: _StreamNamePart
+    user_partition: _Text
+    who: str = CONFIG
+    why: str = ""
+    options: ParticipantOptions = ParticipantOptions()
 
 
-class LimitSet(NamedTuple):
+class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
     """Sets a matcher limit from this position on. `name` is its key in the config's `[limits]` table."""
 
-    kind: int
     name: str
-    value: int
-    who: str
-    why: str
+    value: _Positive
+    who: str = CONFIG
+    why: str = ""
 
 
-class DayEndSet(NamedTuple):
-    """Sets when Day orders expire. `time_of_day` is in seconds after midnight UTC, 0 to 86,399."""
+class DayEndSet(Payload, frozen=True, tag=Kind.DAY_END_SET.value):
+    """Sets when Day orders expire. `time_of_day` is in seconds after midnight UTC."""
 
-    kind: int
-    time_of_day: int
-    who: str
-    why: str
+    time_of_day: Annotated[int, msgspec.Meta(ge=0, le=86_399)]
+    who: str = CONFIG
+    why: str = ""
 
 
-class SessionOptions(NamedTuple):
+class SessionOptions(Options, frozen=True):
     """The optional keys of a session's config table, under the same names.
 
     - `committed`: the level that a report waits for. None means the venue's settle level.
@@ -112,53 +129,53 @@ class SessionOptions(NamedTuple):
 NO_OPTIONS = SessionOptions()
 
 
-class SessionAdded(NamedTuple):
+class SessionAdded(Payload, frozen=True, tag=Kind.SESSION_ADDED.value):
     """A FIX session of a participant may log on, at any gateway.
 
     Written to the session's home partition only. `purpose` is `order_entry` or `drop_copy`. `password_hash` is an
     argon2 hash.
     """
 
-    kind: int
-    session: str
-    participant: str
-    purpose: str
-    options: SessionOptions
-    password_hash: str
-    who: str
-    why: str
+    session: _StreamNamePart
+    participant: _StreamNamePart
+    purpose: _Text
+    password_hash: _Text
+    who: str = CONFIG
+    why: str = ""
+    options: SessionOptions = NO_OPTIONS
 
 
-class SessionRemoved(NamedTuple):
+class SessionRemoved(Payload, frozen=True, tag=Kind.SESSION_REMOVED.value):
     """Prevents a previously added FIX session from logging on, until it is added again.
 
     Written to the session's home partition. It does not affect sessions that the gateway loads from the config.
     """
 
-    kind: int
-    session: str
-    who: str
-    why: str
+    session: _Text
+    who: str = CONFIG
+    why: str = ""
 
 
-class AccountAdded(NamedTuple):
+class AccountAdded(Payload, frozen=True, tag=Kind.ACCOUNT_ADDED.value):
     """Registers an account to one participant. Other participants' orders may not use it.
 
     A participant with registered accounts may use only those. A participant with none may use any unregistered account.
     """
 
-    kind: int
-    account: str
+    account: _Text
+    participant: _Text
+    who: str = CONFIG
+    why: str = ""
+
+
+class OwnedName(NamedTuple):
+    """An account or session with its owner, or a projection with the participant that it reads."""
+
+    name: str
     participant: str
-    who: str
-    why: str
 
 
-OwnedName = tuple[str, str]
-"""(name, participant): an account or session with its owner, or a projection with the participant that it reads."""
-
-
-class DropCopyScopeSet(NamedTuple):
+class DropCopyScopeSet(Payload, frozen=True, tag=Kind.DROP_COPY_SCOPE_SET.value):
     """Sets the scope of a drop-copy session: the union of the listed participants, accounts and sessions.
 
     The session reads from `projections`, each covering one participant's streams, or from the user streams if there are
@@ -167,87 +184,36 @@ class DropCopyScopeSet(NamedTuple):
     Written to the session's home partition. Drop copies that were already sent are unaffected, even when resent.
     """
 
-    kind: int
-    session: str
+    session: _Text
     participants: tuple[str, ...]
     accounts: tuple[OwnedName, ...]
     sessions: tuple[OwnedName, ...]
-    who: str
-    why: str
+    who: str = CONFIG
+    why: str = ""
     projections: tuple[OwnedName, ...] = ()
 
 
-class ResetScheduleSet(NamedTuple):
+class ResetScheduleSet(Payload, frozen=True, tag=Kind.RESET_SCHEDULE_SET.value):
     """Sets the schedule of automatic sequence number resets, from this record's sequencing time on.
 
     Earlier scheduled resets are unaffected. `schedule` uses the config syntax; empty means never
     (gateway.sessions.reset_schedule).
     """
 
-    kind: int
     schedule: str
-    who: str
-    why: str
+    who: str = CONFIG
+    why: str = ""
 
 
-def instrument_added(
-    symbol: str, units: Units, largest_order: int, price_band: int | None = None, who: str = CONFIG, why: str = ""
-) -> InstrumentAdded:
-    """Build an InstrumentAdded record."""
-    return InstrumentAdded(Kind.INSTRUMENT_ADDED, symbol, units, largest_order, price_band, who, why)
+ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | SessionAdded | AccountAdded
+"""Records that add reference data."""
+
+RefdataRecord = ReferenceData | SessionRemoved | DropCopyScopeSet | ResetScheduleSet
+"""Any record of the stream, including those that supersede an earlier one."""
+
+_decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode
 
 
-def participant_added(participant: str, user_partition: str, who: str = CONFIG, why: str = "") -> ParticipantAdded:
-    """Build a ParticipantAdded record."""
-    return ParticipantAdded(Kind.PARTICIPANT_ADDED, participant, user_partition, who, why)
-
-
-def limit_set(name: str, value: int, who: str = CONFIG, why: str = "") -> LimitSet:
-    """Build a LimitSet record."""
-    return LimitSet(Kind.LIMIT_SET, name, value, who, why)
-
-
-def day_end_set(time_of_day: int, who: str = CONFIG, why: str = "") -> DayEndSet:
-    """Build a DayEndSet record."""
-    return DayEndSet(Kind.DAY_END_SET, time_of_day, who, why)
-
-
-def session_added(
-    session: str,
-    participant: str,
-    purpose: str,
-    password_hash: str,
-    who: str,
-    why: str,
-    options: SessionOptions = NO_OPTIONS,
-) -> SessionAdded:
-    """Build a SessionAdded record."""
-    return SessionAdded(Kind.SESSION_ADDED, session, participant, purpose, options, password_hash, who, why)
-
-
-def session_removed(session: str, who: str, why: str) -> SessionRemoved:
-    """Build a SessionRemoved record."""
-    return SessionRemoved(Kind.SESSION_REMOVED, session, who, why)
-
-
-def account_added(account: str, participant: str, who: str = CONFIG, why: str = "") -> AccountAdded:
-    """Build an AccountAdded record."""
-    return AccountAdded(Kind.ACCOUNT_ADDED, account, participant, who, why)
-
-
-def drop_copy_scope_set(
-    session: str,
-    participants: tuple[str, ...],
-    accounts: tuple[OwnedName, ...],
-    sessions: tuple[OwnedName, ...],
-    who: str,
-    why: str,
-    projections: tuple[OwnedName, ...] = (),
-) -> DropCopyScopeSet:
-    """Build a DropCopyScopeSet record."""
-    return DropCopyScopeSet(Kind.DROP_COPY_SCOPE_SET, session, participants, accounts, sessions, who, why, projections)
-
-
-def reset_schedule_set(schedule: str, who: str = CONFIG, why: str = "") -> ResetScheduleSet:
-    """Build a ResetScheduleSet record."""
-    return ResetScheduleSet(Kind.RESET_SCHEDULE_SET, schedule, who, why)
+def decode_reference_data(payload: bytes) -> RefdataRecord | None:
+    """Decode a `refdata` record. Return None if the payload is malformed."""
+    return try_decode(_decode, payload)

@@ -1,9 +1,9 @@
 """The matcher's state for one instrument."""
 
+from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import Units
 from exchange.symbol_partition.book.order_book import Book
-from exchange.symbol_partition.order_rules import MAX_INT
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)

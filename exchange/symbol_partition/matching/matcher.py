@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from exchange.decoding.snapshot import Part
-from exchange.records.codec import decode, encode, encode_with_notional
+from exchange.records.codec import MAX_INT, decode, encode, encode_with_notional
 from exchange.records.kinds import Kind
 from exchange.records.platform import epochs, projection
 from exchange.records.record import Destination, Draft, Outputs, Record
@@ -21,9 +21,21 @@ from exchange.records.trading.connection_state import (
     SessionConnected,
     SessionDisconnected,
 )
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.operator_commands import (
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    decode_operator_command,
+)
 from exchange.records.trading.order_entry import NO_ORDER, PossDupRequest
-from exchange.records.trading.reference_data import AccountAdded, DayEndSet, InstrumentAdded, LimitSet, ParticipantAdded
+from exchange.records.trading.reference_data import (
+    AccountAdded,
+    DayEndSet,
+    InstrumentAdded,
+    LimitSet,
+    ParticipantAdded,
+    decode_reference_data,
+)
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from exchange.records.trading.routes import split_route
 from exchange.symbol_partition.book.instrument import Instrument
@@ -47,7 +59,6 @@ from exchange.symbol_partition.matching.accounts import Accounts
 from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker, Disconnect
 from exchange.symbol_partition.matching.live_orders import select_disconnected_orders, select_orders, sort_for_reporting
-from exchange.symbol_partition.matching.operator_commands import decode_operator_command
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_live_order, resolve_order
 from exchange.symbol_partition.matching.order_routes import OrderRoutes
 from exchange.symbol_partition.matching.poss_dup import NEW_ORDER_KINDS, decode_poss_dup_request, is_stale
@@ -61,7 +72,6 @@ from exchange.symbol_partition.order_rules import (
     GOOD_TILL_CANCEL,
     LIMIT,
     MARKET,
-    MAX_INT,
     decode_connection_record,
     decode_gateway_alive,
     decode_input,
@@ -76,7 +86,6 @@ from exchange.symbol_partition.order_rules import (
     validate_order_attributes,
     validate_replace_attributes,
 )
-from exchange.symbol_partition.reference_data import decode_reference_data
 
 VERSION = 1
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
@@ -224,7 +233,7 @@ class Matcher:
         if isinstance(added, InstrumentAdded):
             if added.symbol not in self.instruments:
                 self.instruments[added.symbol] = Instrument(
-                    added.symbol, added.units, added.largest_order, added.price_band
+                    added.symbol, added.units, added.max_order_qty, added.options.price_band_bps
                 )
         elif isinstance(added, ParticipantAdded):
             if added.participant not in self._participants:

@@ -8,10 +8,10 @@ consider its orders canceled. A request's age is measured on the member's clock 
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from exchange.records.codec import MAX_INT
 from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import PossDupRequest
 from exchange.symbol_partition.order_rules import (
-    MAX_INT,
     has_valid_header,
     is_invalid_order,
     is_invalid_request,

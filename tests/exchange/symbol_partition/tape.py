@@ -9,9 +9,9 @@ from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
 from exchange.records.record import Draft, Record
 from exchange.records.trading import trade_tape
-from exchange.records.trading.operator_commands import cancel_on_behalf, instrument_halted, instrument_resumed
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import cancel_order, new_order, order_stream, replace_order, status_request
-from exchange.records.trading.reference_data import instrument_added, limit_set, participant_added
+from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet, ParticipantAdded
 from exchange.records.trading.trade_tape import Trade, TradeHalf
 from exchange.symbol_partition.matching.matcher import Matcher
 
@@ -106,11 +106,11 @@ class SymbolPartition(EmptyPartition):
     ) -> None:
         super().__init__()
         for symbol in ("ALFA", "BETA"):
-            self.put("refdata", instrument_added(symbol, UNITS, largest_order, price_band))
+            self.put("refdata", InstrumentAdded(symbol, UNITS, largest_order, options=InstrumentOptions(price_band)))
         for participant in ("ACME", "BOLT", "CRUX"):
-            self.put("refdata", participant_added(participant, "user-1"))
+            self.put("refdata", ParticipantAdded(participant, "user-1"))
         if remembered_orders is not None:
-            self.put("refdata", limit_set("remembered_orders", remembered_orders))
+            self.put("refdata", LimitSet("remembered_orders", remembered_orders))
 
     def order(
         self,
@@ -175,15 +175,15 @@ class SymbolPartition(EmptyPartition):
 
     def halt(self, symbol: str = "ALFA") -> Any:
         """Halt an instrument and return the tape record."""
-        return self.put("operator", instrument_halted(symbol, "jane", "news"))[0]
+        return self.put("operator", InstrumentHalted(symbol, "jane", "news"))[0]
 
     def resume(self, symbol: str = "ALFA") -> Any:
         """Resume an instrument and return the tape record."""
-        return self.put("operator", instrument_resumed(symbol, "jane", "news"))[0]
+        return self.put("operator", InstrumentResumed(symbol, "jane", "news"))[0]
 
     def cancel_on_behalf(self, order_position: int) -> Any:
         """Cancel an order as the operator and return the tape record."""
-        return self.put("operator", cancel_on_behalf(order_position, "jane", "by phone"))[0]
+        return self.put("operator", CancelOnBehalf(order_position, "jane", "by phone"))[0]
 
     def tick(self) -> list[Any]:
         """Sequence a clock tick."""

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.codec import encode
+from exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
 from exchange.records.trading.order_entry import (
     cancel_order,
     invalid_cancel,
@@ -19,8 +19,6 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.order_rules import (
-    MAX_INT,
-    MAX_PAYLOAD_BYTES,
     decode_input,
     is_cancel_order,
     is_invalid_order,

@@ -9,7 +9,7 @@ from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
 from exchange.records.record import Draft, Record
 from exchange.records.trading.order_entry import invalid_order
-from exchange.records.trading.reference_data import participant_added
+from exchange.records.trading.reference_data import ParticipantAdded
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity
 from exchange.symbol_partition import user_partitioner
@@ -25,7 +25,7 @@ class PartitionerHarness:
         self.partitioner = UserPartitioner("sym-1")
         self.position = 0
         for participant, user_partition in (("ACME", "user-1"), ("BOLT", "user-2"), ("CRUX", "user-1")):
-            self.put("refdata", encode(participant_added(participant, user_partition)))
+            self.put("refdata", encode(ParticipantAdded(participant, user_partition)))
 
     def put(self, stream: str, payload: bytes) -> Sequence[Draft]:
         record = Record(self.position, stream, 40, time_of(self.position), time_of(self.position), payload)
@@ -111,7 +111,7 @@ def test_input_rejected_is_not_forwarded() -> None:
 
 def test_a_participants_user_partition_never_changes() -> None:
     harness = PartitionerHarness()
-    assert list(harness.put("refdata", encode(participant_added("ACME", "user-9")))) == []
+    assert list(harness.put("refdata", encode(ParticipantAdded("ACME", "user-9")))) == []
     (accepted,) = harness.symbols.order("ACME-1", "A1", BUY, 10, 990)
     assert [draft.partition for draft in harness.tape([accepted])] == ["user-1"]
 

@@ -11,7 +11,7 @@ from exchange.records.platform.projection import not_projected
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.reference_data import CONFIG, SessionOptions, drop_copy_scope_set
+from exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions
 from exchange.records.trading.user_feed import not_delivered
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, ScopeProjection
@@ -185,7 +185,7 @@ async def start_desks(running: Venue) -> None:
     scopes = {"user-1": DESK_1, "user-2": DESK_2}
     running.start_projections(*(ProjectionEntry(name, name, SCOPE, it.encoded()) for name, it in scopes.items()))
     read = (("desk-1", "ACME"), ("desk-2", "BOLT"))
-    scope = drop_copy_scope_set("ALL-DC", ("BOLT",), (), (("ACME-1", "ACME"),), CONFIG, "", read)
+    scope = DropCopyScopeSet("ALL-DC", ("BOLT",), (), (("ACME-1", "ACME"),), CONFIG, "", read)
     await running.command("sym-1", "refdata", [encode(scope)])
 
 

@@ -10,10 +10,10 @@ from exchange.records.platform.session_journal import SessionState, StateChangeR
 from exchange.records.trading.order_entry import mass_status_request
 from exchange.records.trading.reference_data import (
     CONFIG,
+    DropCopyScopeSet,
+    ParticipantAdded,
+    SessionAdded,
     SessionOptions,
-    drop_copy_scope_set,
-    participant_added,
-    session_added,
 )
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.feed_state import DropCopyFeedState
@@ -193,7 +193,7 @@ async def test_status_requests_are_answered_and_orders_are_rejected() -> None:
 @on_uvloop
 async def test_session_scope_limits_status_responses() -> None:
     async with venue() as running:
-        scope = drop_copy_scope_set("ACME-DC", (), (), (("ACME-2", "ACME"),), CONFIG, "")
+        scope = DropCopyScopeSet("ACME-DC", (), (), (("ACME-2", "ACME"),), CONFIG, "")
         await running.command("sym-1", "refdata", [encode(scope)])
         acme, other = await running.logged_on(), await running.logged_on("ACME-2")
         drop_copy = await running.logged_on("ACME-DC")
@@ -369,9 +369,9 @@ async def test_participant_in_a_new_user_partition_is_copied_from_the_start() ->
         drop_copy = await running.logged_on("ACME-DC")
         await until(lambda: running.session("ACME-DC").live)
         for partition in SYMBOL_PARTITIONS:
-            await running.command(partition, "refdata", [encode(participant_added("DUNE", "user-3", "ana"))])
+            await running.command(partition, "refdata", [encode(ParticipantAdded("DUNE", "user-3", "ana"))])
         await running.set_scopes({"ACME-DC": ("ACME", "DUNE")})
-        added = encode(session_added("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", ""))
+        added = encode(SessionAdded("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", ""))
         await running.command("sym-1", "refdata", [added])
         await until(lambda: "DUNE-1" in running.gateway.sessions)
         dune = await running.logged_on("DUNE-1")

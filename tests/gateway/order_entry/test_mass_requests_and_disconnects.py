@@ -8,7 +8,7 @@ import pytest
 from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import mass_cancel
-from exchange.records.trading.reference_data import NO_OPTIONS
+from exchange.records.trading.reference_data import SessionOptions
 from gateway.sessions.throttle import Throttle
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
@@ -23,7 +23,7 @@ async def rest(client: FixClient, *orders: str) -> None:
 def session_with(running: Venue, **options: object) -> None:
     """Set the session options of ACME-1."""
     session = running.session()
-    session.entry = replace(session.entry, options=NO_OPTIONS._replace(**options))
+    session.entry = replace(session.entry, options=SessionOptions(**options))
 
 
 async def tick(running: Venue, count: int) -> None:

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from exchange.records.trading.reference_data import NO_OPTIONS
+from exchange.records.trading.reference_data import SessionOptions
 from tests.gateway.fix_client import FixClient, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -10,7 +10,7 @@ from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 def enable_order_list(running: Venue) -> None:
     """Enable `orders_at_logon` for ACME-1."""
     session = running.session()
-    session.entry = replace(session.entry, options=NO_OPTIONS._replace(orders_at_logon=True))
+    session.entry = replace(session.entry, options=SessionOptions(orders_at_logon=True))
 
 
 async def rest(client: FixClient, *orders: str) -> None:

@@ -14,7 +14,7 @@ from exchange.records.trading.connection_state import (
     session_disconnected,
 )
 from exchange.records.trading.order_entry import new_order
-from exchange.records.trading.reference_data import instrument_added, participant_added
+from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.records.trading.trade_tape import ConnectionStateReported
 from exchange.symbol_partition.matching import connection_tracker
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -95,8 +95,8 @@ class Network:
         self.fencing_token = 0
         self.connection_state: SessionConnectionState | None = None
         for name in PARTITIONS:
-            self.sequence(name, "refdata", encode(instrument_added("ABC", (1, 2, 1, 0), 9)))
-            self.sequence(name, "refdata", encode(participant_added("ACME", "user-1")))
+            self.sequence(name, "refdata", encode(InstrumentAdded("ABC", (1, 2, 1, 0), 9)))
+            self.sequence(name, "refdata", encode(ParticipantAdded("ACME", "user-1")))
 
     def sequence(self, partition: str, stream: str, payload: bytes) -> None:
         position = self.positions[partition]

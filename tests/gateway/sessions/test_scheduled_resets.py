@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.reference_data import SessionOptions, reset_schedule_set
+from exchange.records.trading.reference_data import ResetScheduleSet, SessionOptions
 from gateway import run_gateway
 from gateway.clock import instant
 from gateway.fix.instant import Instant
@@ -38,7 +38,7 @@ def days(monkeypatch: pytest.MonkeyPatch) -> Days:
 
 async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
     """Set the schedule of the sessions homed in sym-1, as `ordinal run` or `reload` does."""
-    end = await running.command("sym-1", "refdata", [encode(reset_schedule_set(schedule))])
+    end = await running.command("sym-1", "refdata", [encode(ResetScheduleSet(schedule))])
     await until(lambda: running.gateway.status().refdata["sym-1"] == end)
 
 

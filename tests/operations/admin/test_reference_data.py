@@ -3,22 +3,26 @@
 from dataclasses import replace
 from pathlib import Path
 
+import msgpack
+import msgspec
 import pytest
 
 from exchange.hosting.limits import LimitTable
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     CONFIG,
-    day_end_set,
-    drop_copy_scope_set,
-    instrument_added,
-    limit_set,
-    participant_added,
-    reset_schedule_set,
-    session_added,
-    session_removed,
+    DayEndSet,
+    DropCopyScopeSet,
+    InstrumentAdded,
+    InstrumentOptions,
+    LimitSet,
+    ParticipantAdded,
+    ReferenceData,
+    ResetScheduleSet,
+    SessionAdded,
+    SessionRemoved,
+    decode_reference_data,
 )
-from exchange.symbol_partition.reference_data import ReferenceData, decode_reference_data
 from operations.admin.reference_data import (
     configured_entries,
     missing_at_start,
@@ -33,17 +37,17 @@ from tests.operations.venues import DEMO, demo_venue, write_demo
 
 HASHES = demo_venue().password_hashes
 SYM_1: list[ReferenceData] = [
-    limit_set("remembered_orders", 100_000),
-    day_end_set(0),
-    instrument_added("ALFA", (1, 2, 1, 0), 1_000_000),
-    instrument_added("BETA", (1, 2, 1, 0), 1_000_000),
-    participant_added("ACME", "user-1"),
-    participant_added("BOLT", "user-2"),
-    participant_added("CRUX", "user-1"),
+    LimitSet("remembered_orders", 100_000),
+    DayEndSet(0),
+    InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
+    InstrumentAdded("BETA", (1, 2, 1, 0), 1_000_000),
+    ParticipantAdded("ACME", "user-1"),
+    ParticipantAdded("BOLT", "user-2"),
+    ParticipantAdded("CRUX", "user-1"),
 ]
-EPSI = instrument_added("EPSI", (5, 2, 1, 0), 1_000, 250, "ana", "listed")
-DUNE = participant_added("DUNE", "user-2", "ana", "joined")
-DUNE_1 = session_added("DUNE-1", "DUNE", "order_entry", "$argon2id$", "ana", "")
+EPSI = InstrumentAdded("EPSI", (5, 2, 1, 0), 1_000, "ana", "listed", options=InstrumentOptions(250))
+DUNE = ParticipantAdded("DUNE", "user-2", "ana", "joined")
+DUNE_1 = SessionAdded("DUNE-1", "DUNE", "order_entry", "$argon2id$", "ana", "")
 EPSI_TEXT = """
 [[instrument]]
 symbol = "EPSI"
@@ -70,7 +74,7 @@ def test_interrupted_start_publishes_the_rest() -> None:
 
 def test_config_additions_are_published(tmp_path: Path) -> None:
     file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
-    assert missing_entries(load_venue(file), "sym-1", SYM_1) == [participant_added("DUNE", "user-2")]
+    assert missing_entries(load_venue(file), "sym-1", SYM_1) == [ParticipantAdded("DUNE", "user-2")]
 
 
 def test_new_partition_gets_every_known_participant() -> None:
@@ -108,14 +112,14 @@ def with_dune_1(directory: Path) -> Path:
 
 def test_session_moved_to_the_config_uses_the_configured_password(tmp_path: Path) -> None:
     venue = load_venue(with_dune_1(tmp_path))
-    removed = session_removed("DUNE-1", "config", "")
+    removed = SessionRemoved("DUNE-1", "config", "")
     assert missing_entries(venue, "sym-1", [*SYM_1, DUNE, DUNE_1]) == [removed]
     sym_2 = configured_entries(demo_venue(), "sym-2")
     assert missing_at_start(venue, {"sym-1": [*SYM_1, DUNE, DUNE_1], "sym-2": sym_2})["sym-1"] == [removed]
 
 
 def test_removed_session_is_omitted_until_added_again() -> None:
-    removed, again = session_removed("DUNE-1", "ana", ""), DUNE_1._replace(password_hash="$argon2id$2")
+    removed, again = SessionRemoved("DUNE-1", "ana", ""), msgspec.structs.replace(DUNE_1, password_hash="$argon2id$2")
     for records, expected in (([DUNE, DUNE_1, removed], [DUNE]), ([DUNE, DUNE_1, removed, again], [DUNE, again])):
         assert read_entries(demo_venue(), "sym-1", [*map(encode, records)]) == expected
 
@@ -202,7 +206,7 @@ def test_operator_entries_may_be_absent_from_the_config_but_not_changed(tmp_path
 
 
 def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Path) -> None:
-    assert rejected(write_demo(tmp_path), participant_added("DUNE", "user-3", "ana"), DUNE_1) == [
+    assert rejected(write_demo(tmp_path), ParticipantAdded("DUNE", "user-3", "ana"), DUNE_1) == [
         "venue.toml: partition.user-3: missing; restore it, because participant[DUNE] is assigned to it",
     ]
 
@@ -224,10 +228,10 @@ def test_reference_data_of_a_later_version_is_rejected(tmp_path: Path) -> None:
 
 def test_changed_drop_copy_scope_is_published() -> None:
     venue = demo_venue()
-    acme = drop_copy_scope_set("ACME-DC", ("ACME",), (), (), CONFIG, "")
-    crux = drop_copy_scope_set("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
+    acme = DropCopyScopeSet("ACME-DC", ("ACME",), (), (), CONFIG, "")
+    crux = DropCopyScopeSet("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
     assert missing_scopes(venue, "sym-1", []) == [acme, crux]
-    other = drop_copy_scope_set("ACME-DC", ("ACME", "BOLT"), (), (), "ada", "")
+    other = DropCopyScopeSet("ACME-DC", ("ACME", "BOLT"), (), (), "ada", "")
     assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux))]) == []
     assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux, other))]) == [acme]
 
@@ -238,20 +242,20 @@ def test_changed_reset_schedule_is_published(tmp_path: Path) -> None:
     recorded["sym-1"] += map(encode, missing_scopes(without, "sym-1", []))
     recorded["sym-2"] += map(encode, missing_scopes(without, "sym-2", []))
     for payloads in recorded.values():
-        payloads.append(encode(limit_set("stall_timeout_ms", 3_000)))
+        payloads.append(encode(LimitSet("stall_timeout_ms", 3_000)))
     assert missing_records(without, recorded) == {"sym-1": [], "sym-2": []}
-    schedule = reset_schedule_set("daily 17:00 UTC")
+    schedule = ResetScheduleSet("daily 17:00 UTC")
     assert missing_records(daily, recorded) == {"sym-1": [schedule], "sym-2": [schedule]}
     recorded["sym-1"].append(encode(schedule))
     assert missing_records(daily, recorded) == {"sym-1": [], "sym-2": [schedule]}
-    assert missing_records(without, recorded) == {"sym-1": [reset_schedule_set("")], "sym-2": []}
+    assert missing_records(without, recorded) == {"sym-1": [ResetScheduleSet("")], "sym-2": []}
 
 
 def test_a_changed_stall_timeout_is_published() -> None:
     venue = demo_venue()
     published = {"sym-1": [*map(encode, missing_records(venue, {"sym-1": []})["sym-1"])]}
     changed = replace(venue, limits=LimitTable({**venue.limits.values, "stall_timeout_ms": 900}))
-    assert missing_records(changed, published) == {"sym-1": [limit_set("stall_timeout_ms", 900)]}
+    assert missing_records(changed, published) == {"sym-1": [LimitSet("stall_timeout_ms", 900)]}
 
 
 def test_drop_copy_of_projections_gets_their_combined_scope(tmp_path: Path) -> None:
@@ -275,8 +279,10 @@ runs = ["projection:desk:a", "projection:bolts:a"]
     named = 'comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_projections = ["desk", "bolts"]'
     (scope, _) = missing_scopes(load_venue(write_demo(tmp_path, named, append=text)), "sym-1", [])
     read = (("desk", "ACME"), ("desk", "CRUX"), ("bolts", "BOLT"))
-    assert scope == drop_copy_scope_set(
+    assert scope == DropCopyScopeSet(
         "ACME-DC", ("CRUX",), (("HOUSE", "ACME"),), (("BOLT-1", "BOLT"),), CONFIG, "", read
     )
     assert decode_reference_data(encode(scope)) == scope
-    assert decode_reference_data(encode(scope[:7])) == scope._replace(projections=())
+    assert decode_reference_data(msgpack.packb(msgpack.unpackb(encode(scope))[:7])) == msgspec.structs.replace(
+        scope, projections=()
+    )

@@ -21,7 +21,7 @@ from exchange.records.platform.checkpoints import Checkpoint
 from exchange.records.positions import End, Position
 from exchange.records.record import Outputs
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
-from exchange.records.trading.reference_data import instrument_added, participant_added
+from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.records.trading.trade_tape import Trade
 from exchange.streams.local.storage.log_reader import LogReader, open_log
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -34,8 +34,8 @@ from tests.exchange.streams.local.harness import until
 from tests.operations.venues import demo_venue
 
 REFDATA = [
-    encode(instrument_added("ALFA", (1, 2, 1, 0), 1_000_000)),
-    encode(participant_added("ACME", "user-1")),
+    encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000)),
+    encode(ParticipantAdded("ACME", "user-1")),
 ]
 CHECKPOINTS = "checkpoints/matcher/sym-1/"
 Replicas = tuple[DecoderDriver, DecoderDriver]

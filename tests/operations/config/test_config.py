@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from exchange.records.codec import encode
@@ -360,7 +361,7 @@ def rejected(file: Path) -> list[str]:
 
 def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
     assert load_venue(DEMO).sessions[0].options == SessionOptions()
-    assert SessionOptions()._asdict() == {
+    assert msgspec.structs.asdict(SessionOptions()) == {
         "committed": None, "cancel_on_disconnect": False, "disconnect_grace_s": 0, "cancel_good_till_cancel": False,
         "cancel_on_logout": False, "mass_cancel": "session", "throttle": False, "scope_participants": (),
         "scope_accounts": (), "scope_sessions": (), "scope_projections": (), "feed_heartbeat_s": 0,

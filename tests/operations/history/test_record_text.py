@@ -8,7 +8,7 @@ from exchange.records.platform.session_journal import AdministrativeRun, Message
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.registry import SCHEMAS
-from exchange.records.trading.operator_commands import instrument_halted
+from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order, poss_dup_request
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.routes import with_route
@@ -127,13 +127,13 @@ STATUS = OrderStatus(
 
 
 def test_terminal_control_characters_are_escaped() -> None:
-    halted = encode(instrument_halted("ALFA", "ops", "4.00\x1b[D9 \x9b2J caf\u00e9 \u202e"))
+    halted = encode(InstrumentHalted("ALFA", "ops", "4.00\x1b[D9 \x9b2J caf\u00e9 \u202e"))
     assert payload_text(halted) == r"instrument_halted symbol=ALFA who=ops why=4.00\x1b[D9 \x9b2J café \u202e"
     assert record_to_line(record("operator", halted)).endswith(r" why=4.00\x1b[D9 \x9b2J café \u202e")
 
 
 def test_every_kind_has_field_names() -> None:
-    assert payload_text(encode(instrument_halted("ALFA", "ops", "news"))) == (
+    assert payload_text(encode(InstrumentHalted("ALFA", "ops", "news"))) == (
         "instrument_halted symbol=ALFA who=ops why=news"
     )
     assert payload_text(encode(STATUS)).endswith(

@@ -8,7 +8,7 @@ from rich.console import Console
 
 from exchange.records.codec import encode
 from exchange.records.positions import End
-from exchange.records.trading.operator_commands import instrument_halted
+from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
 from operations.errors import UnreachableError, UsageError
 from operations.inspection.book import BookView, PriceLevel, print_book, view_book
@@ -37,7 +37,7 @@ FIRST = 6
 
 
 async def write_orders(directory: Path) -> None:
-    halt = encode(instrument_halted("ALFA", "ops", "test"))
+    halt = encode(InstrumentHalted("ALFA", "ops", "test"))
     await write_log(directory, [*REFDATA, ("sym-1", ORDERS, None, ENTERED), ("sym-1", "operator", None, [halt])])
 
 

@@ -8,7 +8,7 @@ from rich.console import Console
 
 from exchange.records.codec import decode, encode
 from exchange.records.positions import End
-from exchange.records.trading.operator_commands import cancel_on_behalf
+from exchange.records.trading.operator_commands import CancelOnBehalf
 from exchange.records.trading.order_entry import (
     OrderType,
     Side,
@@ -19,7 +19,7 @@ from exchange.records.trading.order_entry import (
     replace_order,
     status_request,
 )
-from exchange.records.trading.reference_data import instrument_added, limit_set, participant_added
+from exchange.records.trading.reference_data import InstrumentAdded, LimitSet, ParticipantAdded
 from operations.errors import CheckFailedError, UsageError
 from operations.inspection.trace import TraceEntry, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
@@ -52,7 +52,7 @@ ORDERS: Writes = [
     ("sym-1", ACME, None, [encode(status_request(1, 5, "S1", "A3", None, "ALFA", SELL))]),  # 12
     ("sym-1", ACME, None, [encode(status_request(1, 6, "S2", "A3", None, "ALFA", BUY))]),  # 13: the wrong side
     ("sym-1", BOLT, None, [encode(cancel_order(1, 2, "B2", "A1", None, "ALFA", BUY))]),  # 14: BOLT's own A1
-    ("sym-1", "operator", None, [encode(cancel_on_behalf(6, "ops", "asked"))]),  # 16
+    ("sym-1", "operator", None, [encode(CancelOnBehalf(6, "ops", "asked"))]),  # 16
     ("sym-1", ACME, None, [encode(cancel_order(1, 7, "A7", "NONE", 6, "ALFA", SELL))]),  # 17: too late
 ]
 
@@ -147,7 +147,7 @@ async def test_resent_order_is_traced(tmp_path: Path) -> None:
 
 
 async def test_same_position_in_another_partition_is_a_different_order(tmp_path: Path) -> None:
-    gama = [encode(instrument_added("GAMA", (1, 2, 1, 0), 1_000)), encode(participant_added("BOLT", "user-2"))]
+    gama = [encode(InstrumentAdded("GAMA", (1, 2, 1, 0), 1_000)), encode(ParticipantAdded("BOLT", "user-2"))]
     orders = [order(seq_num, f"B{seq_num}", SELL, 10, "GAMA") for seq_num in range(1, 5)]  # 4 to 7
     await write_derived_log(tmp_path, [*ORDERS[:1], ("sym-2", "refdata", None, gama), ("sym-2", BOLT, None, orders)])
     assert outline(trace(tmp_path, "sym-1-6")) == [
@@ -163,7 +163,7 @@ async def test_same_position_in_another_partition_is_a_different_order(tmp_path:
 
 
 async def test_reused_cl_ord_id_belongs_to_the_new_order(tmp_path: Path) -> None:
-    forget = encode(limit_set("remembered_orders", 1))
+    forget = encode(LimitSet("remembered_orders", 1))
     ended = [
         encode(new_order(1, n, f"A{n}", None, "ALFA", BUY, OrderType.MARKET, TimeInForce.DAY, 5, None))
         for n in range(1, 5)

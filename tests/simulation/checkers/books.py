@@ -30,9 +30,9 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from exchange.records.trading.reference_data import decode_reference_data
 from exchange.records.trading.routes import split_route
 from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.reference_data import decode_reference_data
 from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
 

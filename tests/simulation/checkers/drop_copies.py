@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from exchange.records.trading.reference_data import DropCopyScopeSet
+from exchange.records.trading.reference_data import DropCopyScopeSet, decode_reference_data
 from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import MassResponse
 from gateway.messages.execution_report import render
@@ -50,9 +50,9 @@ def _scope(evidence: Evidence, session: str) -> tuple[int, DropCopyScopeSet]:
     """Return the time at which a drop-copy session's scope was set, and the scope."""
     for partition in evidence.symbol_partitions():
         for record in evidence.records[partition]:
-            fields = decode_fields(record.payload) if record.stream == REFERENCE_DATA else (0,)
-            if fields[0] == Kind.DROP_COPY_SCOPE_SET and fields[1] == session:
-                return record.sequencing_time, DropCopyScopeSet(*fields)
+            entry = decode_reference_data(record.payload) if record.stream == REFERENCE_DATA else None
+            if isinstance(entry, DropCopyScopeSet) and entry.session == session:
+                return record.sequencing_time, entry
     raise AssertionError(f"{session} has no scope")
 
 

@@ -26,7 +26,7 @@ from exchange.streams.local.storage.archive import Archive
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_table import LogTable, SegmentIndex
 
-SEGMENT_VERSION = 4
+SEGMENT_VERSION = 5
 _INDEX_VERSION = 5
 _MAGIC = b"ORDINALS"
 _HEADER = struct.Struct("<8sIIQ")

@@ -259,7 +259,9 @@ class SlowMatcher:
     def on_reference_data(self, added: Any) -> None:
         match added:
             case InstrumentAdded() if added.symbol not in self.instruments:
-                self.instruments[added.symbol] = SlowInstrument(*added[1:5])
+                self.instruments[added.symbol] = SlowInstrument(
+                    added.symbol, added.units, added.max_order_qty, added.options.price_band_bps
+                )
             case ParticipantAdded() if added.participant not in self.used:
                 self.used[added.participant] = UsedIds()
             case AccountAdded() if all(account != added.account for account, _ in self.accounts):

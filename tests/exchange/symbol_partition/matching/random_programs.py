@@ -17,10 +17,10 @@ from exchange.records.trading.connection_state import (
     session_disconnected,
 )
 from exchange.records.trading.operator_commands import (
-    cancel_on_behalf,
-    instrument_halted,
-    instrument_resumed,
-    session_reset,
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    SessionReset,
 )
 from exchange.records.trading.order_entry import (
     NO_ORDER,
@@ -40,11 +40,12 @@ from exchange.records.trading.order_entry import (
     status_request,
 )
 from exchange.records.trading.reference_data import (
-    account_added,
-    day_end_set,
-    instrument_added,
-    limit_set,
-    participant_added,
+    AccountAdded,
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentOptions,
+    LimitSet,
+    ParticipantAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
@@ -90,20 +91,20 @@ class RandomProgram:
     def initial_steps(self) -> list[Step]:
         """Return the reference data needed for the first order. The rest is published later, or never."""
         records = [
-            instrument_added("ALFA", UNITS, LARGEST_ORDER, self.choice.choice(BANDS)),
-            participant_added("ACME", "user-1"),
-            participant_added("BOLT", "user-2"),
-            limit_set("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
-            day_end_set(self.choice.choice((0, 54_500, 86_399))),
+            InstrumentAdded("ALFA", UNITS, LARGEST_ORDER, options=InstrumentOptions(self.choice.choice(BANDS))),
+            ParticipantAdded("ACME", "user-1"),
+            ParticipantAdded("BOLT", "user-2"),
+            LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
+            DayEndSet(self.choice.choice((0, 54_500, 86_399))),
         ]
-        records += [participant_added("CRUX", "user-1")] * self.choice.randrange(2)
+        records += [ParticipantAdded("CRUX", "user-1")] * self.choice.randrange(2)
         return [(0, "refdata", record) for record in records]
 
     def step(self, position: int, now: int) -> Step:
         """Return the next input, to be sequenced at `position` and at `now` plus the step's delay."""
         self.position, self.now = position, now
         if self.slow.instruments["ALFA"].halted and self.one_in(8):
-            return 0, "operator", instrument_resumed("ALFA", "jane", "")
+            return 0, "operator", InstrumentResumed("ALFA", "jane", "")
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
         return make()
 
@@ -307,12 +308,12 @@ class RandomProgram:
         symbol = self.choice.choice(("ALFA", "ALFA", "ALFA", "BETA"))
         positions = [order.position for order in self.slow.orders[-20:]] or [NO_ORDER]
         halted = symbol in self.slow.instruments and self.slow.instruments[symbol].halted
-        toggle = instrument_resumed if halted != self.one_in(6) else instrument_halted
+        toggle = InstrumentResumed if halted != self.one_in(6) else InstrumentHalted
         commands = (
             toggle(symbol, "jane", ""),
-            cancel_on_behalf(self.choice.choice(positions), "jane", ""),
-            cancel_on_behalf(self.choice.randrange(self.position), "jane", ""),
-            session_reset("ACME-1", "jane", ""),
+            CancelOnBehalf(self.choice.choice(positions), "jane", ""),
+            CancelOnBehalf(self.choice.randrange(self.position), "jane", ""),
+            SessionReset("ACME-1", "jane", ""),
         )
         return 0, "operator", self.choice.choices(commands, (6, 4, 1, 1))[0]
 
@@ -325,16 +326,16 @@ class RandomProgram:
 
     def publish_reference_data(self) -> Step:
         records = (
-            instrument_added("BETA", (5, 1, 1, 0), 12, self.choice.choice(BANDS)),
-            instrument_added("ALFA", (5, 1, 1, 0), 12),
-            participant_added("CRUX", "user-1"),
-            participant_added("ACME", "user-9"),
-            account_added("HOUSE", self.choice.choice(("ACME", "BOLT"))),
-            account_added("DESK", "BOLT"),
-            limit_set("remembered_orders", self.choice.choice((1, 3, 50))),
-            limit_set("in_flight_orders", 1),
-            limit_set("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
-            day_end_set(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
+            InstrumentAdded("BETA", (5, 1, 1, 0), 12, options=InstrumentOptions(self.choice.choice(BANDS))),
+            InstrumentAdded("ALFA", (5, 1, 1, 0), 12),
+            ParticipantAdded("CRUX", "user-1"),
+            ParticipantAdded("ACME", "user-9"),
+            AccountAdded("HOUSE", self.choice.choice(("ACME", "BOLT"))),
+            AccountAdded("DESK", "BOLT"),
+            LimitSet("remembered_orders", self.choice.choice((1, 3, 50))),
+            LimitSet("in_flight_orders", 1),
+            LimitSet("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
+            DayEndSet(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
         )
         delay = 0
         if self.slow.day_end is not None and self.one_in(3):

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from exchange.records.trading.order_entry import invalid_cancel, invalid_order, invalid_replace
-from exchange.records.trading.reference_data import day_end_set
+from exchange.records.trading.reference_data import DayEndSet
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.tape import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
@@ -20,7 +20,7 @@ def put(request: Any) -> Action:
 
 
 def expire(partition: SymbolPartition) -> None:
-    partition.put("refdata", day_end_set(55_800))
+    partition.put("refdata", DayEndSet(55_800))
     partition.time_offset += AN_HOUR
     assert "OrderExpired" in outcomes(partition.tick())
 

@@ -1,7 +1,7 @@
 """The matcher acknowledges ticks, and rejects orders that were sequenced too late."""
 
 from exchange.records.codec import encode
-from exchange.records.trading.reference_data import limit_set
+from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.symbol_partition.tape import BUY, SELL, SymbolPartition, outcomes
 
 
@@ -12,7 +12,7 @@ def test_each_tick_is_acknowledged() -> None:
 
 def test_late_orders_and_replaces_are_rejected_and_late_cancels_are_not() -> None:
     partition = SymbolPartition()
-    partition.put("refdata", limit_set("stall_timeout_ms", 3_000))
+    partition.put("refdata", LimitSet("stall_timeout_ms", 3_000))
     partition.restart()
     partition.delay = 3_000_000_000
     assert outcomes(partition.order("ACME-1", "A", SELL, 5, 1000)) == ["OrderAccepted"]

@@ -6,14 +6,14 @@ from exchange.decoding.snapshot import encode_snapshot
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.operator_commands import session_reset
+from exchange.records.trading.operator_commands import SessionReset
 from exchange.records.trading.order_entry import cancel_order, invalid_cancel, invalid_order, new_order
 from exchange.records.trading.reference_data import (
-    account_added,
-    day_end_set,
-    instrument_added,
-    limit_set,
-    participant_added,
+    AccountAdded,
+    DayEndSet,
+    InstrumentAdded,
+    LimitSet,
+    ParticipantAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
@@ -224,7 +224,7 @@ def test_status_reports_the_full_order_to_the_requester() -> None:
 def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() -> None:
     partition = SymbolPartition()
     until = 55_800 * 1_000_000_000 - time_of(0) % 86_400_000_000_000
-    partition.put("refdata", day_end_set(55_800))
+    partition.put("refdata", DayEndSet(55_800))
     for symbol, name, side, price, time_in_force in (
         ("BETA", "E", BUY, 990, DAY), ("ALFA", "D", SELL, 1001, DAY), ("ALFA", "C", SELL, 1000, DAY),
         ("ALFA", "B", BUY, 990, DAY), ("ALFA", "A", BUY, 991, DAY),
@@ -253,7 +253,7 @@ def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() ->
 
 def test_gtc_orders_are_restated_after_expiries() -> None:
     partition = SymbolPartition()
-    partition.put("refdata", day_end_set(55_800))
+    partition.put("refdata", DayEndSet(55_800))
     for symbol, name, side, price, time_in_force in (
         ("BETA", "E", BUY, 990, GTC), ("ALFA", "D", SELL, 1001, GTC), ("ALFA", "C", SELL, 1000, GTC),
         ("ALFA", "B", BUY, 990, GTC), ("ALFA", "A", BUY, 991, GTC), ("BETA", "DAY", SELL, 1000, DAY),
@@ -280,10 +280,10 @@ def test_gtc_orders_are_restated_after_expiries() -> None:
 
 def test_changing_day_end_keeps_a_pending_expiry() -> None:
     partition = SymbolPartition()
-    partition.put("refdata", day_end_set(55_800))
+    partition.put("refdata", DayEndSet(55_800))
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.time_offset += 3_600 * 1_000_000_000
-    partition.put("refdata", day_end_set(86_399))
+    partition.put("refdata", DayEndSet(86_399))
     partition.restart()
     assert outcomes(partition.tick()) == ["OrderExpired"]
 
@@ -310,7 +310,7 @@ def test_operator_command_outcomes_are_written_to_the_tape() -> None:
     assert partition.resume() == state._replace(cause=11, transact_time=time_of(11), halted=False)
     assert partition.resume()[-2:] == (RejectReason.NOTHING_TO_DO, "ALFA is not halted")
     assert partition.halt("NONE").reject_reason == RejectReason.UNKNOWN_SYMBOL
-    assert partition.put("operator", session_reset("ACME-1", "jane", "")) == []
+    assert partition.put("operator", SessionReset("ACME-1", "jane", "")) == []
     assert outcomes(partition.put("operator", (99, "x"))) == ["InputRejected"]
 
 
@@ -395,8 +395,8 @@ def test_cancel_reject_reasons_follow_precedence(
 
 def test_account_must_be_permitted_for_the_participant() -> None:
     partition = SymbolPartition()
-    partition.put("refdata", account_added("HOUSE", "ACME"))
-    partition.put("refdata", account_added("HOUSE", "BOLT"))  # ignored: ACME already owns it
+    partition.put("refdata", AccountAdded("HOUSE", "ACME"))
+    partition.put("refdata", AccountAdded("HOUSE", "BOLT"))  # ignored: ACME already owns it
     partition.restart()
     rejected = []
     for session in ("ACME-1", "BOLT-1"):
@@ -490,7 +490,7 @@ def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
     for request in requests:
         assert partition.put(stream, request)[0][-2:] == (RejectReason.UNKNOWN_PARTICIPANT, "")
     assert encode_snapshot(partition.matcher.snapshot()) == state
-    partition.put("refdata", participant_added("NOBODY", "user-2"))
+    partition.put("refdata", ParticipantAdded("NOBODY", "user-2"))
     assert outcomes(partition.put(stream, new_order(1, 2, "N1", None, "ALFA", BUY, LIMIT, DAY, 1, 5))) == [
         "OrderAccepted"
     ]
@@ -530,8 +530,8 @@ def test_rejected_duplicate_evicts_no_id() -> None:
 def test_remembered_orders_defaults_to_100_000_and_can_be_set() -> None:
     partition = SymbolPartition()
     assert partition.matcher._remembered_orders == 100_000
-    partition.put("refdata", limit_set("remembered_orders", 7))
-    partition.put("refdata", limit_set("in_flight_orders", 9))
+    partition.put("refdata", LimitSet("remembered_orders", 7))
+    partition.put("refdata", LimitSet("in_flight_orders", 9))
     assert partition.matcher._remembered_orders == 7
 
 
@@ -574,8 +574,8 @@ def test_duplicate_reference_data_is_ignored() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 1, 990)
     state = encode_snapshot(partition.matcher.snapshot())
-    partition.put("refdata", instrument_added("ALFA", (5, 0, 1, 0), 1))
-    partition.put("refdata", participant_added("ACME", "user-9"))
+    partition.put("refdata", InstrumentAdded("ALFA", (5, 0, 1, 0), 1))
+    partition.put("refdata", ParticipantAdded("ACME", "user-9"))
     assert encode_snapshot(partition.matcher.snapshot()) == state
 
 

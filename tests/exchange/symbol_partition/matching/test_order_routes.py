@@ -4,7 +4,7 @@ from typing import Any
 
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
-from exchange.records.trading.operator_commands import cancel_on_behalf
+from exchange.records.trading.operator_commands import CancelOnBehalf
 from exchange.records.trading.order_entry import (
     cancel_order,
     mass_cancel,
@@ -14,7 +14,7 @@ from exchange.records.trading.order_entry import (
     replace_order,
     status_request,
 )
-from exchange.records.trading.reference_data import day_end_set
+from exchange.records.trading.reference_data import DayEndSet
 from exchange.records.trading.routes import kind_of, split_route, with_route
 from exchange.records.trading.trade_tape import OrderAccepted, Trade, TradeHalf
 from tests.exchange.symbol_partition.tape import (
@@ -94,7 +94,7 @@ def test_unsolicited_reports_use_the_latest_route_of_the_order() -> None:
     assert partition.replace_bid("ACME-1", "A3", "A2", 8, NONE) == [(Kind.ORDER_REPLACED, NONE)]
     assert partition.enter("BOLT-1", "B3", SELL, 1) == [(Kind.ORDER_ACCEPTED, NONE), (Kind.TRADE, NONE, NONE)]
     assert partition.replace_bid("ACME-1", "A4", "A3", 7, DESK) == [(Kind.ORDER_REPLACED, DESK)]
-    (canceled,) = partition.put_bytes("operator", encode(cancel_on_behalf(5, "jane", "by phone")))
+    (canceled,) = partition.put_bytes("operator", encode(CancelOnBehalf(5, "jane", "by phone")))
     assert _routes_of(decode(canceled.payload)) == (Kind.ORDER_CANCELED, DESK)
 
 
@@ -142,7 +142,7 @@ def test_mass_status_uses_the_request_route_and_mass_cancel_each_order_route() -
 
 def test_expiry_and_restatement_use_the_order_route() -> None:
     partition = RoutedPartition()
-    partition.put("refdata", day_end_set(0))
+    partition.put("refdata", DayEndSet(0))
     partition.enter("ACME-1", "A1", BUY, 10, DESK, DAY)
     partition.enter("ACME-1", "A2", BUY, 10, FIRM)
     partition.time_offset += 86_400_000_000_000

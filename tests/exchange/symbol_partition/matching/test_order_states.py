@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.reference_data import day_end_set
+from exchange.records.trading.reference_data import DayEndSet
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
     CancelRejected,
@@ -296,7 +296,7 @@ def reports(record: Any) -> list[str]:
 @pytest.mark.parametrize("name", MATRICES)
 def test_order_follows_the_fix_state_matrix(name: str) -> None:
     partition = SymbolPartition()
-    partition.put("refdata", day_end_set(DAY_END_S))
+    partition.put("refdata", DayEndSet(DAY_END_S))
     rows = [[part.strip() for part in line.split("|")] for line in MATRICES[name].strip().splitlines()]
     actual = []
     for at, (words, _) in enumerate(rows):

@@ -181,9 +181,9 @@ def test_an_unknown_segment_version_is_rejected_in_one_line(tmp_path: Path) -> N
     write_two(tmp_path)
     (segment,) = list_segments(DISK, tmp_path / "log")
     content = bytearray(segment.path.read_bytes())
-    content[8] = 3
+    content[8] = 4
     segment.path.write_bytes(content)
-    with pytest.raises(LogError, match=r"01.log: log format 3 is not supported .* format 4\); use a new data dir"):
+    with pytest.raises(LogError, match=r"01.log: log format 4 is not supported .* format 5\); use a new data dir"):
         LogWriter(tmp_path)
 
 
