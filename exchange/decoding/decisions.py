@@ -8,7 +8,7 @@ from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, PositionQuarantined
 from exchange.records.positions import End
-from exchange.streams.local.storage.log_reader import RecordLog
+from exchange.streams.api import History
 
 Decision = PositionQuarantined | DecoderActivated | DecoderSuspended
 
@@ -81,7 +81,7 @@ def decisions_about(kind: str, partition: str, history: Iterable[Decision]) -> D
     return Decisions(frozenset(quarantined), tuple(version_ranges), suspended)
 
 
-def logged_decisions(log: RecordLog, kind: str, partition: str) -> Decisions:
+def logged_decisions(log: History, kind: str, partition: str) -> Decisions:
     """Read the decisions from a log, so that tools apply the same ones as the replicas."""
     payloads = (record.payload for record in log.stream_records(COMMAND, STREAM))
     return decisions_about(kind, partition, map(decode_decision, payloads))

@@ -14,7 +14,7 @@ import msgspec
 from exchange.hosting.limits import LimitTable
 from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from exchange.streams.access import Access
-from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.address import SequencerAddress
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.projection import ProjectionEntry
 

@@ -14,9 +14,9 @@ from exchange.records.partitions import COMMAND, Ticks, select_by_ticks
 from exchange.records.platform.checkpoints import STREAMS
 from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.access import AccessTable
+from exchange.streams.address import SequencerAddress
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.accepted_loss import delete_accepted_loss, load_accepted_loss
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.replication.repair import LogLostError, mark_as_run, repair

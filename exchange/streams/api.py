@@ -9,11 +9,12 @@ must ignore streams that they do not know.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple, Protocol, TypeVar
 
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from exchange.records.record import Record
 
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""
@@ -50,6 +51,14 @@ class PartitionState(NamedTuple):
     settled: End
     stream_ends: Mapping[str, StreamEnd]
     settled_stream_ends: Mapping[str, StreamEnd]
+
+
+class StoredPartition(NamedTuple):
+    """The last epoch and the end of a partition in a `History`, and the ends of its streams by name."""
+
+    epoch: Epoch
+    end: End
+    stream_ends: Mapping[str, StreamEnd]
 
 
 class ClaimRejectReason(StrEnum):
@@ -97,6 +106,10 @@ class LogError(Exception):
     def __init__(self, reason: str, retryable: bool = False) -> None:
         super().__init__(reason)
         self.retryable = retryable
+
+
+class LogNotFoundError(LogError):
+    """The venue has no log, usually because it has never run."""
 
 
 class HistoryRemovedError(LogError):
@@ -206,6 +219,38 @@ class Subscription(Protocol):
     @property
     def end(self) -> End:
         """One more than the last position delivered or skipped, as of the latest `on_level`."""
+
+
+class History(Protocol):
+    """A fixed view of a venue's stored records, for tools. It includes the cause of every record that it includes.
+
+    The last records of a running venue may be unsettled. All calls block. Reads stop at the view's ends, and raise
+    LogError or a subclass for unreadable records. Reading a range of an unknown partition raises KeyError.
+    """
+
+    @property
+    def partitions(self) -> Mapping[str, StoredPartition]:
+        """The partitions by name."""
+
+    def refresh(self) -> None:
+        """Extend the view to the records stored since. After an epoch change, open a new history instead."""
+
+    def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
+        """Yield a partition's records from `first` to `end`."""
+
+    def stream_records(
+        self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
+    ) -> Iterator[Record]:
+        """Yield a stream's records from `first`, or nothing if the stream does not exist."""
+
+    def runs(self, partition: str, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
+        """Yield the records from `first` to `end` of the streams that `wants` selects, batched for a fast replay."""
+
+    def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
+        """Yield the records from `first` to `end` whose payload contains any of `patterns`.
+
+        A pattern that the caller adds while iterating applies from the next record.
+        """
 
 
 # --- the client

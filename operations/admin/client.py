@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from exchange.hosting.local_storage import NotApplicableError, accept_lost_logs, find_unaccepted_damage
 from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND, SESSION
@@ -36,17 +37,11 @@ from exchange.records.trading.reference_data import (
     SessionRemoved,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.streams.api import LogError
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_accepted_loss
-from exchange.streams.local.replication.repair import load_log_state
-from exchange.streams.local.storage.disk import DISK
-from exchange.streams.local.storage.log_reader import log_directory
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.quarantine import QuarantineTarget, quarantine
 from operations.admin.reference_data import read_entries
-from operations.admin.segment_damage import find_unaccepted_damage
 from operations.config.checks import check_names
 from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.loader import read_table
@@ -73,31 +68,17 @@ class Attribution:
 def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
     """Store the operator's acceptance of a lost log for the next start.
 
-    Raises UsageError if any sequencer still has its log: records derived from the lost ones would keep their stream
-    positions, so new reports could not be published there. Raises UnreachableError if no venue has ever run in
-    `data_dir`, because no start would find the decision.
+    Raises UsageError if any sequencer still has its log, and UnreachableError if no venue has ever run in `data_dir`,
+    because no start would find the decision.
     """
     if not run_dir(data_dir).is_dir():
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
     directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_in_family("sequencer")]
-    lost = [directory for directory in directories if _is_lost(directory)]
-    intact_logs = ", ".join(str(log_directory(directory)) for directory in directories if directory not in lost)
-    if not lost:
-        raise UsageError(f"{intact_logs}: the log exists; accept-loss applies only to a lost log")
-    if intact_logs:
-        lost_logs = ", ".join(str(log_directory(directory)) for directory in lost)
-        raise UsageError(f"{lost_logs}: lost, but {intact_logs} has records derived from it; move that log away too")
-    for directory in lost:
-        save_accepted_loss(directory, AcceptedLoss(Nanoseconds(time.time_ns()), attribution.who, attribution.why))
-    return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log"
-
-
-def _is_lost(data_dir: Path) -> bool:
     try:
-        existing = load_log_state(data_dir)
-    except LogError as error:
-        raise UsageError(f"{error}; to accept its loss, move {log_directory(data_dir)} away first") from error
-    return not (existing.starts and existing.complete)
+        accept_lost_logs(directories, Nanoseconds(time.time_ns()), attribution.who, attribution.why)
+    except NotApplicableError as error:
+        raise UsageError(str(error)) from error
+    return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log"
 
 
 class AdminClient:
@@ -147,8 +128,8 @@ class AdminClient:
         """Publish a command, wait for the matcher and return the position. Raise CheckFailedError on a reject."""
         payload = _encode_checked(command)
         await self._peer.open(partition, _COMMANDS)
-        publication = await self._peer.publish(partition, _COMMANDS, [payload], await_matcher=True)
-        (position,), response = publication.positions, publication.response
+        confirmation = await self._peer.publish(partition, _COMMANDS, [payload], await_matcher=True)
+        (position,), response = confirmation.positions, confirmation.response
         assert response is not None
         if response[0] == Kind.COMMAND_REJECTED:
             reject_reason, detail = RejectReason(response[4]), response[5]
@@ -288,8 +269,8 @@ class AdminClient:
         )
         locations = ", ".join(
             _format_position(partition, position)
-            for partition, publication in zip(payloads, publications, strict=True)
-            for position in publication.positions
+            for partition, confirmation in zip(payloads, publications, strict=True)
+            for position in confirmation.positions
         )
         sessions = {entry.session for entry in _flatten(entries) if isinstance(entry, SessionAdded)}
         ends = {partition: self._peer.end(partition, _REFDATA) for partition in payloads}
@@ -319,8 +300,11 @@ class AdminClient:
 
     async def accept_damage(self, file: Path) -> str:
         """Accept the loss of a sealed segment's damaged ranges. The decision is settled before it takes effect."""
-        ranges = find_unaccepted_damage(self._data_dir, file)
-        name = str(ranges[0].segment.path.relative_to(self._data_dir))
+        try:
+            segment = find_unaccepted_damage(self._data_dir, file)
+        except NotApplicableError as error:
+            raise UsageError(str(error)) from error
+        name, ranges = segment.name, segment.ranges
         payloads = [
             _encode_checked(
                 damage.DamageAccepted(Kind.DAMAGE_ACCEPTED, name, lost.offset, lost.end, *self._who_and_why)
@@ -328,11 +312,10 @@ class AdminClient:
             for lost in ranges
         ]
         await self._peer.open(COMMAND, damage.STREAM)
-        publication = await self._peer.publish(COMMAND, damage.STREAM, payloads)
-        for lost in ranges:
-            lost.accept(DISK)
+        confirmation = await self._peer.publish(COMMAND, damage.STREAM, payloads)
+        segment.accept()
         size = sum(lost.end - lost.offset for lost in ranges)
-        return f"loss of {size} bytes in {name} accepted: {_format_position(COMMAND, publication.positions[0])}"
+        return f"loss of {size} bytes in {name} accepted: {_format_position(COMMAND, confirmation.positions[0])}"
 
     # --- gateway commands
 
@@ -340,16 +323,16 @@ class AdminClient:
         """Change a FIX session's password, effective from its next Logon."""
         first_password = (await self._fetch_session(name)).first_password
         payload = _encode_checked(password_set(name, password_hash, first_password, *self._who_and_why))
-        publication = await self._peer.publish(SESSION, await self._peer.claim_passwords(name), [payload])
-        return f"{name} password changed: {_format_position(SESSION, publication.positions[0])}"
+        confirmation = await self._peer.publish(SESSION, await self._peer.claim_passwords(name), [payload])
+        return f"{name} password changed: {_format_position(SESSION, confirmation.positions[0])}"
 
     async def reset_session(self, name: str) -> str:
         """Reset both sequence numbers of a FIX session to 1."""
         partition = (await self._fetch_session(name)).home_partition
         payload = _encode_checked(SessionReset(name, *self._who_and_why))
         await self._peer.open(partition, _COMMANDS)
-        publication = await self._peer.publish(partition, _COMMANDS, [payload])
-        location, end = _format_position(partition, publication.positions[0]), self._peer.end(partition, _COMMANDS)
+        confirmation = await self._peer.publish(partition, _COMMANDS, [payload])
+        location, end = _format_position(partition, confirmation.positions[0]), self._peer.end(partition, _COMMANDS)
         # A gateway that has just started reports None until it knows the end of the command stream.
         await self._wait_for_gateways(location, lambda status: (status.operator[partition] or 0) >= end)
         return f"{name} sequence numbers reset to 1: {location}"

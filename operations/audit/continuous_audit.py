@@ -1,6 +1,6 @@
 """Audits a running venue continuously, starting from the latest checkpoints.
 
-Like `ordinal audit`, it reads the log files directly, and it takes the settled ends from the sequencers' status. Its
+Like `ordinal audit`, it reads the stored history, and it takes the settled ends from the sequencers' status. Its
 only cost to the order path is reading from the same disk.
 """
 
@@ -13,12 +13,12 @@ import uvloop
 
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import is_upstream
+from exchange.hosting.history import open_history
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM as DECISIONS
 from exchange.records.positions import End, StreamEnd
-from exchange.streams.api import LogError
+from exchange.streams.api import History
 from exchange.streams.levels import level_name
-from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more
 from exchange.telemetry.status import PartitionStatus
 from operations.audit.replay import (
     AuditedStream,
@@ -30,7 +30,7 @@ from operations.audit.replay import (
 )
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
-from operations.history.venue_log import VenueLog, check_partition, log_directories, sequencer_status
+from operations.history.venue_log import check_partition, sequencer_status
 
 INTERVAL_S = 0.5
 _UNREACHABLE_TIMEOUT_S = 10
@@ -78,7 +78,7 @@ class ContinuousAudit:
         self._audited = audited
         self._decoders = decoders
         self._partitions = partitions
-        self._loaded: dict[Path, LoadedLog] = {}
+        self._history: History | None = None
         self.settled = SettledEnds({}, {})
         self.audits: dict[str, PartitionAudit] = {}
         self.differences: dict[str, DifferenceError] = {}
@@ -111,28 +111,22 @@ class ContinuousAudit:
             except NotComparableError as error:
                 self.stopped[partition] = error.lines[0]
 
-    def _apply_decisions(self, log: VenueLog) -> None:
+    def _apply_decisions(self, log: History) -> None:
         """Restart from the latest checkpoints after a new decision, which only affects newly created decoders."""
-        stream = log.partitions[COMMAND].stream(DECISIONS) if COMMAND in log.partitions else None
-        decision_count = StreamEnd(0) if stream is None else stream.end
+        stream_ends = log.partitions[COMMAND].stream_ends if COMMAND in log.partitions else {}
+        decision_count = stream_ends.get(DECISIONS, StreamEnd(0))
         if decision_count > self.decision_count:
             self.decision_count = decision_count
             self.audits.clear()
             self.stopped.clear()
 
-    def _refresh_log(self, settled: SettledEnds) -> VenueLog:
-        """Load new blocks. After an epoch change reload the logs, because unsettled blocks may have been truncated."""
-        same_epochs = settled.epochs == self.settled.epochs
-        for directory in log_directories(self._data_dir):
-            loaded = self._loaded.get(directory)
-            if loaded is not None and same_epochs:
-                try:
-                    load_more(directory, loaded)
-                    continue
-                except LogError:
-                    pass  # a partly written block can look damaged, so retry with a full load
-            self._loaded[directory] = load_log(directory)
-        return VenueLog(map(LogReader, self._loaded.values()))
+    def _refresh_log(self, settled: SettledEnds) -> History:
+        """Extend the history. Reopen it after an epoch change, which may have truncated unsettled records."""
+        if self._history is not None and settled.epochs == self.settled.epochs:
+            self._history.refresh()
+        else:
+            self._history = open_history(self._data_dir)
+        return self._history
 
 
 async def _poll_twice(

@@ -32,11 +32,11 @@ from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.streams.local.storage.log_reader import RecordLog
+from exchange.streams.api import History
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import describe_payload, payload_text, record_to_json
-from operations.history.venue_log import VenueLog, check_partition, read_log
+from operations.history.venue_log import check_partition, read_log
 
 _REPORT_EVERY = 10_000
 
@@ -145,14 +145,12 @@ def collect_results(audits: Iterable["PartitionAudit"]) -> list[AuditedStream]:
     return list({(entry.partition, entry.stream): entry for entry in audited}.values())
 
 
-def log_ends(log: RecordLog) -> Mapping[str, End]:
+def log_ends(log: History) -> Mapping[str, End]:
     """Return the end up to which each partition can be audited."""
-    if isinstance(log, VenueLog):
-        return log.ends
     return {name: table.end for name, table in log.partitions.items()}
 
 
-def published_input_end(log: RecordLog, spec: DecoderSpec, partition: str) -> End:
+def published_input_end(log: History, spec: DecoderSpec, partition: str) -> End:
     """Return the end of the input that a pair's latest checkpoint or published output covers.
 
     Only later positions can be quarantined or given to another version. The installed decoder replays the input since
@@ -172,7 +170,7 @@ def published_input_end(log: RecordLog, spec: DecoderSpec, partition: str) -> En
 class _Source:
     """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
 
-    def __init__(self, log: RecordLog, spec: DecoderSpec, name: str, target: str, from_checkpoint: bool) -> None:
+    def __init__(self, log: History, spec: DecoderSpec, name: str, target: str, from_checkpoint: bool) -> None:
         self.spec = spec
         self.name = name
         self.target = target
@@ -204,14 +202,14 @@ class _Source:
 
     def read_output(self) -> Iterator[Record]:
         """Iterate over the published output that the starting checkpoint does not cover, by position."""
-        names = (stream.name for stream in self.log.partitions[self.target].streams.values())
+        names = self.log.partitions[self.target].stream_ends
         streams = (
             self.log.stream_records(self.target, name, StreamPosition(self.begin.emitted.get((self.target, name), 0)))
             for name in filter(self.writes, names)
         )
         return merge(*streams, key=lambda record: record.position)
 
-    def extend_input(self, log: RecordLog, end: End) -> None:
+    def extend_input(self, log: History, end: End) -> None:
         """Extend the input to `end`."""
         self.log, self.input_end = log, end
 
@@ -357,7 +355,7 @@ class PartitionAudit:
 
     def __init__(
         self,
-        log: RecordLog,
+        log: History,
         partition: str,
         decoders: Collection[DecoderSpec],
         partitions: Collection[str],
@@ -391,7 +389,7 @@ class PartitionAudit:
         for source in self._sources:
             source.check_active()
 
-    def advance(self, log: RecordLog, ends: Mapping[str, End], progress: Progress) -> None:
+    def advance(self, log: History, ends: Mapping[str, End], progress: Progress) -> None:
         """Compare the records up to `ends`, which must be consistent across partitions.
 
         Raises DifferenceError at the first mismatch.
@@ -426,7 +424,7 @@ class PartitionAudit:
         """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
         return [replay.unproved for source in self._sources for replay in source.replays if replay.unproved]
 
-    def _first_output_position(self, log: RecordLog, source: _Source) -> Position:
+    def _first_output_position(self, log: History, source: _Source) -> Position:
         """Return the position of a source's first output that its starting checkpoint does not cover."""
         if source.begin.end == 0:
             return Position(0)

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.local_storage import SEQUENCERS
 from exchange.hosting.process_config import (
     CLOCK,
     CommitterEntry,
@@ -19,13 +20,11 @@ from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
 from exchange.records.trading import clock, operator_commands, reference_data
 from exchange.streams.access import Access
-from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.address import SequencerAddress
 from operations.config.venue import AUDITOR, Process, Venue
 
 OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
-SEQUENCERS = "sequencers"
-"""The subdirectory of the data directory that holds one directory per additional sequencer."""
 OBSERVER = "observer"
 """The peer name of read-only tools such as `tail`."""
 

@@ -1,22 +1,19 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.hosting.decoders import is_upstream
-from exchange.records.positions import End, Position, StreamPosition
-from exchange.records.record import Record
+from exchange.hosting.history import open_history
+from exchange.records.positions import End, Position
 from exchange.records.trading import reference_data
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import InstrumentAdded, Units, decode_reference_data
-from exchange.streams.api import LogError
-from exchange.streams.local.storage.log_reader import LogReader, RecordLog, load_log, log_directory
-from exchange.streams.local.storage.log_table import PartitionTable
+from exchange.streams.api import History, LogError, LogNotFoundError
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import PartitionStatus, SequencerStatus
 from gateway.order_entry.converter import order_position
-from operations.config.process_plan import SEQUENCERS, run_dir
+from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.monitoring.status_poller import StatusPoller, select_statuses
@@ -25,59 +22,14 @@ DATA_DIR_HINT = "use --data to select another data directory"
 """Error hint. The default data directory depends on the working directory, so it is easy to use the wrong one."""
 
 
-class VenueLog:
-    """A combined view of the logs of all sequencers. Each partition is stored in exactly one of them."""
-
-    def __init__(self, readers: Iterable[LogReader], ends: Mapping[str, End] | None = None) -> None:
-        self._readers = {name: reader for reader in readers for name in reader.partitions}
-        tables = {name: reader.partitions[name] for name, reader in self._readers.items()}
-        self.ends = {name: table.end for name, table in tables.items()} if ends is None else ends
-        """Consistent partition ends: the cause of every record below them is also in this view."""
-
-    @property
-    def partitions(self) -> dict[str, PartitionTable]:
-        """The partitions by name."""
-        return {name: reader.partitions[name] for name, reader in self._readers.items()}
-
-    def reader_of(self, partition: str) -> LogReader:
-        """Return the reader of the log that stores a partition. Raise KeyError for an unknown partition."""
-        return self._readers[partition]
-
-    def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
-        """Iterate over a partition's records from `first` to `end`. Raise KeyError for an unknown partition."""
-        return self._readers[partition].records(partition, first, end)
-
-    def stream_records(
-        self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
-    ) -> Iterator[Record]:
-        """Iterate over a stream's records from `first`. An unknown stream is empty."""
-        reader = self._readers.get(partition)
-        return iter(()) if reader is None else reader.stream_records(partition, stream, first)
-
-
-def log_directories(data_dir: Path) -> list[Path]:
-    """Return the sequencers' log directories that exist."""
-    found = [log_directory(data_dir), *map(log_directory, sorted((data_dir / SEQUENCERS).glob("*")))]
-    return [directory for directory in found if directory.is_dir()]
-
-
-def read_log(data_dir: Path) -> VenueLog:
+def read_log(data_dir: Path) -> History:
     """Load the current log. Raise UnreachableError if there is none, and CheckFailedError if it is damaged."""
-    directories = log_directories(data_dir)
-    if not directories:
-        raise UnreachableError(f"{log_directory(data_dir).resolve()}: no venue log found; {DATA_DIR_HINT}")
     try:
-        logs = [load_log(directory) for directory in directories]
-        ends = {table.name: table.end for log in logs for table in log.table.partitions.values()}
-        if len(logs) == 1:
-            return VenueLog(map(LogReader, logs))
-        # Load again: the cause of a report may have been written to another log after that log was loaded.
-        logs = [load_log(directory) for directory in directories]
+        return open_history(data_dir)
+    except LogNotFoundError as error:
+        raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
     except (LogError, OSError) as error:
         raise CheckFailedError(reason_of(error)) from error
-    causes = set(filter(is_upstream, ends))
-    later = {table.name: table.end for log in logs for table in log.table.partitions.values() if table.name in causes}
-    return VenueLog(map(LogReader, logs), ends | later)
 
 
 async def settled_ends(venue: Venue, data_dir: Path) -> dict[str, End]:
@@ -140,7 +92,7 @@ class Listing(NamedTuple):
     units: Units
 
 
-def listings(venue: Venue, log: RecordLog) -> dict[str, Listing]:
+def listings(venue: Venue, log: History) -> dict[str, Listing]:
     """Return every instrument in the published reference data, by symbol."""
     return {
         added.symbol: Listing(partition, added.units)

@@ -19,7 +19,7 @@ from exchange.decoding.decisions import logged_decisions
 from exchange.decoding.quarantine import under_quarantine
 from exchange.records.positions import End, Position
 from exchange.records.trading.reference_data import Units
-from exchange.streams.local.protocol.block import HEADER_SIZE, parse_runs
+from exchange.streams.api import History
 from exchange.symbol_partition.book.order_book import BookSide, Order
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.reasons import kind_and_reason
@@ -27,7 +27,7 @@ from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import price_text, quantity_text
-from operations.history.venue_log import VenueLog, listings, read_log
+from operations.history.venue_log import listings, read_log
 
 _REPORT_EVERY = 4_096
 """Blocks between progress updates."""
@@ -82,32 +82,22 @@ def view_book(
     return BookView(symbol, position, bids, asks, instrument.halted)
 
 
-def replay_matcher(log: VenueLog, partition: str, end: End, progress: Progress) -> Matcher:
+def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
     """Return a matcher that has applied all records of the partition below `end`."""
     matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
     outputs = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).outputs
-    table = log.partitions[partition]
-    input_streams = {number: stream.name for number, stream in table.streams.items() if matcher.reads(stream.name)}
+    runs = log.runs(partition, Position(cut.end), end, matcher.reads)
     with _gc_disabled():
-        for count, (header, block) in enumerate(log.reader_of(partition).blocks(table.number, Position(cut.end))):
-            if header.first >= end:
-                break
+        for count, (name, first, stream_first, event_time, sequencing_time, payloads) in enumerate(runs):
             if count % _REPORT_EVERY == 0:
-                progress(partition, header.first, end)
-            for run in parse_runs(block, HEADER_SIZE):
-                name, first = input_streams.get(run.stream), header.first + run.offset
-                if name is None or first >= end:
-                    continue
-                stream_offset, skipped = run.first - first, max(0, cut.end - first)
-                position = first
-                try:
-                    for position, payload in enumerate(run.payloads()[skipped : end - first], first + skipped):
-                        outputs(
-                            position, name, position + stream_offset, run.event_time, header.sequencing_time, payload
-                        )
-                except Exception as error:
-                    reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
-                    raise CheckFailedError(f"{reason}; --as-of {position} shows the book before it") from error
+                progress(partition, first, end)
+            position, stream_offset = int(first), stream_first - first
+            try:
+                for position, payload in enumerate(payloads, first):
+                    outputs(position, name, position + stream_offset, event_time, sequencing_time, payload)
+            except Exception as error:
+                reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
+                raise CheckFailedError(f"{reason}; --as-of {position} shows the book before it") from error
     progress(partition, end, end)
     return matcher
 

@@ -8,6 +8,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from exchange.streams.api import History
 from exchange.telemetry.health import FAILED, Check, Health
 from exchange.telemetry.status import (
     ChildStatus,
@@ -26,7 +27,7 @@ from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
 from operations.history.record_text import printable, time_text
-from operations.history.venue_log import VenueLog, read_log
+from operations.history.venue_log import read_log
 from operations.monitoring.health import NODE
 from operations.monitoring.rejected_logons import group_rejected_logons
 from operations.monitoring.status_poller import PollResult, StatusPoller, select_statuses
@@ -144,7 +145,7 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     )
 
 
-def _log(data_dir: Path, any_running: bool) -> VenueLog | None:
+def _log(data_dir: Path, any_running: bool) -> History | None:
     try:
         return read_log(data_dir)
     except UnreachableError:
@@ -166,11 +167,11 @@ def _unsupervised(name: str, status: ProcessStatus | None) -> UnsupervisedProces
     return UnsupervisedProcess(name, status.pid, ProcessState.RUNNING if status.ready else ProcessState.STARTING)
 
 
-def _partitions_of_log(log: VenueLog | None) -> list[PartitionStatus]:
+def _partitions_of_log(log: History | None) -> list[PartitionStatus]:
     if log is None:
         return []
     return [
-        PartitionStatus(name, table.epochs[-1][0], {"sequenced": table.end, "committed:1": table.end})
+        PartitionStatus(name, table.epoch, {"sequenced": table.end, "committed:1": table.end})
         for name, table in log.partitions.items()
     ]
 

@@ -9,9 +9,8 @@ from pathlib import Path
 from exchange.hosting.process import stream_clients
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.record import Record
-from exchange.streams.api import ReadRun, StreamClientError
+from exchange.streams.api import History, ReadRun, StreamClientError
 from exchange.streams.levels import SEQUENCED, level_name, parse_level
-from exchange.streams.local.storage.log_reader import RecordLog
 from operations.config.process_plan import OBSERVER, peer_config
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError, UsageError
@@ -92,7 +91,7 @@ async def _fetch_last(
         lookback *= _LOOKBACK_FACTOR
 
 
-def _find_start_of_last(log: RecordLog, query: TailQuery, last: int) -> int:
+def _find_start_of_last(log: History, query: TailQuery, last: int) -> int:
     """Return the position at which the `last` latest selected records start, or `query.first` if there are fewer.
 
     Searches backwards in growing steps, to find the latest records of a busy stream without reading all history.
@@ -114,7 +113,7 @@ def _show_from_log(data_dir: Path, query: TailQuery, stop: End | None, show: Sho
     log = read_log(data_dir)
     if query.partition not in log.partitions:
         return  # the partition is configured but still empty
-    _check_stream(query, [stream.name for stream in log.partitions[query.partition].streams.values()])
+    _check_stream(query, log.partitions[query.partition].stream_ends)
     ends = [end for end in (stop, query.end) if end is not None]
     end = End(min(ends)) if ends else None
     for record in log.records(query.partition, Position(query.first), end):

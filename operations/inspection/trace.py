@@ -1,8 +1,8 @@
-"""`ordinal trace`: every record that one order caused, in log order.
+"""`ordinal trace`: every record that one order caused, in sequencing order.
 
-An OrderID is the position of the order's record, and all its effects come later in the log, in any partition, so one
-forward scan finds them. Most blocks are skipped without parsing: a relevant record contains the order's position, one
-of its ClOrdIDs, or the position of a request that refers to it, and each of these has exactly one encoding.
+An OrderID is the position of the order's record. Its effects follow it in the symbol partition and in the participant's
+user stream. Few records are decoded: a relevant one contains the order's position, one of its ClOrdIDs, or the position
+of a request that refers to it, and each of these has exactly one encoding.
 """
 
 from bisect import bisect_left
@@ -16,13 +16,13 @@ from rich.text import Text
 
 from exchange.records.codec import decode, encode
 from exchange.records.kinds import Kind
-from exchange.records.positions import End, StreamPosition
+from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading import operator_commands, trade_tape
 from exchange.records.trading.order_entry import order_stream
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.user_feed import Liquidity, user_stream
-from exchange.streams.local.storage.log_reader import records_of
+from exchange.streams.api import History, HistoryRemovedError, RecordsLostError
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
@@ -34,7 +34,7 @@ from operations.history.record_text import (
     time_text,
     value_text,
 )
-from operations.history.venue_log import VenueLog, listings, parse_order_id, read_log
+from operations.history.venue_log import listings, parse_order_id, read_log
 
 _ORDERS = ("new_order", "invalid_order")
 _EXECUTIONS = (
@@ -135,9 +135,8 @@ def _request_kind(kind: str, fields: Mapping[str, Any]) -> str:
 class _Search:
     """Scans the log forward from the order, collecting the byte patterns that identify related records."""
 
-    def __init__(self, log: VenueLog, partition: str, order: Record) -> None:
-        self._venue_log = log
-        self._log = log.reader_of(partition)
+    def __init__(self, log: History, partition: str, order: Record) -> None:
+        self._log = log
         self._partition = partition
         self._order = order
         _, participant, _ = order.stream.split("/")
@@ -149,43 +148,24 @@ class _Search:
         self._found: dict[tuple[str, int], TraceEntry] = {}
 
     def run(self, ends: Mapping[str, End], progress: Progress) -> list[TraceEntry]:
-        names = {
-            table.number: {stream.number: stream.name for stream in table.streams.values()}
-            for table in self._log.partitions.values()
-        }
-        partitions = {table.number: table.name for table in self._log.partitions.values()}
         self._on_request(self._order, *_describe(self._order.payload))
-        number = self._log.partitions[self._partition].number
-        reported = 0
-        for header, block in self._log.blocks_of_all(number, self._order.position):
-            if header.partition == number and header.first >= reported:
-                progress(self._partition, header.first, ends[self._partition])
-                reported = header.first + _REPORT_EVERY
-            if not self._has_needle(block):
-                continue
-            partition = partitions[header.partition]
-            for record in records_of(header, block, names[header.partition]):
-                if record.position < ends[partition] and self._has_needle(record.payload):
-                    self._on_record(partition, record)
-        in_other_logs = [name for name in self._venue_log.partitions if name not in self._log.partitions]
-        if not in_other_logs:
-            return list(self._found.values())
-        for partition in in_other_logs:
-            for record in self._reports_since_order(partition):
-                if record.position < ends[partition] and self._has_needle(record.payload):
-                    self._on_record(partition, record)
+        self._scan(self._partition, self._order.position, ends[self._partition], progress)
+        for partition, end in ends.items():
+            first = _find_by_cause(self._log, partition, self._user_stream, self._order.position)
+            report = next(self._log.stream_records(partition, self._user_stream, StreamPosition(first)), None)
+            if report is not None:
+                self._scan(partition, report.position, end, progress)
         return sorted(self._found.values(), key=lambda traced: traced.record.sequencing_time)
 
-    def _reports_since_order(self, partition: str) -> Iterator[Record]:
-        """Yield the participant's reports since the order from another log, which the forward scan does not cover."""
-        first = _find_by_cause(self._venue_log, partition, self._user_stream, self._order.position)
-        yield from self._venue_log.stream_records(partition, self._user_stream, StreamPosition(first))
+    def _scan(self, partition: str, first: Position, end: End, progress: Progress) -> None:
+        for start in range(first, end, _REPORT_EVERY):
+            progress(partition, start, end)
+            stop = End(min(start + _REPORT_EVERY, end))
+            for record in self._log.search(partition, Position(start), stop, self._needles):
+                self._on_record(partition, record)
 
     def _add_needle(self, identifier: int | str) -> None:
         self._needles[encode((identifier,))[1:]] = None
-
-    def _has_needle(self, data: bytes) -> bool:
-        return any(needle in data for needle in self._needles)
 
     def _on_record(self, partition: str, record: Record) -> None:
         # Every symbol partition has a tape, and the same position is a different order in each.
@@ -293,12 +273,18 @@ def _text(name: str, value: Any, units: Units | None) -> str:
     return value_text(name, value)
 
 
-def _find_by_cause(log: VenueLog, partition: str, user_stream: str, position: int) -> int:
+def _find_by_cause(log: History, partition: str, user_stream: str, position: int) -> int:
     """Return the first position in a user stream whose cause is at or after the symbol partition's `position`."""
+    end = log.partitions[partition].stream_ends.get(user_stream, 0)
 
     def cause(index: int) -> int:
-        fields = decode(next(log.stream_records(partition, user_stream, StreamPosition(index))).payload)
+        try:
+            record = next(log.stream_records(partition, user_stream, StreamPosition(index)))
+        except RecordsLostError as lost:
+            return cause(lost.end) if lost.end < end else position
+        except HistoryRemovedError:
+            return -1  # retention removes the oldest records
+        fields = decode(record.payload)
         return int(fields[2 if fields[0] == Kind.FEED_HEARTBEAT else 1])
 
-    table = log.partitions[partition].stream(user_stream)
-    return 0 if table is None else bisect_left(range(table.end), position, key=cause)
+    return bisect_left(range(end), position, key=cause)

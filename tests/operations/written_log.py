@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.address import SequencerAddress
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.client import LocalClient
-from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.repair import open_own_log
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer

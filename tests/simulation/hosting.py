@@ -30,9 +30,9 @@ from exchange.hosting import clock_driver, process, run_committer, run_decoders,
 from exchange.hosting.limits import LimitTable
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.streams.address import SequencerAddress
 from exchange.streams.api import StreamClient
 from exchange.streams.local.client import LocalClient
-from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.storage.disk import Disk
 from exchange.symbol_partition.matching import connection_tracker
 from operations.admin import operator_peer

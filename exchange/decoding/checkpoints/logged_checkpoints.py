@@ -14,8 +14,7 @@ from exchange.records.partitions import COMMAND, STATE
 from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, Checkpoint, checkpoint_stream, snapshot_stream
 from exchange.records.positions import End, StreamPosition
 from exchange.records.record import Record
-from exchange.streams.api import LogError
-from exchange.streams.local.storage.log_reader import RecordLog
+from exchange.streams.api import History, LogError
 
 DecoderT = TypeVar("DecoderT", bound=Decoder)
 
@@ -32,7 +31,7 @@ class LoggedCheckpoint(NamedTuple):
         return cut_of(self.checkpoint_record).end
 
 
-def restore_nearest(log: RecordLog, make: Callable[[], DecoderT], partition: str, end: End) -> tuple[DecoderT, Cut]:
+def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, end: End) -> tuple[DecoderT, Cut]:
     """Restore a decoder from any replica's last checkpoint at or below the input `end`. Return it and its cut.
 
     If a snapshot is corrupt, removed or unreadable by this version, the previous one is tried. If none is usable, the
@@ -50,35 +49,31 @@ def restore_nearest(log: RecordLog, make: Callable[[], DecoderT], partition: str
     return make(), Cut(End(0), {})
 
 
-def checkpoints_from(log: RecordLog, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
+def checkpoints_from(log: History, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
     """Yield all replicas' checkpoints at or above the input `end`, ordered by cut."""
     return merge(*(_forward_from(log, replica, end) for replica in _replicas(log, kind, partition)), key=_end)
 
 
-def _replicas(log: RecordLog, kind: str, partition: str) -> list[tuple[str, int]]:
+def _replicas(log: History, kind: str, partition: str) -> list[tuple[str, int]]:
     """Return the name and end of each replica's checkpoint stream."""
-    command = log.partitions.get(COMMAND)
-    streams = () if command is None else command.streams.values()
-    return [
-        (stream.name, stream.end)
-        for stream in streams
-        if stream.name.startswith(checkpoint_stream(kind, partition, ""))
-    ]
+    stream_ends = log.partitions[COMMAND].stream_ends if COMMAND in log.partitions else {}
+    prefix = checkpoint_stream(kind, partition, "")
+    return [(name, end) for name, end in stream_ends.items() if name.startswith(prefix)]
 
 
-def _back_from(log: RecordLog, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
+def _back_from(log: History, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
     name, _ = replica
     for index in reversed(range(_count_up_to(log, replica, end))):
         yield _checkpoint_at(log, name, index)
 
 
-def _forward_from(log: RecordLog, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
+def _forward_from(log: History, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
     first = StreamPosition(_count_up_to(log, replica, End(end - 1)))
     for record in log.stream_records(COMMAND, replica[0], first):
         yield LoggedCheckpoint(record, Checkpoint(*decode(record.payload)))
 
 
-def _count_up_to(log: RecordLog, replica: tuple[str, int], end: End) -> int:
+def _count_up_to(log: History, replica: tuple[str, int], end: End) -> int:
     """Count a replica's checkpoints at or below `end`. Searches backwards, since most callers want the latest."""
     name, count = replica
     lookback = 1
@@ -88,7 +83,7 @@ def _count_up_to(log: RecordLog, replica: tuple[str, int], end: End) -> int:
     return bisect_right(range(count), end, lo=low, key=lambda index: _checkpoint_at(log, name, index).end)
 
 
-def _checkpoint_at(log: RecordLog, name: str, index: int) -> LoggedCheckpoint:
+def _checkpoint_at(log: History, name: str, index: int) -> LoggedCheckpoint:
     record = next(log.stream_records(COMMAND, name, StreamPosition(index)))
     return LoggedCheckpoint(record, Checkpoint(*decode(record.payload)))
 
@@ -97,7 +92,7 @@ def _end(checkpoint: LoggedCheckpoint) -> End:
     return checkpoint.end
 
 
-def _read_parts(log: RecordLog, checkpoint_record: Checkpoint) -> Mapping[str, bytes]:
+def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, bytes]:
     stream = snapshot_stream(checkpoint_record.decoder, checkpoint_record.partition, checkpoint_record.tag)
 
     def payloads(first: int, count: int) -> list[bytes]:

@@ -17,6 +17,7 @@ from typing import TypeVar, cast
 from msgspec.msgpack import decode
 
 from exchange.records.positions import Epoch, Position, StreamPosition
+from exchange.streams.address import SequencerAddress
 from exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
@@ -32,7 +33,6 @@ from exchange.streams.api import (
 )
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol import replies
-from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_header, parse_runs
 from exchange.streams.local.protocol.block_reader import BlockReader
 from exchange.streams.local.protocol.wire import (

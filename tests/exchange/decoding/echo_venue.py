@@ -12,11 +12,11 @@ from exchange.decoding.limits import CheckpointLimits
 from exchange.records.codec import decode, encode
 from exchange.records.platform.checkpoints import Checkpoint
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.address import SequencerAddress
 from exchange.streams.api import Publication, StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.client import LocalClient
-from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.repair import open_own_log
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer

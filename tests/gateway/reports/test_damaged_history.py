@@ -7,12 +7,12 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from exchange.hosting.local_storage import find_unaccepted_damage
 from exchange.streams.local.storage.archive import write_archive
 from exchange.streams.local.storage.damage import Damage, verify_segment
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.scrubber import Scrubber
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes
-from operations.admin.segment_damage import find_unaccepted_damage
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.gateway.fix_client import FixClient, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
@@ -44,8 +44,7 @@ def damage(running: Venue, partition: str, stream: str, position: int) -> None:
 
 
 def accept(running: Venue) -> None:
-    for found in find_unaccepted_damage(running.directory, running.sequencer.log.reader.segments[0].path):
-        found.accept(DISK)
+    find_unaccepted_damage(running.directory, running.sequencer.log.reader.segments[0].path).accept()
 
 
 def summarize(frames: list[str]) -> list[str]:

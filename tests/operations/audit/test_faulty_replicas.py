@@ -14,6 +14,7 @@ from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.snapshot import encode_snapshot
 from exchange.hosting.decoders import DECODERS
+from exchange.hosting.history import open_history
 from exchange.hosting.process_config import Role
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
@@ -23,7 +24,8 @@ from exchange.records.record import Outputs
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.records.trading.trade_tape import Trade
-from exchange.streams.local.storage.log_reader import LogReader, open_log
+from exchange.streams.api import History
+from exchange.streams.local.storage.log_reader import open_log
 from exchange.symbol_partition.matching.matcher import Matcher
 from operations.audit.continuous_audit import ContinuousAudit, merge_settled_ends
 from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
@@ -150,7 +152,7 @@ async def test_state_difference_is_detected_before_and_after_a_restart(
 async def test_audit_identifies_the_replica_with_corrupt_state(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorruptStateMatcher)
-    records = list(open_log(tmp_path).records("command"))
+    records = list(open_history(tmp_path).records("command"))
     right, wrong = (
         next(record for record in records if (record.stream, record.stream_position) == (f"{CHECKPOINTS}{tag}", 1))
         for tag in ("a", "b")
@@ -168,7 +170,7 @@ async def test_audit_identifies_the_replica_with_corrupt_state(tmp_path: Path) -
 async def test_clock_reading_replica_passes_state_comparison_but_fails_replay(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         assert await run_trades(venue, ClockReadingMatcher, ClockReadingMatcher) == []
-    records = list(open_log(tmp_path).records("sym-1"))
+    records = list(open_history(tmp_path).records("sym-1"))
     cause, wrote = records[23], records[25]
     right = Trade(*decode_fields(wrote.payload))._replace(transact_time=cause.sequencing_time)
     assert first_difference(tmp_path).lines == (
@@ -212,7 +214,7 @@ async def test_continuous_audit_survives_truncation_by_a_new_epoch(tmp_path: Pat
         await publish(venue, "last", [bytes(1000)], "user-1")
         assert advance(audit, venue) == (22, 26, [])
     log = open_log(tmp_path)
-    (*_, (last, _)) = log.blocks_of_all(log.partitions["user-1"].number, Position(0))
+    (*_, (last, _)) = log.blocks(log.partitions["user-1"].number, Position(0))
     os.truncate(log.segments[-1].path, log.segments[-1].path.stat().st_size - last.size)
     async with echo_venue(tmp_path) as venue:
         await publish(venue, "elsewhere", [b"x"])  # preceded by the record that binds the stream name
@@ -226,14 +228,14 @@ async def test_restore_uses_the_last_valid_checkpoint_at_or_below_the_position(t
             latest = Checkpoint(*decode_fields(venue.payloads("command", f"{CHECKPOINTS}{tag}")[-1]))
             corrupt = latest._replace(cut=[("sym-1", None, 25, 25)], contents_at=0)
             await venue.write_checkpoints(corrupt, names=f"{CHECKPOINTS}{tag}")
-    log = open_log(tmp_path)
+    log = open_history(tmp_path)
     found = {end: restore_nearest(log, CorrectMatcher, "sym-1", End(end)) for end in (0, 10, 11, 20, 21, 26)}
     assert {end: cut.end for end, (_, cut) in found.items()} == {0: 0, 10: 0, 11: 11, 20: 11, 21: 21, 26: 21}
     for decoder, cut in found.values():
         assert encode_snapshot(decoder.snapshot()) == state_at(log, cut.end)
 
 
-def state_at(log: LogReader, end: End) -> bytes:
+def state_at(log: History, end: End) -> bytes:
     """Return the state of a matcher that has read positions 0 to `end` (exclusive)."""
     matcher = CorrectMatcher()
     for record in log.records("sym-1", end=end):

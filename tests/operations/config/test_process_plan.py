@@ -6,7 +6,7 @@ import pytest
 
 from exchange.hosting.process_config import load_process_config
 from exchange.streams.access import Access
-from exchange.streams.local.protocol.address import SequencerAddress
+from exchange.streams.address import SequencerAddress
 from operations.config.loader import load_venue
 from operations.config.process_plan import access_table, peer_config, plan_processes, start_rank, stop_rank
 from tests.operations.venues import demo_venue, write_demo

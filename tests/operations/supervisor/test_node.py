@@ -14,7 +14,7 @@ import pytest
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from exchange.records.partitions import VENUE_PARTITIONS
-from operations.history.venue_log import read_log
+from exchange.streams.local.storage.log_reader import open_log
 from operations.supervisor.child_process import pidfd_open
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
 from tests.operations.venues import DEMO, write_demo
@@ -51,14 +51,14 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     data = tmp_path / "data"
     with running_demo(data) as venue:
         venue.stop(signal.SIGINT)
-    ends = {name: partition.end for name, partition in read_log(data).partitions.items()}
+    ends = {name: partition.end for name, partition in open_log(data).partitions.items()}
     with running_demo(data) as venue:
         venue.stop()
         published = [event for event in venue.events() if event["event"] == "reference data published"]
     assert [(event["partition"], event["records"], event["end"]) for event in published] == [
         ("sym-1", 10, 10), ("sym-2", 9, 9), ("sym-1", 0, 10), ("sym-2", 0, 9),
     ]  # fmt: skip
-    continued = read_log(data).partitions
+    continued = open_log(data).partitions
     assert {name: partition.epochs for name, partition in continued.items()} == {
         name: [(1, 0), (2, end)] for name, end in ends.items()
     }

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
-from typing import Protocol
 
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
@@ -130,22 +129,6 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
         loaded.torn = TornTail(segment, loaded.end, str(error))
     except ValueError as error:
         raise LogError(f"{segment.path}: at log offset {loaded.end}: {reason_of(error)}") from error
-
-
-class RecordLog(Protocol):
-    """Read access to partitions by name, over one or more logs."""
-
-    @property
-    def partitions(self) -> dict[str, PartitionTable]:
-        """The partitions by name."""
-
-    def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
-        """Yield a partition's records from `first` to `end`. Raises KeyError for an unknown partition."""
-
-    def stream_records(
-        self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
-    ) -> Iterator[Record]:
-        """Yield a stream's records starting at `first`, or nothing if the stream does not exist."""
 
 
 class LogReader:
@@ -286,15 +269,6 @@ class LogReader:
     ) -> Iterator[tuple[BlockHeader, bytes]]:
         """Yield the non-empty blocks covered by one index entry, up to the end of the log."""
         for _, header, block in self._read(self.segments[segment_idx], offset, min(end, self.end), skipped):
-            if header.record_count:
-                yield header, block
-
-    def blocks_of_all(self, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
-        """Yield the blocks of all partitions in log order, starting at or before position `first` of `partition`.
-
-        A record's effects, in any partition, come after it in the log.
-        """
-        for header, block in self._read_forward(self.position_offset(partition, first)):
             if header.record_count:
                 yield header, block
 

@@ -1,16 +1,17 @@
 """An in-process sequencer on a real Unix socket, with test clients."""
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.streams.access import Access, AccessTable
+from exchange.streams.address import SequencerAddress
 from exchange.streams.api import ReadRun, StreamClient
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.client import LocalClient
-from exchange.streams.local.protocol.address import SequencerAddress
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
@@ -23,6 +24,7 @@ ACCESS = (
     Access("writer", "sym-1", ("*",), ("tape", "orders/*")),
     Access("replica", "sym-1", ("*",), ("tape",)),
     Access("gateway", "sym-1", ("refdata",), ("orders/*",)),
+    Access("elsewhere", "sym-2", ("*",), ()),
     Access("observer", "sym-1", ("*",), ()),
 )
 
@@ -90,6 +92,18 @@ async def committer(
         await asyncio.sleep(0)
 
 
+class HeldDisk(Disk):
+    """A disk whose syncs block until `may_sync` is set."""
+
+    def __init__(self) -> None:
+        self.may_sync = threading.Event()
+        self.may_sync.set()
+
+    def sync(self, descriptor: int) -> None:
+        assert self.may_sync.wait(10)
+        super().sync(descriptor)
+
+
 class IdleConnection:
     """The connection of a writer whose runs the test collects itself."""
 
@@ -131,6 +145,15 @@ class Recorder:
 
     def on_level(self, end: End) -> None:
         self._moved.set()
+
+    def of(self, stream: str) -> list[tuple[int, bytes]]:
+        """Return the (stream position, payload) pairs received of one stream."""
+        return [(index, payload) for _, name, index, payload in self.records if name == stream]
+
+    async def wait_for(self, stream: str, count: int) -> list[tuple[int, bytes]]:
+        """Wait for at least `count` records of a stream and return them like `of`."""
+        await until(lambda: len(self.of(stream)) >= count)
+        return self.of(stream)
 
     async def until(self, count: int) -> list[tuple[int, str, int, bytes]]:
         """Wait for at least `count` records and return all received so far."""

@@ -1,4 +1,4 @@
-"""Owned streams have one owner at a time, and previous owners stay fenced across any failure."""
+"""How the local engine tracks the owner of a stream through its connection."""
 
 import asyncio
 from pathlib import Path
@@ -6,23 +6,10 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from exchange.records.positions import Position
 from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
-from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
-from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
-
-STREAM = "orders/ACME/ACME-1"
-
-
-async def own(connection: StreamClient, fencing_token: int = 0) -> ExclusivePublication:
-    return await connection.claim("sym-1", STREAM, fencing_token, acknowledged=True)
-
-
-async def reject_reason(connection: StreamClient, fencing_token: int = 0) -> ClaimRejectReason:
-    with pytest.raises(ClaimRejectedError) as rejected:
-        await own(connection, fencing_token)
-    return rejected.value.reject_reason
+from tests.exchange.streams.contract.test_fencing import STREAM, own, reject_reason
+from tests.exchange.streams.local.harness import client, sequencer, until
 
 
 async def own_with_retry(connection: StreamClient) -> ExclusivePublication:
@@ -43,29 +30,6 @@ def link_socket(data_dir: Path) -> Path:
     return link
 
 
-async def read_payloads(connection: StreamClient, count: int) -> list[bytes]:
-    recorder = Recorder(SEQUENCED, Position(0))
-    recorder.subscribe(connection)
-    return [payload for _, stream, _, payload in await recorder.until(count) if stream == STREAM]
-
-
-async def test_claim_is_rejected_until_the_live_owner_yields(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
-        first = await own(one)
-        first.stage([b"order 1"])
-        assert await reject_reason(other) == ClaimRejectReason.HELD
-        first.stage([b"order 2"])
-        first.release()
-        second = await own(other)
-        assert (first.fencing_token, second.fencing_token, second.next) == (1, 2, 2)
-        await until(lambda: first.lost)
-        first.stage([b"too late"])
-        second.stage([b"order 3"])
-        assert await read_payloads(other, 6) == [b"order 1", b"order 2", b"order 3"]
-        assert await reject_reason(one, 1) == ClaimRejectReason.FENCED
-        assert one.connections == other.connections == 1
-
-
 async def test_held_rejections_are_not_logged(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
         await own(one, 7)
@@ -74,16 +38,6 @@ async def test_held_rejections_are_not_logged(tmp_path: Path) -> None:
             assert await reject_reason(other) == ClaimRejectReason.HELD
             assert await reject_reason(other, 6) == ClaimRejectReason.FENCED
         assert [entry["code"] for entry in logged] == [ClaimRejectReason.FENCED]
-
-
-async def test_higher_fencing_token_preempts_a_live_owner(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
-        first = await own(one, 7)
-        second = await own(other, 9)
-        await until(lambda: first.lost)
-        first.stage([b"too late"])
-        second.stage([b"order"])
-        assert await read_payloads(other, 4) == [b"order"]
 
 
 async def test_waiting_for_settled_raises_when_fenced(tmp_path: Path) -> None:
@@ -99,31 +53,6 @@ async def test_waiting_for_settled_raises_when_fenced(tmp_path: Path) -> None:
         for waits in (waiting, first.wait_settled()):
             with pytest.raises(ClaimRejectedError, match="sym-1 orders/ACME/ACME-1 has been claimed by another owner"):
                 await asyncio.wait_for(waits, 10)
-
-
-async def test_disconnected_owner_releases_its_stream(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "writer") as other:
-        async with client(tmp_path, "gateway") as one:
-            (await own(one)).stage([b"order 1"])
-        second = await own(other)
-        assert (second.fencing_token, second.next) == (2, 1)
-
-
-async def test_ownership_survives_a_sequencer_restart(tmp_path: Path) -> None:
-    async with client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
-        async with sequencer(tmp_path):
-            first = await own(one)
-            second = await own(other, 5)
-            second.stage([b"order 1"])
-            await second.wait_settled()
-        await until(lambda: not other.connected)
-        async with sequencer(tmp_path):
-            assert await reject_reason(one, 4) == ClaimRejectReason.FENCED
-            assert first.lost
-            second.stage([b"order 2"])
-            await second.wait_settled()
-            assert (second.fencing_token, second.lost, second.next) == (5, False, 2)
-            assert await read_payloads(other, 5) == [b"order 1", b"order 2"]
 
 
 async def test_live_owner_keeps_its_stream_if_a_rival_reconnects_first(tmp_path: Path) -> None:
@@ -159,16 +88,6 @@ async def test_grace_period_ends_after_owner_grace_ms(tmp_path: Path) -> None:
             await own(one)
         async with sequencer(tmp_path, StreamLimits(owner_grace_ms=100)):
             assert (await own_with_retry(other)).fencing_token == 2
-
-
-async def test_each_append_is_acknowledged_to_the_owner(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "gateway") as one:
-        writer = await own(one)
-        acks: asyncio.Queue[int] = asyncio.Queue()
-        writer.on_appended = lambda: acks.put_nowait(writer.appended)
-        for end in (1, 2, 3):
-            writer.stage([b"order"])
-            assert await asyncio.wait_for(acks.get(), 10) == end
 
 
 async def test_cancelled_claim_is_yielded(tmp_path: Path) -> None:

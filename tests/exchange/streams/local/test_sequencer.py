@@ -1,4 +1,4 @@
-"""The sequencer over real sockets: replicas, levels, epochs, access control, hostile peers and slow readers."""
+"""The sequencer over real sockets: connections, limits, hostile peers and slow readers."""
 
 import asyncio
 import gc
@@ -22,24 +22,9 @@ from exchange.streams.local.protocol.wire import (
     publish_frame,
 )
 from exchange.streams.local.sequencer_peer import Peer
-from exchange.streams.local.storage.disk import Disk
-from tests.exchange.streams.local.harness import Recorder, address, client, sequencer, until
+from tests.exchange.streams.local.harness import HeldDisk, Recorder, address, client, sequencer, until
 
 BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
-
-
-@pytest.mark.parametrize("level", [SEQUENCED, COMMITTED_1])
-async def test_replicas_write_one_stream_and_readers_get_it_once(tmp_path: Path, level: int) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "writer") as a, client(tmp_path, "replica") as b:
-        recorder = Recorder(level, Position(0))
-        recorder.subscribe(a)
-        for index in range(50):
-            for replica, tag in ((a, "a"), (b, "b")):
-                replica.publication("sym-1", "tape", tag).stage([b"%d" % index, b"more"])
-            await asyncio.sleep(0)
-        records = await recorder.until(101)
-    payloads = [payload for index in range(50) for payload in (b"%d" % index, b"more")]
-    assert records == [BINDING] + [(n + 1, "tape", n, payload) for n, payload in enumerate(payloads)]
 
 
 async def test_disconnected_client_always_has_a_reason(tmp_path: Path) -> None:
@@ -85,57 +70,6 @@ async def test_records_sent_on_close_are_sequenced_if_the_sequencer_writes_first
         assert stream.end == 1
 
 
-async def test_a_reader_may_begin_at_any_position_and_at_the_end(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape = writer.publication("sym-1", "tape", None)
-        tape.stage([b"%d" % index for index in range(10)])
-        first = Recorder(SEQUENCED, Position(0))
-        first.subscribe(writer)
-        await first.until(11)
-        for begin in range(1, 11):
-            recorder = Recorder(SEQUENCED, Position(begin))
-            recorder.subscribe(writer)
-            assert await recorder.until(11 - begin) == first.records[begin:]
-        at_end = Recorder(SEQUENCED, None)
-        at_end.subscribe(writer)
-        await until(lambda: at_end.ends)
-        assert at_end.ends == {"streams": 1, "tape": 10}
-        tape.stage([b"new"])
-        assert await at_end.until(1) == [(11, "tape", 10, b"new")]
-
-
-async def test_a_reader_of_named_streams_gets_those_and_no_others(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        recorder = Recorder(SEQUENCED, Position(0), ("orders/A/1",))
-        recorder.subscribe(writer)
-        for index in range(3):
-            writer.publication("sym-1", "tape", None).stage([b"t%d" % index])
-            writer.publication("sym-1", "orders/A/1", None).stage([b"o%d" % index])
-            await asyncio.sleep(0.01)
-        records = await recorder.until(5)
-    assert [(stream, index, payload) for _, stream, index, payload in records if stream != "streams"] == [
-        ("orders/A/1", index, b"o%d" % index) for index in range(3)
-    ]
-
-
-async def test_reads_and_writes_require_permission(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
-        Recorder(SEQUENCED, Position(0), ("tape",)).subscribe(gateway)
-        with pytest.raises(StreamClientError, match=r"gateway may not read \('tape',\) of sym-1"):
-            await gateway.failed
-    async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
-        Recorder(SEQUENCED, Position(0)).subscribe(gateway)
-        with pytest.raises(StreamClientError, match="gateway may not read all of sym-1"):
-            await gateway.failed
-    async with sequencer(tmp_path), client(tmp_path, "gateway") as gateway:
-        gateway.publication("sym-1", "tape", None)
-        with pytest.raises(StreamClientError, match="gateway may not write sym-1 tape"):
-            await gateway.failed
-    async with sequencer(tmp_path), client(tmp_path, "stranger") as stranger:
-        with pytest.raises(StreamClientError, match="rejected this process: process 'stranger' is not configured"):
-            await stranger.failed
-
-
 async def test_overlong_stream_name_is_rejected_and_not_stored(tmp_path: Path) -> None:
     longest = "orders/" + "\xe9" * 60 + "x"
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
@@ -156,35 +90,6 @@ async def test_overlong_stream_name_is_rejected_and_not_stored(tmp_path: Path) -
     assert [(stream, payload) for _, stream, _, payload in records if stream != "streams"] == [
         (longest, b"first"), ("tape", b"second"),
     ]  # fmt: skip
-
-
-async def test_an_untagged_stream_has_one_live_writer(tmp_path: Path) -> None:
-    async with sequencer(tmp_path) as running, client(tmp_path, "writer") as first:
-        writer = first.publication("sym-1", "orders/A/1", None, from_end=True)
-        recorder = Recorder(SEQUENCED, Position(0))
-        recorder.subscribe(first)
-        await until(lambda: writer.number is not None)
-        writer.stage([b"first"])
-        await recorder.until(2)
-        async with client(tmp_path, "gateway") as second:
-            waiting = second.publication("sym-1", "orders/A/1", None, from_end=True)
-            await until(lambda: running.rejected_requests)
-            assert waiting.number is None
-            await first.close()
-            await until(lambda: waiting.number is not None)
-            assert waiting.next == 1
-
-
-class HeldDisk(Disk):
-    """A disk whose syncs block until `may_sync` is set."""
-
-    def __init__(self) -> None:
-        self.may_sync = threading.Event()
-        self.may_sync.set()
-
-    def sync(self, descriptor: int) -> None:
-        assert self.may_sync.wait(10)
-        super().sync(descriptor)
 
 
 async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> None:
@@ -223,42 +128,6 @@ async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> Non
         found, last = await writer.read_stream("sym-1", "tape", StreamPosition(150))
         assert found == [b"%d" % n for n in range(150, 150 + len(found))]
         assert last is (len(found) == 50)
-
-
-async def test_writers_republish_missing_records_in_a_new_epoch(tmp_path: Path) -> None:
-    async with client(tmp_path, "writer") as writer:
-        recorder = Recorder(SEQUENCED, Position(0))
-        recorder.subscribe(writer)
-        tape = writer.publication("sym-1", "tape", "a")
-        async with sequencer(tmp_path):
-            tape.stage([b"0", b"1", b"2"])
-            await recorder.until(4)
-            await until(lambda: tape.settled >= 3)
-        await until(lambda: not writer.connected)
-        tape.stage([b"3"])
-        async with sequencer(tmp_path):
-            records = await recorder.until(5)
-            assert recorder.cuts == []
-            assert recorder.subscription.epoch == 2
-    assert records == [BINDING] + [(n + 1, "tape", n, b"%d" % n) for n in range(4)]
-
-
-async def test_reader_past_its_epoch_end_receives_the_cut(tmp_path: Path) -> None:
-    async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        tape = writer.publication("sym-1", "tape", "a")
-        tape.stage([b"0", b"1"])
-        recorder = Recorder(SEQUENCED, Position(0))
-        recorder.subscribe(writer)
-        await recorder.until(3)
-        await until(lambda: tape.settled >= 2)
-    async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
-        # As if it had read records in epoch 1 that no disk ever held.
-        ahead = Recorder(SEQUENCED, Position(9))
-        ahead.records = [*recorder.records, (3, "tape", 2, b"lost")]
-        ahead.subscribe(writer).subscription.epoch = recorder.subscription.epoch
-        await until(lambda: ahead.cuts)
-        assert ahead.cuts == [3]
-        assert ahead.records == recorder.records
 
 
 async def raw_exchange(data_dir: Path, sent: bytes) -> list[tuple[int, bytes]]:

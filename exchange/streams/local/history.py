@@ -1,0 +1,104 @@
+"""The local engine's `History`: reads the sequencers' log files directly, without a lock (decisions 4 and 22)."""
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import islice
+from pathlib import Path
+
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.records.record import Record
+from exchange.streams.api import LogError, ReadRun, StoredPartition
+from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, parse_runs
+from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
+
+
+class LocalHistory:
+    """Combines the logs in `directories`. Each partition is stored in exactly one of them.
+
+    `is_upstream` selects the partitions whose records cause records in other partitions.
+    """
+
+    def __init__(self, directories: Iterable[Path], is_upstream: Callable[[str], bool]) -> None:
+        self._is_upstream = is_upstream
+        self._logs = {directory: load_log(directory) for directory in directories}
+        self._capture()
+
+    def refresh(self) -> None:
+        """Extend the view to the current ends of the logs."""
+        self._load_new_blocks()
+        self._capture()
+
+    def _load_new_blocks(self) -> None:
+        for directory, loaded in self._logs.items():
+            try:
+                load_more(directory, loaded)
+            except LogError:  # a partly written block can look damaged, so retry with a full load
+                self._logs[directory] = load_log(directory)
+
+    def _capture(self) -> None:
+        self.partitions = _describe_partitions(self._logs.values())
+        if len(self._logs) > 1:
+            # The cause of a record may have been written to another log after that log was loaded.
+            self._load_new_blocks()
+            later = _describe_partitions(self._logs.values())
+            self.partitions |= {name: later[name] for name in filter(self._is_upstream, later)}
+        self._readers = {name: reader for reader in map(LogReader, self._logs.values()) for name in reader.partitions}
+
+    def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
+        """Iterate over a partition's records from `first` to `end`."""
+        stored_end = self.partitions[partition].end
+        return self._readers[partition].records(partition, first, stored_end if end is None else min(end, stored_end))
+
+    def stream_records(
+        self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
+    ) -> Iterator[Record]:
+        """Iterate over a stream's records from `first`."""
+        end = self.partitions[partition].stream_ends.get(stream, 0) if partition in self.partitions else 0
+        if first >= end:
+            return iter(())
+        return islice(self._readers[partition].stream_records(partition, stream, first), end - first)
+
+    def runs(self, partition: str, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
+        """Yield the runs of the selected streams. Other runs are not split into payloads."""
+        names = {number: name for number, name in self._stream_names(partition).items() if wants(name)}
+        for header, block in self._blocks(partition, first, end):
+            for run in parse_runs(block, HEADER_SIZE):
+                position = header.first + run.offset
+                if run.stream not in names or position >= end or position + run.record_count <= first:
+                    continue
+                skip = max(0, first - position)
+                yield ReadRun(
+                    names[run.stream], Position(position + skip), StreamPosition(run.first + skip), run.event_time,
+                    header.sequencing_time, run.payloads()[skip : end - position],
+                )  # fmt: skip
+
+    def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
+        """Yield the records that contain a pattern. Blocks that contain none are not parsed."""
+        names = self._stream_names(partition)
+        for header, block in self._blocks(partition, first, end):
+            if any(pattern in block for pattern in patterns):
+                for record in records_of(header, block, names):
+                    if first <= record.position < end and any(pattern in record.payload for pattern in patterns):
+                        yield record
+
+    def _stream_names(self, partition: str) -> dict[int, str]:
+        streams = self._readers[partition].partitions[partition].streams
+        return {number: stream.name for number, stream in streams.items()}
+
+    def _blocks(self, partition: str, first: Position, end: End) -> Iterator[tuple[BlockHeader, bytes]]:
+        reader, end = self._readers[partition], min(end, self.partitions[partition].end)
+        if first >= end:
+            return
+        for header, block in reader.blocks(reader.partitions[partition].number, first):
+            yield header, block
+            if header.end >= end:
+                return
+
+
+def _describe_partitions(logs: Iterable[LoadedLog]) -> dict[str, StoredPartition]:
+    partitions = {}
+    for log in logs:
+        for table in log.table.partitions.values():
+            epoch, _ = table.epochs[-1]
+            stream_ends = {stream.name: stream.end for stream in table.streams.values()}
+            partitions[table.name] = StoredPartition(epoch, table.end, stream_ends)
+    return partitions

@@ -1,0 +1,70 @@
+"""The engines under test. The contract tests use only `Engine` and `exchange.streams.api`."""
+
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Protocol
+
+from exchange.hosting.history import open_history
+from exchange.streams.api import History, StreamClient
+from exchange.streams.limits import StreamLimits
+from tests.exchange.streams.local.harness import HeldDisk, client, sequencer
+
+
+class Engine(Protocol):
+    """An engine that hosts partition sym-1, with the permissions of `harness.ACCESS`."""
+
+    delivers_unsettled: bool
+    """Whether readers can receive records that a crash may still lose."""
+
+    def running(self) -> AbstractAsyncContextManager[None]:
+        """Run the servers. Stored records survive from one run to the next."""
+
+    def client(self, process: str) -> AbstractAsyncContextManager[StreamClient]:
+        """Run a started client."""
+
+    def history(self) -> History:
+        """Open the stored records."""
+
+    def suspend_settling(self) -> None:
+        """Stop settling new records. They are lost if the run ends before `resume_settling`."""
+
+    def resume_settling(self) -> None:
+        """Settle records again."""
+
+
+class LocalEngine:
+    delivers_unsettled = True
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._disk = HeldDisk()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        async with sequencer(self._directory, StreamLimits(inline_sync_bytes=1), self._disk):
+            try:
+                yield
+            finally:
+                loses_tail = not self._disk.may_sync.is_set()
+                self.resume_settling()
+        if loses_tail:
+            os.truncate(self._segment, self._settled_size)
+
+    def client(self, process: str) -> AbstractAsyncContextManager[StreamClient]:
+        return client(self._directory, process)
+
+    def history(self) -> History:
+        return open_history(self._directory)
+
+    def suspend_settling(self) -> None:
+        self._disk.may_sync.clear()
+        self._segment = max(self._directory.glob("log/segment-*.log"))
+        self._settled_size = self._segment.stat().st_size
+
+    def resume_settling(self) -> None:
+        self._disk.may_sync.set()
+
+
+ENGINES: dict[str, Callable[[Path], Engine]] = {"local": LocalEngine}
