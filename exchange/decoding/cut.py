@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from exchange.records.platform.checkpoints import Checkpoint, CutEntry
+from exchange.records.platform.checkpoints import Checkpoint
 from exchange.records.positions import End, Nanoseconds, Position
 from exchange.records.record import Destination
 
@@ -19,8 +19,8 @@ class Cut(NamedTuple):
 
 def cut_of(checkpoint: Checkpoint) -> Cut:
     """Return the cut of a checkpoint."""
-    (*_, end), *outputs = [CutEntry(*fields) for fields in checkpoint.cut]
-    return Cut(End(end), {(entry.partition, str(entry.stream)): entry.stream_end for entry in outputs})
+    emitted = {(output.partition, output.stream): output.stream_end for output in checkpoint.outputs}
+    return Cut(End(checkpoint.input_end), emitted)
 
 
 class CutSchedule:

@@ -3,20 +3,16 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, PositionQuarantined
+from exchange.records.platform.decoder_commands import (
+    STREAM,
+    Decision,
+    DecoderSuspended,
+    PositionQuarantined,
+    decode_decision,
+)
 from exchange.records.positions import End
 from exchange.streams.api import History
-
-Decision = PositionQuarantined | DecoderActivated | DecoderSuspended
-
-_CLASSES: dict[int, type[Decision]] = {
-    Kind.POSITION_QUARANTINED: PositionQuarantined,
-    Kind.DECODER_ACTIVATED: DecoderActivated,
-    Kind.DECODER_SUSPENDED: DecoderSuspended,
-}
 
 
 class VersionRange(NamedTuple):
@@ -51,15 +47,6 @@ class Decisions(NamedTuple):
 
 
 NO_DECISIONS = Decisions()
-
-
-def decode_decision(payload: bytes) -> Decision:
-    """Decode a record of the command partition's `operator` stream.
-
-    Raises KeyError for an unknown kind, because ignoring a decision would be unsafe.
-    """
-    fields = decode(payload)
-    return _CLASSES[fields[0]](*fields)
 
 
 def decisions_about(kind: str, partition: str, history: Iterable[Decision]) -> Decisions:

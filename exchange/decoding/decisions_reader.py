@@ -3,9 +3,8 @@
 import asyncio
 from collections.abc import Callable
 
-from exchange.decoding.decisions import Decision, decode_decision
 from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import STREAM
+from exchange.records.platform.decoder_commands import STREAM, Decision, decode_decision
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.streams.api import ReadRun, StreamClient
 

@@ -7,12 +7,12 @@ from exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, Res
 from exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from exchange.decoding.checkpoints.stored_snapshot import decompress_parts
 from exchange.decoding.cut import CutSchedule
-from exchange.decoding.decisions import NO_DECISIONS, Decision, Decisions
+from exchange.decoding.decisions import NO_DECISIONS, Decisions
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.limits import CheckpointLimits
 from exchange.decoding.quarantine import under_quarantine
 from exchange.decoding.runner import DecoderCrashedError, Runner
-from exchange.records.platform.decoder_commands import PositionQuarantined
+from exchange.records.platform.decoder_commands import Decision, PositionQuarantined
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.streams.api import Publication, ReadRun, StreamClient
 from exchange.telemetry.log import logger

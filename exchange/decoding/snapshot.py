@@ -7,7 +7,9 @@ once and later snapshots refer to it.
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from exchange.records.codec import decode, encode
+import msgspec
+
+from exchange.records.codec import encode
 
 
 class Part(NamedTuple):
@@ -30,4 +32,4 @@ def encode_snapshot(parts: Iterable[Part]) -> bytes:
 
 def decode_snapshot(snapshot: bytes) -> Mapping[str, bytes]:
     """Decode the result of `encode_snapshot` for `Decoder.restore`."""
-    return {name: part for name, _, part in decode(snapshot)}
+    return {name: part for name, _, part in msgspec.msgpack.decode(snapshot, type=list[tuple[str, bool, bytes]])}

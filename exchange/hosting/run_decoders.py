@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
-from exchange.decoding.decisions import Decision, decisions_about
+from exchange.decoding.decisions import decisions_about
 from exchange.decoding.decisions_reader import DecisionsReader
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
@@ -25,6 +25,7 @@ from exchange.hosting.process import (
 )
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import Decision
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.symbol_partition.matching.matcher import Matcher

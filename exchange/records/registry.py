@@ -10,11 +10,21 @@ import msgspec
 
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
+from exchange.records.platform.bindings import Binding
+from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
+from exchange.records.platform.damage import DamageAccepted
+from exchange.records.platform.decoder_commands import Decision
+from exchange.records.platform.epochs import EpochRecord
+from exchange.records.platform.passwords import PasswordSet
 from exchange.records.platform.session_journal import JournalRecord
 from exchange.records.trading.operator_commands import OperatorCommand
 from exchange.records.trading.reference_data import RefdataRecord
 
-AnyRecord = JournalRecord | RefdataRecord | OperatorCommand
+_PlatformRecord = (
+    Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
+)
+
+AnyRecord = _PlatformRecord | RefdataRecord | OperatorCommand
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

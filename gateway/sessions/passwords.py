@@ -6,9 +6,9 @@ from hashlib import sha256
 from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.partitions import SESSION
-from exchange.records.platform.passwords import PasswordSet, password_set, password_stream
+from exchange.records.platform.passwords import PasswordSet, decode_password, password_stream
 from exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
 from gateway.sessions.journal_reader import read_records
 
@@ -45,7 +45,7 @@ class Passwords:
         if known != version:  # cached, so that unauthenticated Logons cannot cause disk reads
             changed = None  # the stream may have been lost with a disk
             async for payload in read_records(self._client, SESSION, stream, max(0, end - 1), end):
-                changed = PasswordSet(*decode(payload))
+                changed = decode_password(payload)
             self._known[session] = version, changed
         return changed
 
@@ -53,7 +53,7 @@ class Passwords:
         """Store a password chosen by the member. The change is effective and durable when this returns."""
         writer = await claim_passwords(self._client, entry.comp_id)
         try:
-            record = password_set(entry.comp_id, password_hash, first_password(entry), entry.comp_id, _AT_LOGON)
+            record = PasswordSet(entry.comp_id, password_hash, first_password(entry), entry.comp_id, _AT_LOGON)
             writer.stage([encode(record)])
             await writer.wait_settled()
         finally:

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.decoding.decisions import decisions_about, decode_decision
+from exchange.decoding.decisions import decisions_about
 from exchange.decoding.source_digest import SOURCE_DIGEST
 from exchange.hosting.limits import SupervisionLimits
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, decoder_activated, decoder_suspended
+from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, decode_decision
 from exchange.records.positions import End
 from exchange.records.trading.reference_data import CONFIG
 from exchange.streams.levels import SEQUENCED, level_name
@@ -73,8 +73,14 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
                     raise CheckFailedError(f"{running[0]} {message}")
                 activated.append(await _build_activation(venue, data_dir, pair, CONFIG, "installed"))
         await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
-    for _, decoder, partition, position, version, *_ in activated:
-        log.info("version activated", decoder=decoder, partition=partition, position=position, version=version)
+    for activation in activated:
+        log.info(
+            "version activated",
+            decoder=activation.decoder,
+            partition=activation.partition,
+            position=activation.position,
+            version=activation.version,
+        )
 
 
 def _pairs(venue: Venue) -> list[ReplicaPair]:
@@ -88,7 +94,7 @@ async def _build_activation(venue: Venue, data_dir: Path, pair: ReplicaPair, who
     """
     await _wait_until_settled(venue, data_dir)
     position = await asyncio.to_thread(_takeover_position, venue, data_dir, pair)
-    return decoder_activated(*pair, position, pair.installed_version(venue), SOURCE_DIGEST, who, why)
+    return DecoderActivated(*pair, position, pair.installed_version(venue), SOURCE_DIGEST, who, why)
 
 
 async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
@@ -141,13 +147,13 @@ async def activate(
     if pair not in replaced:
         raise UsageError(f"--version: {version} is already active; install another version first")
     running = await _replica_start_times(venue, data_dir, replaced)
-    await peer.publish(COMMAND, STREAM, [encode(decoder_suspended(*affected, who, why)) for affected in replaced])
+    await peer.publish(COMMAND, STREAM, [encode(DecoderSuspended(*affected, who, why)) for affected in replaced])
     try:
         await _wait_until_restarted(venue, data_dir, replaced, running)
         activated = [await _build_activation(venue, data_dir, affected, who, why) for affected in replaced]
     except CheckFailedError:
         rollback = [
-            encode(decoder_activated(*affected, last.first, last.version, last.source_digest, who, "goes on"))
+            encode(DecoderActivated(*affected, last.first, last.version, last.source_digest, who, "goes on"))
             for affected, decisions in before.items()
             if affected in replaced
             for last in decisions.version_ranges[-1:]

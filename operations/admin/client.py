@@ -17,7 +17,7 @@ from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND, SESSION
 from exchange.records.platform import damage
-from exchange.records.platform.passwords import password_set
+from exchange.records.platform.passwords import PasswordSet
 from exchange.records.positions import Nanoseconds, Position
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.operator_commands import (
@@ -306,10 +306,7 @@ class AdminClient:
             raise UsageError(str(error)) from error
         name, ranges = segment.name, segment.ranges
         payloads = [
-            _encode_checked(
-                damage.DamageAccepted(Kind.DAMAGE_ACCEPTED, name, lost.offset, lost.end, *self._who_and_why)
-            )
-            for lost in ranges
+            _encode_checked(damage.DamageAccepted(name, lost.offset, lost.end, *self._who_and_why)) for lost in ranges
         ]
         await self._peer.open(COMMAND, damage.STREAM)
         confirmation = await self._peer.publish(COMMAND, damage.STREAM, payloads)
@@ -322,7 +319,7 @@ class AdminClient:
     async def change_password(self, name: str, password_hash: str) -> str:
         """Change a FIX session's password, effective from its next Logon."""
         first_password = (await self._fetch_session(name)).first_password
-        payload = _encode_checked(password_set(name, password_hash, first_password, *self._who_and_why))
+        payload = _encode_checked(PasswordSet(name, password_hash, first_password, *self._who_and_why))
         confirmation = await self._peer.publish(SESSION, await self._peer.claim_passwords(name), [payload])
         return f"{name} password changed: {_format_position(SESSION, confirmation.positions[0])}"
 
@@ -390,7 +387,7 @@ def _to_session_table(session: SessionStatus) -> SessionTable:
     return SessionTable.model_validate(names | {"purpose": session.purpose})
 
 
-def _encode_checked(record: Payload | Sequence[Any]) -> bytes:
+def _encode_checked(record: Payload) -> bytes:
     """Encode a record. Raise UsageError if its text is not UTF-8 or it is too long for a matcher."""
     try:
         payload = encode(record)

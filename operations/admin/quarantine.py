@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
-from exchange.decoding.decisions import decisions_about, decode_decision
+from exchange.decoding.decisions import decisions_about
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import STREAM, position_quarantined
+from exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
 from exchange.records.positions import End, Position
 from exchange.records.record import Record
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer
@@ -58,7 +58,7 @@ async def quarantine(
     end = await asyncio.to_thread(published_input_end, venue_log, venue.decoders[target.kind], target.partition)
     if end > target.position:
         raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
-    payload = encode(position_quarantined(target.kind, target.partition, target.position, who, why))
+    payload = encode(PositionQuarantined(target.kind, target.partition, target.position, who, why))
     publication = await peer.publish(COMMAND, STREAM, [payload])
     decision = f"{target} quarantined: {COMMAND} position {publication.positions[0]}"
     await _wait_until_passed(venue, data_dir, target, running, decision)

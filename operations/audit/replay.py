@@ -19,6 +19,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
+
 from exchange.decoding.checkpoints.logged_checkpoints import LoggedCheckpoint, checkpoints_from, restore_nearest
 from exchange.decoding.checkpoints.stored_snapshot import digest_of_state
 from exchange.decoding.cut import Cut
@@ -342,7 +344,7 @@ class _Replay:
         digest = digest_of_state(self._decoder.snapshot(), self._digest_cache)
         if digest != named.digest:
             raise DifferenceError(
-                record, COMMAND, self._source.name, encode(named._replace(digest=digest)), named.version
+                record, COMMAND, self._source.name, encode(msgspec.structs.replace(named, digest=digest)), named.version
             )
         entry.equal += 1
 

@@ -10,7 +10,7 @@ from unittest.mock import patch
 from exchange.decoding.decoder import Decoder
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
-from exchange.records.platform.epochs import epoch_began
+from exchange.records.platform.epochs import EpochBegan
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Draft, Record
 from exchange.records.trading.connection_state import (
@@ -199,7 +199,7 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence
 
 def _epoch_or_heartbeat(choice: random.Random) -> tuple[str, bytes]:
     if choice.random() < 0.3:
-        return "epochs", encode(epoch_began("sym-1", 2, 0, ()))
+        return "epochs", encode(EpochBegan("sym-1", 2, 0, ()))
     return "gateways/gateway-1", encode(gateway_alive(choice.randrange(1, 4)))
 
 

@@ -13,8 +13,6 @@ from bench.load_client import LoadClient
 from bench.order_program import seeded_program
 from bench.venue_config import COMP_IDS, CONFIG
 from bench.venue_process import VenueError, VenueProcess, venue_on
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
 from exchange.records.platform import epochs
 from exchange.records.record import Record
 from exchange.streams.local.storage.log_reader import open_log
@@ -126,9 +124,13 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
     with venue_on(data, scratch / "venue.log", config) as venue:
         await trade(venue)
     log = open_log(data)
-    commands = [decode_fields(record.payload) for record in log.records("command") if record.stream == epochs.STREAM]
-    assert [fields for fields in commands if fields[0] == Kind.LOSS_ACCEPTED] == [
-        (Kind.LOSS_ACCEPTED, "ada", "it burnt")
+    commands = [
+        epochs.decode_epoch_record(record.payload)
+        for record in log.records("command")
+        if record.stream == epochs.STREAM
+    ]
+    assert [command for command in commands if isinstance(command, epochs.LossAccepted)] == [
+        epochs.LossAccepted("ada", "it burnt")
     ]
     follower = open_log(data / OTHER_DISK)
     assert follower.end == log.end

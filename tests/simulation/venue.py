@@ -232,7 +232,7 @@ async def _prepare() -> None:
             specs = simulated_venue().decoders
             activated = [
                 encode(
-                    decoder_commands.decoder_activated(
+                    decoder_commands.DecoderActivated(
                         kind, partition, End(0), specs[kind].factory(partition).version, "", CONFIG, ""
                     )
                 )

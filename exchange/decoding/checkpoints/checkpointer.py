@@ -23,14 +23,14 @@ from exchange.decoding.cut import Cut, cut_of
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.snapshot import Part
 from exchange.decoding.source_digest import SOURCE_DIGEST
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND, STATE
 from exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
     Checkpoint,
-    CutEntry,
-    checkpoint,
+    OutputEnd,
     checkpoint_stream,
+    decode_checkpoint,
     snapshot_stream,
 )
 from exchange.records.positions import End, StreamEnd, StreamPosition
@@ -144,7 +144,7 @@ class Checkpointer:
                 continue
             if not payloads:
                 break
-            found += [Checkpoint(*decode(payload)) for payload in payloads]
+            found += [decode_checkpoint(payload) for payload in payloads]
             position = StreamPosition(position + len(payloads))
         return found
 
@@ -198,17 +198,25 @@ class Checkpointer:
             parts = await encoding
             stored = [await self._store(part) for part in parts]
             contents = contents_records(stored)
-            contents_at = self._snapshots.next
+            contents_position = self._snapshots.next
             self._snapshots.stage(contents)
             await self._snapshots.wait_settled()
-            entries = await self._settled_entries(cut)
+            outputs = await self._settled_outputs(cut)
         except (ChildFailedError, ConnectionError) as error:
             self._log.warning("checkpoint failed", position=cut.end, reason=reason_of(error))
         else:
             digest = digest_of(stored)
-            parts_from = min(part.at for part in stored)
-            record = checkpoint(
-                *self._replica, version, SOURCE_DIGEST, entries, parts_from, contents_at, len(contents), digest
+            first_part_position = min(part.at for part in stored)
+            record = Checkpoint(
+                *self._replica,
+                version,
+                SOURCE_DIGEST,
+                cut.end,
+                outputs,
+                first_part_position,
+                contents_position,
+                len(contents),
+                digest,
             )
             self._checkpoints.stage([encode(record)])
             previous = self.latest.parts
@@ -228,8 +236,8 @@ class Checkpointer:
             await self._snapshots.wait_settled()
         return StoredPart(part.name, part.digest, at, len(records))
 
-    async def _settled_entries(self, cut: Cut) -> list[CutEntry]:
-        """Wait until the cut is settled. Return its stream and partition ends: the input, then each output."""
+    async def _settled_outputs(self, cut: Cut) -> list[OutputEnd]:
+        """Wait until the cut's input and outputs are settled. Return the ends of each output."""
         streams: dict[str, list[str]] = {self._replica[1]: []}
         for partition, stream in cut.emitted:
             streams.setdefault(partition, []).append(stream)
@@ -239,10 +247,7 @@ class Checkpointer:
             ends = {(partition, name): StreamEnd(cut.emitted[partition, name]) for name in names}
             settled = await self._settled_end(partition, minimum, ends)
             settled_ends[partition] = settled
-        outputs = [
-            CutEntry(*destination, end, settled_ends[destination[0]]) for destination, end in cut.emitted.items()
-        ]
-        return [CutEntry(self._replica[1], None, cut.end, cut.end), *outputs]
+        return [OutputEnd(*destination, end, settled_ends[destination[0]]) for destination, end in cut.emitted.items()]
 
     async def _settled_end(self, partition: str, minimum: End, ends: Mapping[Destination, StreamEnd]) -> End:
         """Wait for a settled partition end that is at least `minimum` and covers all the stream `ends`. Return it."""

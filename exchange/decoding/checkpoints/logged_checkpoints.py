@@ -9,9 +9,14 @@ from typing import NamedTuple, TypeVar
 from exchange.decoding.checkpoints.stored_snapshot import decompress_parts, read_contents, read_part
 from exchange.decoding.cut import Cut, cut_of
 from exchange.decoding.decoder import Decoder
-from exchange.records.codec import decode
 from exchange.records.partitions import COMMAND, STATE
-from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, Checkpoint, checkpoint_stream, snapshot_stream
+from exchange.records.platform.checkpoints import (
+    CHECKPOINTS_KEPT,
+    Checkpoint,
+    checkpoint_stream,
+    decode_checkpoint,
+    snapshot_stream,
+)
 from exchange.records.positions import End, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import History, LogError
@@ -70,7 +75,7 @@ def _back_from(log: History, replica: tuple[str, int], end: End) -> Iterator[Log
 def _forward_from(log: History, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
     first = StreamPosition(_count_up_to(log, replica, End(end - 1)))
     for record in log.stream_records(COMMAND, replica[0], first):
-        yield LoggedCheckpoint(record, Checkpoint(*decode(record.payload)))
+        yield LoggedCheckpoint(record, decode_checkpoint(record.payload))
 
 
 def _count_up_to(log: History, replica: tuple[str, int], end: End) -> int:
@@ -85,7 +90,7 @@ def _count_up_to(log: History, replica: tuple[str, int], end: End) -> int:
 
 def _checkpoint_at(log: History, name: str, index: int) -> LoggedCheckpoint:
     record = next(log.stream_records(COMMAND, name, StreamPosition(index)))
-    return LoggedCheckpoint(record, Checkpoint(*decode(record.payload)))
+    return LoggedCheckpoint(record, decode_checkpoint(record.payload))
 
 
 def _end(checkpoint: LoggedCheckpoint) -> End:
@@ -99,6 +104,6 @@ def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, byt
         return [record.payload for record in islice(log.stream_records(STATE, stream, StreamPosition(first)), count)]
 
     contents = read_contents(
-        checkpoint_record, payloads(checkpoint_record.contents_at, checkpoint_record.contents_pieces)
+        checkpoint_record, payloads(checkpoint_record.contents_position, checkpoint_record.contents_pieces)
     )
     return decompress_parts({part.name: read_part(part, payloads(part.at, part.pieces)) for part in contents})

@@ -24,7 +24,8 @@ class SnapshotReader:
         Raises UnusableSnapshotError and the errors of `read_stream`.
         """
         contents = read_contents(
-            checkpoint, await self._read_records(StreamPosition(checkpoint.contents_at), checkpoint.contents_pieces)
+            checkpoint,
+            await self._read_records(StreamPosition(checkpoint.contents_position), checkpoint.contents_pieces),
         )
         return contents, {
             part.name: read_part(part, await self._read_records(part.at, part.pieces)) for part in contents

@@ -6,13 +6,14 @@ snapshots. Everything read back is verified against its digest before a decoder 
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+import msgspec
 import zstandard
 
 from exchange.decoding.snapshot import Part
-from exchange.records.codec import decode, encode
-from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, snapshot_part
+from exchange.records.codec import DECODE_ERRORS, encode
+from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
 from exchange.records.positions import StreamPosition
 from exchange.telemetry.reasons import reason_of
 
@@ -59,7 +60,7 @@ def split_into_records(name: str, data: bytes) -> list[bytes]:
     """Split a part, or the table of contents, into records."""
     pieces = range(0, max(1, len(data)), PIECE_BYTES)
     return [
-        encode(snapshot_part(name, number, len(pieces), data[start : start + PIECE_BYTES]))
+        encode(SnapshotPart(name, number, len(pieces), data[start : start + PIECE_BYTES]))
         for number, start in enumerate(pieces)
     ]
 
@@ -89,11 +90,10 @@ def read_contents(checkpoint: Checkpoint, payloads: Sequence[bytes]) -> list[Sto
     """Decode and verify a checkpoint's table of contents. Raises UnusableSnapshotError."""
     data = _join_pieces(_CONTENTS, checkpoint.contents_pieces, payloads)
     try:
-        parts = [StoredPart(*fields) for fields in decode(data)]
-        digest = digest_of(parts)
-    except (ValueError, TypeError) as error:
+        parts = msgspec.msgpack.decode(data, type=list[StoredPart])
+    except DECODE_ERRORS as error:
         raise UnusableSnapshotError("the snapshot's table of contents is malformed") from error
-    if digest != checkpoint.digest:
+    if digest_of(parts) != checkpoint.digest:
         raise UnusableSnapshotError("digest mismatch in the snapshot's table of contents")
     return parts
 
@@ -120,12 +120,10 @@ def decompress_parts(parts: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def _join_pieces(name: str, pieces: int, payloads: Sequence[bytes]) -> bytes:
-    found: list[Any] = []
-    for payload in payloads:
-        try:
-            found.append(SnapshotPart(*decode(payload)))
-        except (ValueError, TypeError) as error:
-            raise UnusableSnapshotError(f"a piece of {name!r} is malformed") from error
+    try:
+        found = [decode_snapshot_part(payload) for payload in payloads]
+    except DECODE_ERRORS as error:
+        raise UnusableSnapshotError(f"a piece of {name!r} is malformed") from error
     if [(part.name, part.piece, part.pieces) for part in found] != [(name, piece, pieces) for piece in range(pieces)]:
         raise UnusableSnapshotError(f"snapshot part {name!r} is not at its recorded position")
     return b"".join(part.data for part in found)

@@ -1,14 +1,14 @@
 """Records of the command partition's `damage` stream: the audit trail of `ordinal admin accept-damage`."""
 
-from typing import NamedTuple
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
 
 STREAM = "damage"
 
 
-class DamageAccepted(NamedTuple):
+class DamageAccepted(Payload, frozen=True, tag=Kind.DAMAGE_ACCEPTED.value):
     """The operator accepts the loss of the log offsets [offset, end). `file` is relative to the data directory."""
 
-    kind: int
     file: str
     offset: int
     end: int

@@ -3,17 +3,19 @@
 Replicas, auditors and replay tools all apply them identically (architecture, decoders).
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
 
+import msgspec
+
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 STREAM = "operator"
 
 
-class PositionQuarantined(NamedTuple):
+class PositionQuarantined(Payload, frozen=True, tag=Kind.POSITION_QUARANTINED.value):
     """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it unprocessed."""
 
-    kind: int
     decoder: str
     partition: str
     position: int
@@ -21,10 +23,9 @@ class PositionQuarantined(NamedTuple):
     why: str
 
 
-class DecoderActivated(NamedTuple):
+class DecoderActivated(Payload, frozen=True, tag=Kind.DECODER_ACTIVATED.value):
     """From input `position` of `partition` on, `version` writes the output of decoders of kind `decoder`."""
 
-    kind: int
     decoder: str
     partition: str
     position: int
@@ -35,28 +36,15 @@ class DecoderActivated(NamedTuple):
     why: str
 
 
-class DecoderSuspended(NamedTuple):
+class DecoderSuspended(Payload, frozen=True, tag=Kind.DECODER_SUSPENDED.value):
     """Stops the replicas of `decoder` in `partition` at their current positions until a version is activated."""
 
-    kind: int
     decoder: str
     partition: str
     who: str
     why: str
 
 
-def position_quarantined(decoder: str, partition: str, position: int, who: str, why: str) -> PositionQuarantined:
-    """Build a PositionQuarantined record."""
-    return PositionQuarantined(Kind.POSITION_QUARANTINED, decoder, partition, position, who, why)
-
-
-def decoder_activated(
-    decoder: str, partition: str, position: int, version: str, source_digest: str, who: str, why: str
-) -> DecoderActivated:
-    """Build a DecoderActivated record."""
-    return DecoderActivated(Kind.DECODER_ACTIVATED, decoder, partition, position, version, source_digest, who, why)
-
-
-def decoder_suspended(decoder: str, partition: str, who: str, why: str) -> DecoderSuspended:
-    """Build a DecoderSuspended record."""
-    return DecoderSuspended(Kind.DECODER_SUSPENDED, decoder, partition, who, why)
+Decision = PositionQuarantined | DecoderActivated | DecoderSuspended
+decode_decision: Callable[[bytes], Decision] = msgspec.msgpack.Decoder(Decision).decode
+"""Decode a command. Raises one of DECODE_ERRORS for an unknown kind, because ignoring a command would be unsafe."""

@@ -3,40 +3,41 @@
 The sequencer writes them at start-up.
 """
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Callable
 
+import msgspec
+
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 STREAM = "epochs"
 
 
-class EpochBegan(NamedTuple):
+class SurvivingStream(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A stream whose records of earlier epochs survived up to stream position `end`, exclusive."""
+
+    name: str
+    end: int
+
+
+class EpochBegan(Payload, frozen=True, tag=Kind.EPOCH_BEGAN.value):
     """A new epoch of `partition`. The records of earlier epochs survived up to `end`, exclusive.
 
-    `ends` lists the surviving (stream, end) pairs. If they do not fit in one record, further records carry the rest.
+    If `streams` does not fit in one record, further records carry the rest.
     """
 
-    kind: int
     partition: str
     epoch: int
     end: int
-    ends: Sequence[tuple[str, int]]
+    streams: tuple[SurvivingStream, ...]
 
 
-class LossAccepted(NamedTuple):
+class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
     """The operator's decision to continue although settled records may have been lost."""
 
-    kind: int
     who: str
     why: str
 
 
-def epoch_began(partition: str, epoch: int, end: int, ends: Sequence[tuple[str, int]]) -> EpochBegan:
-    """Build an EpochBegan record."""
-    return EpochBegan(Kind.EPOCH_BEGAN, partition, epoch, end, ends)
-
-
-def loss_accepted(who: str, why: str) -> LossAccepted:
-    """Build a LossAccepted record."""
-    return LossAccepted(Kind.LOSS_ACCEPTED, who, why)
+EpochRecord = EpochBegan | LossAccepted
+decode_epoch_record: Callable[[bytes], EpochRecord] = msgspec.msgpack.Decoder(EpochRecord).decode

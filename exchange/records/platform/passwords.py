@@ -3,22 +3,24 @@
 Gateways read the stream at each Logon, so a new password takes effect everywhere as soon as it is sequenced.
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
 
+import msgspec
+
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 STREAMS = "passwords/"
 """The name prefix of password streams. It cannot clash with a journal, whose name is a CompID and has no slash."""
 
 
-class PasswordSet(NamedTuple):
+class PasswordSet(Payload, frozen=True, tag=Kind.PASSWORD_SET.value):
     """Changes a FIX session's password. `password_hash` is an argon2 hash.
 
     `first_password` identifies the session's initial password, from the config or `refdata`. If that password changes,
     this record no longer applies. `who` is the operator, or the session if it changed its password at Logon.
     """
 
-    kind: int
     session: str
     password_hash: str
     first_password: str
@@ -26,9 +28,7 @@ class PasswordSet(NamedTuple):
     why: str
 
 
-def password_set(session: str, password_hash: str, first_password: str, who: str, why: str) -> PasswordSet:
-    """Build a PasswordSet record."""
-    return PasswordSet(Kind.PASSWORD_SET, session, password_hash, first_password, who, why)
+decode_password: Callable[[bytes], PasswordSet] = msgspec.msgpack.Decoder(PasswordSet).decode
 
 
 def password_stream(session: str) -> str:

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from exchange.records.platform.bindings import binding_payload, owner_payload
+from exchange.records.codec import encode
+from exchange.records.platform.bindings import StreamBound, StreamOwned
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from exchange.streams.levels import COMMITTED_1
 from exchange.streams.local.protocol.block import (
@@ -212,7 +213,7 @@ class Appender:
             return None
         bindings = self.streams[BINDING_NUMBER]
         first = StreamPosition(bindings.end)
-        self._append(bindings, make_run(BINDING_NUMBER, first, now, [binding_payload(number, name)]))
+        self._append(bindings, make_run(BINDING_NUMBER, first, now, [encode(StreamBound(number, name))]))
         stream = Stream(name, number, StreamEnd(0), StreamEnd(0))
         self.streams.append(stream)
         self._by_name[name] = stream
@@ -221,7 +222,7 @@ class Appender:
     def record_owner(self, stream: Stream, fencing_token: int, owner: str, now: Nanoseconds) -> None:
         """Append a record of a stream's new owner."""
         bindings = self.streams[BINDING_NUMBER]
-        payload = owner_payload(stream.number, fencing_token, owner)
+        payload = encode(StreamOwned(stream.number, fencing_token, owner))
         self._append(bindings, make_run(BINDING_NUMBER, StreamPosition(bindings.end), now, [payload]))
         stream.fencing_token, stream.owned_from = fencing_token, self.end
 

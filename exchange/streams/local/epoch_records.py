@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from exchange.records.codec import encode
-from exchange.records.platform.epochs import epoch_began
+from exchange.records.platform.epochs import EpochBegan, SurvivingStream
 from exchange.streams.local.appender import Appender
 
 _ENTRY_BYTES = 16
@@ -13,20 +13,20 @@ _ENTRY_BYTES = 16
 def epoch_payloads(appenders: Iterable[Appender], record_bytes: int) -> list[bytes]:
     """Encode EpochBegan records of at most `record_bytes` each. Call before anything is appended in the epoch."""
     return [
-        encode(epoch_began(appender.name, appender.epoch, appender.end, ends))
+        encode(EpochBegan(appender.name, appender.epoch, appender.end, tuple(ends)))
         for appender in appenders
         for ends in _split_ends(appender, record_bytes - len(appender.name.encode()) - 4 * _ENTRY_BYTES)
     ]
 
 
-def _split_ends(appender: Appender, max_bytes: int) -> Iterator[list[tuple[str, int]]]:
-    part: list[tuple[str, int]] = []
+def _split_ends(appender: Appender, max_bytes: int) -> Iterator[list[SurvivingStream]]:
+    part: list[SurvivingStream] = []
     size = 0
     for stream in appender.streams:
         entry = len(stream.name.encode()) + _ENTRY_BYTES
         if part and size + entry > max_bytes:
             yield part
             part, size = [], 0
-        part.append((stream.name, stream.end))
+        part.append(SurvivingStream(stream.name, stream.end))
         size += entry
     yield part

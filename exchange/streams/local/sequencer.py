@@ -159,7 +159,7 @@ class Sequencer:
             if name in ticking and appender.end:
                 # Decoders that count clock ticks must know about the outage, during which none were appended.
                 self._append_epoch_record(
-                    appender, self.now(), encode(epochs.epoch_began(name, appender.epoch, appender.end, ()))
+                    appender, self.now(), encode(epochs.EpochBegan(name, appender.epoch, appender.end, ()))
                 )
         self._awaited = True
         self.flush()
@@ -168,7 +168,7 @@ class Sequencer:
         payloads = epoch_payloads(self.appenders.values(), self.limits.record_bytes)
         runs = [(self.now(), payload) for payload in payloads]
         if loss is not None:
-            runs.append((loss.at, encode(epochs.loss_accepted(loss.who, loss.why))))
+            runs.append((loss.at, encode(epochs.LossAccepted(loss.who, loss.why))))
         for event_time, payload in runs:
             self._append_epoch_record(command, event_time, payload)
 

@@ -9,8 +9,8 @@ from exchange.decoding.decisions import NO_DECISIONS, Decisions
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
-from exchange.records.codec import decode, encode
-from exchange.records.platform.checkpoints import Checkpoint
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
 from exchange.streams.access import Access, AccessTable
 from exchange.streams.address import SequencerAddress
 from exchange.streams.api import Publication, StreamClient
@@ -72,7 +72,7 @@ class EchoVenue:
 
     def checkpoints(self) -> list[Checkpoint]:
         """Return the checkpoints on disk."""
-        return [Checkpoint(*decode(payload)) for payload in self.payloads("command", CHECKPOINT_STREAM)]
+        return [decode_checkpoint(payload) for payload in self.payloads("command", CHECKPOINT_STREAM)]
 
 
 @asynccontextmanager

@@ -3,6 +3,8 @@
 import asyncio
 from pathlib import Path
 
+import msgspec
+
 from exchange.decoding.decisions import Decisions, VersionRange
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.streams.local.storage.log_table import INDEX_GRAIN
@@ -20,7 +22,7 @@ async def run_replica(venue: EchoVenue, count: int, checkpoints: int) -> None:
         await venue.publish(count)
         await until(lambda: len(outputs(venue)) == before + count)
         await until(lambda: len(venue.checkpoints()) == checkpoints)
-        assert driver.status().checkpoint.end == venue.checkpoints()[-1].cut[0][3]
+        assert driver.status().checkpoint.end == venue.checkpoints()[-1].input_end
 
 
 def outputs(venue: EchoVenue) -> list[bytes]:
@@ -35,9 +37,10 @@ async def test_checkpoint_records_stream_and_partition_ends(tmp_path: Path) -> N
         await run_replica(venue, 12, checkpoints=1)
         (checkpoint,) = venue.checkpoints()
     # Position 0 binds the stream `in`; the cut is at position 10, when 9 records had been processed.
-    assert checkpoint.cut[0] == ("sym-1", None, 10, 10)
-    assert sorted(entry[:3] for entry in checkpoint.cut[1:]) == [("user-1", "even", 4), ("user-1", "odd", 5)]
-    assert all(end >= 9 for *_, end in checkpoint.cut[1:])
+    assert checkpoint.input_end == 10
+    ends = sorted((output.partition, output.stream, output.stream_end) for output in checkpoint.outputs)
+    assert ends == [("user-1", "even", 4), ("user-1", "odd", 5)]
+    assert all(output.partition_end >= 9 for output in checkpoint.outputs)
     assert (checkpoint.decoder, checkpoint.partition, checkpoint.tag, checkpoint.version) == (
         "echo",
         "sym-1",
@@ -60,7 +63,9 @@ async def test_invalid_checkpoint_falls_back_to_the_previous_one(tmp_path: Path)
     async with echo_venue(tmp_path) as venue:
         await run_replica(venue, 25, checkpoints=2)
         latest = venue.checkpoints()[-1]
-        await venue.write_checkpoints(latest._replace(digest=bytes(32)), latest._replace(contents_at=0))
+        await venue.write_checkpoints(
+            msgspec.structs.replace(latest, digest=bytes(32)), msgspec.structs.replace(latest, contents_position=0)
+        )
         async with echo_replica(venue) as driver:
             assert driver.status().checkpoint.end == 20
 
@@ -77,7 +82,7 @@ async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
         state = log.partitions["state"]
         stream = state.stream("echo/sym-1/a")
         assert stream is not None
-        corrupt = venue.checkpoints()[-1].parts_from
+        corrupt = venue.checkpoints()[-1].first_part_position
         (_, block), *_ = log.stream_blocks(state.number, stream.number, StreamPosition(corrupt))
         (segment,) = log.segments
         written = segment.path.read_bytes()
@@ -91,7 +96,9 @@ async def test_replica_replays_from_the_start_without_a_valid_checkpoint(tmp_pat
     async with echo_venue(tmp_path) as venue:
         await run_replica(venue, 12, checkpoints=1)
         checkpoint = venue.checkpoints()[-1]
-        await venue.write_checkpoints(*(checkpoint._replace(contents_at=offset) for offset in (7, 8, 9)))
+        await venue.write_checkpoints(
+            *(msgspec.structs.replace(checkpoint, contents_position=offset) for offset in (7, 8, 9))
+        )
         async with echo_replica(venue) as driver:
             assert driver.status().checkpoint.end == 0
             await venue.publish(1)
@@ -131,7 +138,7 @@ async def test_latest_three_checkpoints_pin_history(tmp_path: Path) -> None:
         reader, committed = venue.sequencer.log.reader, 2**62
         for count, cut in ((22, 0), (10, 10), (10, 20)):
             await venue.publish(count, bytes(INDEX_GRAIN))
-            await until(lambda end=cut + 20: venue.checkpoints()[-1].cut[0][3] == end)
+            await until(lambda end=cut + 20: venue.checkpoints()[-1].input_end == end)
             number = reader.partitions["sym-1"].number
             assert free_point(reader, (CHECKPOINT_STREAM,), committed) == reader.position_offset(number, Position(cut))
         assert free_point(reader, (CHECKPOINT_STREAM,), 5) == 5
@@ -162,7 +169,7 @@ async def test_finish_writes_a_final_checkpoint(tmp_path: Path) -> None:
             await driver.finish()
             await venue.publish(1)
             assert driver.status().position == 5
-        assert [checkpoint.cut[0][3] for checkpoint in venue.checkpoints()] == [5]
+        assert [checkpoint.input_end for checkpoint in venue.checkpoints()] == [5]
         async with echo_replica(venue) as driver:
             await until(lambda: len(outputs(venue)) == 5)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 6)]

@@ -7,7 +7,7 @@ import pytest
 from exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
 from exchange.decoding.quarantine import under_quarantine
 from exchange.decoding.rederive import rederive
-from exchange.records.platform.decoder_commands import decoder_activated, decoder_suspended, position_quarantined
+from exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
 from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from tests.exchange.decoding.echo import Echo
@@ -36,21 +36,21 @@ def test_a_decoder_that_is_restored_anywhere_rejects_the_same_records(end: int) 
 
 def test_decisions_are_filtered_by_decoder_kind_and_partition() -> None:
     history = [
-        position_quarantined("echo", "sym-1", 7, "ana", ""),
-        position_quarantined("echo", "sym-2", 8, "ana", ""),
-        position_quarantined("matcher", "sym-1", 9, "ana", ""),
-        decoder_activated("echo", "sym-2", 10, "one", "0f", "ana", ""),
-        position_quarantined("echo", "sym-1", 11, "ana", ""),
+        PositionQuarantined("echo", "sym-1", 7, "ana", ""),
+        PositionQuarantined("echo", "sym-2", 8, "ana", ""),
+        PositionQuarantined("matcher", "sym-1", 9, "ana", ""),
+        DecoderActivated("echo", "sym-2", 10, "one", "0f", "ana", ""),
+        PositionQuarantined("echo", "sym-1", 11, "ana", ""),
     ]
     assert decisions_about("echo", "sym-1", history) == Decisions(frozenset((7, 11)))
 
 
 def test_versions_have_ranges_and_none_is_active_while_suspended() -> None:
     history = [
-        decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", ""),
-        decoder_suspended("echo", "sym-1", "ana", ""),
-        decoder_activated("echo", "sym-1", 0, "one", "0f", "ana", "resumed"),
-        decoder_activated("echo", "sym-1", 40, "two", "1e", "ana", ""),
+        DecoderActivated("echo", "sym-1", 0, "one", "0f", "ana", ""),
+        DecoderSuspended("echo", "sym-1", "ana", ""),
+        DecoderActivated("echo", "sym-1", 0, "one", "0f", "ana", "resumed"),
+        DecoderActivated("echo", "sym-1", 40, "two", "1e", "ana", ""),
     ]
     version_ranges = (VersionRange(End(0), "one", "0f"), VersionRange(End(40), "two", "1e"))
     active = decisions_about("echo", "sym-1", history)
@@ -64,7 +64,7 @@ def test_versions_have_ranges_and_none_is_active_while_suspended() -> None:
         None,
     )
     rolled_back = decisions_about(
-        "echo", "sym-1", [*history, decoder_activated("echo", "sym-1", 70, "one", "0f", "ana", "")]
+        "echo", "sym-1", [*history, DecoderActivated("echo", "sym-1", 70, "one", "0f", "ana", "")]
     )
     assert (rolled_back.version_at(69), rolled_back.version_at(70)) == ("two", "one")
 
@@ -83,10 +83,10 @@ async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output
                 "crashed by sym-1 position 3 of in (ValueError: cannot): "
                 "ordinal admin CONFIG quarantine sym-1 3 --decoder echo --why TEXT"
             )
-            assert driver.is_affected_by(position_quarantined("echo", "sym-1", 3, "ana", ""))
-            assert not driver.is_affected_by(position_quarantined("echo", "sym-1", 2, "ana", ""))
-            assert not driver.is_affected_by(position_quarantined("echo", "sym-2", 3, "ana", ""))
-            assert not driver.is_affected_by(position_quarantined("matcher", "sym-1", 3, "ana", ""))
+            assert driver.is_affected_by(PositionQuarantined("echo", "sym-1", 3, "ana", ""))
+            assert not driver.is_affected_by(PositionQuarantined("echo", "sym-1", 2, "ana", ""))
+            assert not driver.is_affected_by(PositionQuarantined("echo", "sym-2", 3, "ana", ""))
+            assert not driver.is_affected_by(PositionQuarantined("matcher", "sym-1", 3, "ana", ""))
         assert venue.payloads("user-1", "even") + venue.payloads("user-1", "odd") == [b"2 x", b"1 x"]
         async with echo_replica(venue, decisions=Decisions(frozenset((3,)))) as driver:
             await until(lambda: driver.status().position == 6)

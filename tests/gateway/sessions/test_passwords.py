@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.records.codec import decode
+from exchange.records.platform.passwords import decode_password
 from exchange.records.trading.reference_data import SessionOptions
 from gateway.sessions.credentials import FailedLogons, LogonLimits, hashed_password
 from gateway.sessions.passwords import Passwords
@@ -33,9 +33,9 @@ async def answer(running: Venue, body: str, comp_id: str = "ACME-1", address: st
 def changes(running: Venue, comp_id: str = "ACME-1") -> list[tuple[str, ...]]:
     """Return (session, author, reason) for each recorded password change."""
     stream = f"passwords/{comp_id}"
-    found = [decode(record.payload) for record in running.settled("session") if record.stream == stream]
-    assert all(fields[2].startswith("$argon2id$") for fields in found)
-    return [(fields[1], *fields[4:]) for fields in found]
+    found = [decode_password(record.payload) for record in running.settled("session") if record.stream == stream]
+    assert all(change.password_hash.startswith("$argon2id$") for change in found)
+    return [(change.session, change.who, change.why) for change in found]
 
 
 @on_uvloop

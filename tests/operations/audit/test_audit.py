@@ -8,7 +8,7 @@ import pytest
 
 from exchange.decoding.rederive import rederive
 from exchange.records.codec import decode_fields, encode
-from exchange.records.platform.decoder_commands import decoder_activated
+from exchange.records.platform.decoder_commands import DecoderActivated
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
 from exchange.streams.local.storage.log_reader import open_log
@@ -180,7 +180,7 @@ async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
 
 
 async def activate_matcher(directory: Path, *versions: str) -> None:
-    activations = [encode(decoder_activated("matcher", "sym-1", 0, version, "", "ana", "")) for version in versions]
+    activations = [encode(DecoderActivated("matcher", "sym-1", 0, version, "", "ana", "")) for version in versions]
     await write_log(directory, [("command", "operator", None, activations)])
 
 

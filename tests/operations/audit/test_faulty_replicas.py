@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
@@ -18,7 +19,7 @@ from exchange.hosting.history import open_history
 from exchange.hosting.process_config import Role
 from exchange.records.codec import decode_fields, encode
 from exchange.records.kinds import Kind
-from exchange.records.platform.checkpoints import Checkpoint
+from exchange.records.platform.checkpoints import decode_checkpoint
 from exchange.records.positions import End, Position
 from exchange.records.record import Outputs
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
@@ -158,7 +159,7 @@ async def test_audit_identifies_the_replica_with_corrupt_state(tmp_path: Path) -
         for tag in ("a", "b")
     )
     written_text = payload_text(wrong.payload)
-    digests = [Checkpoint(*decode_fields(record.payload)).digest.hex() for record in (wrong, right)]
+    digests = [decode_checkpoint(record.payload).digest.hex() for record in (wrong, right)]
     assert first_difference(tmp_path).lines == (
         f"command position {wrong.position}: checkpoints/matcher/sym-1/b[1] differs from sym-1 "
         f"(written by version {Matcher.version})",
@@ -225,8 +226,8 @@ async def test_restore_uses_the_last_valid_checkpoint_at_or_below_the_position(t
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorrectMatcher)
         for tag in ("a", "b"):
-            latest = Checkpoint(*decode_fields(venue.payloads("command", f"{CHECKPOINTS}{tag}")[-1]))
-            corrupt = latest._replace(cut=[("sym-1", None, 25, 25)], contents_at=0)
+            latest = decode_checkpoint(venue.payloads("command", f"{CHECKPOINTS}{tag}")[-1])
+            corrupt = msgspec.structs.replace(latest, input_end=25, outputs=[], contents_position=0)
             await venue.write_checkpoints(corrupt, names=f"{CHECKPOINTS}{tag}")
     log = open_history(tmp_path)
     found = {end: restore_nearest(log, CorrectMatcher, "sym-1", End(end)) for end in (0, 10, 11, 20, 21, 26)}

@@ -6,7 +6,7 @@ from exchange.decoding.rederive import rederive
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.history import open_history
 from exchange.records.codec import encode
-from exchange.records.platform.decoder_commands import position_quarantined
+from exchange.records.platform.decoder_commands import PositionQuarantined
 from exchange.records.platform.projection import not_projected
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
@@ -59,7 +59,7 @@ async def test_scope_projection_output_maps_to_its_source_records(tmp_path: Path
         await write_log(tmp_path, derived[:count])
         assert published_input_end(open_history(tmp_path), SPECS["projection.desk"], "user-1") == end
     unread = encode(not_projected("user-1", "sym-1/ACME", 1))
-    quarantined = encode(position_quarantined("projection.other", "user-1", 2, "ana", ""))
+    quarantined = encode(PositionQuarantined("projection.other", "user-1", 2, "ana", ""))
     await write_log(tmp_path, [("command", "operator", None, [quarantined])])
     await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [*derived[0][3], unread])])
     assert published_input_end(open_history(tmp_path), SPECS["projection.other"], "user-1") == 3

@@ -6,9 +6,8 @@ Every position in a checkpoint must lie below that offset.
 The derivation checker covers the checkpointed state, through the output of decoders restored from it.
 """
 
-from exchange.records.codec import decode
 from exchange.records.partitions import COMMAND, STATE
-from exchange.records.platform.checkpoints import STREAMS, Checkpoint
+from exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
 from tests.simulation.checkers.evidence import Evidence
 
 
@@ -18,10 +17,11 @@ def check(evidence: Evidence) -> None:
     for record in evidence.records[COMMAND]:
         if not record.stream.startswith(STREAMS):
             continue
-        checkpoint = Checkpoint(*decode(record.payload))
+        checkpoint = decode_checkpoint(record.payload)
         _, synced = evidence.extents[COMMAND][record.position]
-        contents = state[f"{checkpoint.decoder}/{checkpoint.partition}/{checkpoint.tag}", checkpoint.contents_at]
-        for partition, end in [*((entry[0], entry[3]) for entry in checkpoint.cut), (STATE, contents + 1)]:
+        contents = state[f"{checkpoint.decoder}/{checkpoint.partition}/{checkpoint.tag}", checkpoint.contents_position]
+        outputs = [(output.partition, output.partition_end) for output in checkpoint.outputs]
+        for partition, end in [(checkpoint.partition, checkpoint.input_end), *outputs, (STATE, contents + 1)]:
             block_end, _ = evidence.extents[partition][end - 1] if end else (0, 0)
             assert block_end <= synced, (
                 f"{record.stream} {record.stream_position} refers to unsettled {partition} {end}"

@@ -6,9 +6,8 @@ Replicas with the same error pass. The derivation and books checkers detect thos
 """
 
 from exchange.decoding.snapshot import encode_snapshot
-from exchange.records.codec import decode
 from exchange.records.partitions import COMMAND
-from exchange.records.platform.checkpoints import STREAMS, Checkpoint
+from exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
 from tests.simulation.checkers.evidence import Evidence
 
 
@@ -22,6 +21,6 @@ def check(evidence: Evidence) -> None:
     digests: dict[tuple[str, str, int], bytes] = {}
     for record in evidence.records[COMMAND]:
         if record.stream.startswith(STREAMS):
-            checkpoint = Checkpoint(*decode(record.payload))
-            key = (checkpoint.decoder, checkpoint.partition, checkpoint.cut[0][2])
+            checkpoint = decode_checkpoint(record.payload)
+            key = (checkpoint.decoder, checkpoint.partition, checkpoint.input_end)
             assert digests.setdefault(key, checkpoint.digest) == checkpoint.digest, f"checkpoints of {key} differ"

@@ -8,9 +8,8 @@ indexes do not change. The default is to keep everything, because an audit needs
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from exchange.records.codec import decode
 from exchange.records.partitions import COMMAND, SESSION, STATE
-from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, STREAMS, Checkpoint, CutEntry
+from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, STREAMS, decode_checkpoint
 from exchange.records.platform.session_journal import STATE_EVERY
 from exchange.records.positions import Position, StreamPosition
 from exchange.streams.local.protocol.block import BINDING_NUMBER
@@ -56,10 +55,12 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
     stream = state.stream(snapshots)
     assert stream is not None, "a checkpoint names a snapshot that is settled"
     records = reader.stream_records(COMMAND, name, StreamPosition(first))
-    latest = [Checkpoint(*decode(record.payload)) for record in records]
-    read_from = min(CutEntry(*checkpoint.cut[0]).end for checkpoint in latest)
+    latest = [decode_checkpoint(record.payload) for record in records]
+    read_from = min(checkpoint.input_end for checkpoint in latest)
     yield reader.position_offset(source.number, Position(read_from))
-    yield reader.stream_offset(state.number, stream.number, StreamPosition(min(each.parts_from for each in latest)))
+    yield reader.stream_offset(
+        state.number, stream.number, StreamPosition(min(each.first_part_position for each in latest))
+    )
 
 
 def last_time(disk: Disk, segment: Segment) -> int | None:

@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.codec import decode
-from exchange.records.platform.epochs import epoch_began
+from exchange.records.platform.epochs import EpochBegan, SurvivingStream, decode_epoch_record
 from exchange.records.positions import Position
 from exchange.streams.access import Access, AccessTable
 from exchange.streams.api import StreamClient
@@ -68,10 +67,12 @@ async def test_added_partition_is_recorded_in_the_command_partition(tmp_path: Pa
         await running.begin(("command",), EXTENDED_ACCESS)
         await running.begin(("command", "sym-2"), EXTENDED_ACCESS)
         assert running.appenders["sym-2"].epoch == 1
-    records = [decode(payload) for _, stream, payload in read_records(tmp_path, "command") if stream == "epochs"]
+    records = [
+        decode_epoch_record(payload) for _, stream, payload in read_records(tmp_path, "command") if stream == "epochs"
+    ]
     assert records == [
-        tuple(epoch_began("command", 1, 0, ((("streams", 0)),))),
-        tuple(epoch_began("sym-2", 1, 0, ((("streams", 0)),))),
+        EpochBegan("command", 1, 0, (SurvivingStream("streams", 0),)),
+        EpochBegan("sym-2", 1, 0, (SurvivingStream("streams", 0),)),
     ]
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
-from exchange.records.platform.epochs import epoch_began
+from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.connection_state import (
     disconnect_completed,
     gateway_alive,
@@ -287,7 +287,7 @@ class RandomProgram:
         own = near if latest is None or self.one_in(4) else latest.record.fencing_token
         draw = self.choice.randrange(16)
         if draw < 2:
-            return 0, "epochs", epoch_began("sym-1", 2, 0, ())
+            return 0, "epochs", EpochBegan("sym-1", 2, 0, ())
         if draw < 5:
             self.instance_id += self.one_in(4)
             return 0, gateway_stream(gateway), gateway_alive(max(1, self.instance_id - self.one_in(6)))

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from exchange.records.kinds import Kind
-from exchange.records.platform.epochs import epoch_began
+from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import (
     GATEWAY_TIMEOUT_TICKS,
@@ -120,12 +120,12 @@ def test_gateway_restart_disconnects_its_sessions() -> None:
 def test_new_epoch_restarts_timeout_and_grace_period() -> None:
     partition = ConnectedPartition()
     partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS + GRACE)
-    assert partition.put("epochs", epoch_began("sym-1", 2, 0, ())) == []
+    assert partition.put("epochs", EpochBegan("sym-1", 2, 0, ())) == []
     assert partition.ticks_until_canceled() == GATEWAY_TIMEOUT_TICKS + GRACE + 1
     partition = ConnectedPartition()
     partition.disconnect()
     partition.ticks_until_canceled(GRACE)
-    partition.put("epochs", epoch_began("sym-1", 2, 0, ()))
+    partition.put("epochs", EpochBegan("sym-1", 2, 0, ()))
     assert partition.ticks_until_canceled() == GRACE + 1
 
 

@@ -8,7 +8,8 @@ from queue import SimpleQueue
 
 import pytest
 
-from exchange.records.platform.bindings import binding_payload
+from exchange.records.codec import encode
+from exchange.records.platform.bindings import StreamBound
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamPosition
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
@@ -41,7 +42,7 @@ class LogWriter:
         self.log.append(block, checked_header(block), [run])
 
     def bind(self, number: int, name: str) -> None:
-        self.write(0, binding_payload(number, name))
+        self.write(0, encode(StreamBound(number, name)))
 
     def close(self) -> None:
         self.log.close()
