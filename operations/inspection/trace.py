@@ -281,7 +281,8 @@ def _find_by_cause(log: History, partition: str, user_stream: str, position: int
         try:
             record = next(log.stream_records(partition, user_stream, StreamPosition(index)))
         except RecordsLostError as lost:
-            return cause(lost.end) if lost.end < end else position
+            # Use the next intact record, less one, so that a search for its cause skips the lost range.
+            return cause(lost.end) - 1 if lost.end < end else position
         except HistoryRemovedError:
             return -1  # retention removes the oldest records
         fields = decode(record.payload)

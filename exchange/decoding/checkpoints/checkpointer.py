@@ -74,6 +74,7 @@ class Checkpointer:
         )
         self._snapshots = clients[STATE].publication(STATE, snapshot_stream(*self._replica), None, from_end=True)
         self._stored: dict[str, StoredPart] = {}
+        self._resumed_outputs: Sequence[OutputEnd] = ()
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
         self._digests: dict[int, str] = {}
@@ -152,6 +153,7 @@ class Checkpointer:
         stream = snapshot_stream(record.decoder, record.partition, record.tag)
         contents, parts = await SnapshotReader(self._clients[STATE], stream).read_parts(record)
         self.latest = ResumePoint(cut_of(record), parts)
+        self._resumed_outputs = record.outputs
         # Reuse only our own parts: another version may encode differently, and another replica has its own stream.
         is_reusable = self._is_own(record) and record.version == version
         self._stored = {part.name: part for part in contents} if is_reusable else {}
@@ -238,16 +240,22 @@ class Checkpointer:
 
     async def _settled_outputs(self, cut: Cut) -> list[OutputEnd]:
         """Wait until the cut's input and outputs are settled. Return the ends of each output."""
+        # An output that has not grown since the start is settled, and a config change may have revoked access to it.
+        known = {(entry.partition, entry.stream, entry.stream_end): entry for entry in self._resumed_outputs}
         streams: dict[str, list[str]] = {self._replica[1]: []}
-        for partition, stream in cut.emitted:
-            streams.setdefault(partition, []).append(stream)
+        for (partition, stream), end in cut.emitted.items():
+            if (partition, stream, end) not in known:
+                streams.setdefault(partition, []).append(stream)
         settled_ends = {}
         for partition, names in streams.items():
             minimum = cut.end if partition == self._replica[1] else End(0)
             ends = {(partition, name): StreamEnd(cut.emitted[partition, name]) for name in names}
             settled = await self._settled_end(partition, minimum, ends)
             settled_ends[partition] = settled
-        return [OutputEnd(*destination, end, settled_ends[destination[0]]) for destination, end in cut.emitted.items()]
+        return [
+            known.get((*destination, end)) or OutputEnd(*destination, end, settled_ends[destination[0]])
+            for destination, end in cut.emitted.items()
+        ]
 
     async def _settled_end(self, partition: str, minimum: End, ends: Mapping[Destination, StreamEnd]) -> End:
         """Wait for a settled partition end that is at least `minimum` and covers all the stream `ends`. Return it."""

@@ -7,10 +7,11 @@ import msgspec
 
 from exchange.decoding.decisions import Decisions, VersionRange
 from exchange.records.positions import End, Position, StreamPosition
+from exchange.streams.access import AccessTable
 from exchange.streams.local.storage.log_table import INDEX_GRAIN
 from exchange.streams.local.storage.retention import free_point
-from tests.exchange.decoding.echo import LaterEcho
-from tests.exchange.decoding.echo_venue import CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
+from tests.exchange.decoding.echo import Echo, LaterEcho
+from tests.exchange.decoding.echo_venue import ACCESS, CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
 from tests.exchange.streams.local.harness import until
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk
 
@@ -57,6 +58,21 @@ async def test_restarted_replica_resumes_from_its_checkpoint(tmp_path: Path) -> 
             await venue.publish(1)
             await until(lambda: len(outputs(venue)) == 26)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 27)]
+
+
+async def test_checkpoints_need_no_access_to_a_former_output_partition(tmp_path: Path) -> None:
+    class Silent(Echo):
+        def outputs(self, *_: object) -> tuple[()]:
+            return ()
+
+    async with echo_venue(tmp_path) as venue:
+        await run_replica(venue, 12, checkpoints=1)
+        venue.sequencer.access = AccessTable(entry for entry in ACCESS if entry.partition != "user-1")
+        async with echo_replica(venue, Silent):
+            await venue.publish(10)
+            await until(lambda: len(venue.checkpoints()) == 2)
+        first, second = venue.checkpoints()
+    assert second.outputs == first.outputs
 
 
 async def test_invalid_checkpoint_falls_back_to_the_previous_one(tmp_path: Path) -> None:

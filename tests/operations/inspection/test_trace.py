@@ -20,6 +20,8 @@ from exchange.records.trading.order_entry import (
     status_request,
 )
 from exchange.records.trading.reference_data import InstrumentAdded, LimitSet, ParticipantAdded
+from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
+from exchange.streams.local.history import LocalHistory
 from operations.errors import CheckFailedError, UsageError
 from operations.inspection.trace import TraceEntry, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
@@ -222,6 +224,22 @@ async def test_narrow_terminal_drops_columns(tmp_path: Path) -> None:
     ]
     assert shown(130)[0].split() == ["partition", "position", "time", "kind", "ExecID", "session", "details"]
     assert len(shown(300)) == 4
+
+
+@pytest.mark.parametrize("error", [HistoryRemovedError("removed"), RecordsLostError("lost", 1)])
+async def test_order_is_traced_although_older_reports_are_gone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: LogError
+) -> None:
+    await write_derived_log(tmp_path, ORDERS[:1])
+    read = LocalHistory.stream_records
+
+    def read_retained(history: LocalHistory, partition: str, stream: str, first: int = 0) -> object:
+        if (partition, first) == ("user-1", 0):
+            raise error
+        return read(history, partition, stream, first)
+
+    monkeypatch.setattr(LocalHistory, "stream_records", read_retained)
+    assert outline(trace(tmp_path, "sym-1-7"))[2:] == ["user-1 sym-1/ACME order_accepted sym-1-7-0 ACME-1 1 2"]
 
 
 async def test_unsettled_records_are_omitted(tmp_path: Path) -> None:
