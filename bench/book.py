@@ -17,6 +17,8 @@ from typing import Any, NamedTuple
 from rich.table import Table
 
 from bench.tables import table
+from exchange.records.trading.order_entry import OrderAttributes
+from exchange.symbol_partition.book.order_book import Book, Order
 
 EVENTS = 500_000
 ADD_SHARE, CANCEL_SHARE = 0.6, 0.3
@@ -26,6 +28,7 @@ SIZES = (1_000, 100_000, 1_000_000)
 SIZE_EVENTS = 100_000
 SIZE_DEPTH = 2_000
 BUY, SELL = 1, 2
+LIMIT, DAY = 2, 0
 
 
 class Event(NamedTuple):
@@ -159,32 +162,34 @@ def run_engine(name: str, events: int) -> Outcome:
 
 def run_size(size: int) -> float:
     """Return our book's microseconds per operation (cancel, add, add, trade) with `size` resting orders."""
-    from exchange.symbol_partition.book.order_book import Book, Order
-
-    book = Book("BNCH")
+    book = Book()
     rng = random.Random(SEED)
     resting = []
     for number in range(size):
-        order = Order(_resting_price(rng, number), 10)
+        order = Order("", "", b"", number, "", _attributes(_resting_price(rng, number), 10))
         (book.bids if number % 2 else book.asks).add(order)
         resting.append(order)
     indices = [rng.randrange(size) for _ in range(SIZE_EVENTS)]
-    prices = [_resting_price(rng, index) for index in indices]
+    entries = [_attributes(_resting_price(rng, index), 10) for index in indices]
     gc.collect()
     gc.freeze()
     gc.disable()
     start = time.process_time()
-    for index, price in zip(indices, prices, strict=True):
+    for index, attributes in zip(indices, entries, strict=True):
         canceled = resting[index]
         side = canceled.level.side
         side.remove(canceled)
-        order = resting[index] = Order(price, 10)
+        order = resting[index] = Order("", "", b"", index, "", attributes)
         side.add(order)
-    for index, price in zip(indices, prices, strict=True):
+    for index, attributes in zip(indices, entries, strict=True):
         side = book.bids if index % 2 else book.asks
-        side.add(Order(price, 10))
+        side.add(Order("", "", b"", index, "", attributes))
         side.match(None, 10)
     return round((time.process_time() - start) / SIZE_EVENTS / 4 * 1e6, 3)
+
+
+def _attributes(price: int, quantity: int) -> OrderAttributes:
+    return OrderAttributes(None, "BNCH", BUY, LIMIT, DAY, quantity, price)
 
 
 def _resting_price(rng: random.Random, number: int) -> int:
@@ -194,9 +199,7 @@ def _resting_price(rng: random.Random, number: int) -> int:
 
 def run_ordinal(program: Program) -> Outcome:
     """Run our order book, with a map from order number to order as in the matcher."""
-    from exchange.symbol_partition.book.order_book import Book, Order
-
-    book = Book("BNCH")
+    book = Book()
     bids, asks = book.bids, book.asks
     orders: dict[int, Order] = {}
     fills = traded = 0
@@ -212,14 +215,15 @@ def run_ordinal(program: Program) -> Outcome:
         else:
             own, opposite = asks, bids
         left = quantity
-        for maker, lots in opposite.match(limit, quantity):
+        for maker, _, lots, leaves, _ in opposite.match(limit, quantity):
             fills += 1
             left -= lots
-            if not maker.leaves:
-                del orders[maker.owner]
+            if not leaves:
+                del orders[maker.position]
         traded += quantity - left
         if left:
-            order = orders[number] = Order(limit, left, 0, (), number)
+            attributes = OrderAttributes(None, "BNCH", side, LIMIT, DAY, left, limit)
+            order = orders[number] = Order("", "", b"", number, "", attributes)
             own.add(order)
     return Outcome(time.process_time() - start, fills, traded)
 

@@ -16,7 +16,15 @@ import uvloop
 from exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from exchange.records.codec import encode
 from exchange.records.trading import reference_data
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, cancel_order, new_order, order_stream
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    NewOrder,
+    OrderAttributes,
+    OrderType,
+    Side,
+    TimeInForce,
+    order_stream,
+)
 from exchange.symbol_partition.matching.matcher import Matcher
 
 RESTING, CANCELED = 100_000, 50_000
@@ -63,7 +71,8 @@ class _Workload:
         distance = self._rng.randint(1, DEPTH_TICKS)
         ticks = 10_000 - distance if side == Side.BUY else 10_000 + distance
         cl_ord_id = f"o{len(self._resting)}-{self._rng.getrandbits(40)}"
-        order = new_order(1, 1, cl_ord_id, "HOUSE", "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 100, ticks)
+        attributes = OrderAttributes("HOUSE", "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 100, ticks)
+        order = NewOrder(1, 1, b"", cl_ord_id, attributes)
         self._apply(order_stream(participant, f"{participant}-1"), encode(order))
         self._resting.append((participant, cl_ord_id, side))
 
@@ -72,7 +81,7 @@ class _Workload:
         index = self._rng.randrange(len(self._resting))
         self._resting[index], self._resting[-1] = self._resting[-1], self._resting[index]
         participant, cl_ord_id, side = self._resting.pop()
-        cancel = cancel_order(1, 1, f"c{cl_ord_id}", cl_ord_id, None, "ALFA", side)
+        cancel = CancelOrder(1, 1, b"", f"c{cl_ord_id}", cl_ord_id, None, "ALFA", side)
         self._apply(order_stream(participant, f"{participant}-1"), encode(cancel))
 
     def batch(self) -> float:

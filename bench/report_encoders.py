@@ -4,20 +4,18 @@ import random
 import time
 from collections.abc import Callable
 from itertools import cycle, islice
-from typing import Any
 
 import quickfix
 import simplefix
 from fixcore.message.message import Message as FixcoreMessage
 
 from bench.fix_text import HEARTBEAT_SECONDS, VENUE, frame, utc_timestamp
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
 from exchange.records.trading.trade_tape import OrderAccepted
 from exchange.records.trading.user_feed import Fill, Liquidity
 from gateway.fix.instant import Instant
 from gateway.fix.session.session import Session
-from gateway.messages.execution_report import RENDERERS
+from gateway.messages.execution_report import render
 from gateway.messages.venue_session import create_session
 
 MEMBER = "ACME-1"
@@ -75,10 +73,10 @@ def ordinal() -> Callable[[], bytes]:
     rng = random.Random(SEED)
     records = cycle([record for number in range(ORDERS) for record in _reports_of_order(number, rng)])
     now = Instant(time.monotonic_ns(), time.time_ns())
-    partition, positions = SYMBOL_PARTITION.encode(), range(REPORTS_AT_ONCE)
+    positions = range(REPORTS_AT_ONCE)
 
     def encode() -> bytes:
-        messages = [RENDERERS[record[0]](record, partition, MEMBER) for record in islice(records, REPORTS_AT_ONCE)]
+        messages = [render(record, SYMBOL_PARTITION, MEMBER) for record in islice(records, REPORTS_AT_ONCE)]
         session.send_applications(0, positions, messages, now)
         return session.data_to_send()
 
@@ -107,18 +105,13 @@ def _established_session() -> Session:
     return session
 
 
-def _reports_of_order(number: int, rng: random.Random) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
+def _reports_of_order(number: int, rng: random.Random) -> tuple[OrderAccepted, Fill]:
     """Build the acknowledgement and fill records of one passive order."""
     position = 1_000_000 + number
     cl_ord_id = f"t3-{number:06}"
     price, quantity = rng.randint(9_900, 10_100), rng.randint(1, 1_000)
-    side, order_type, time_in_force = int(Side.BUY), int(OrderType.LIMIT), int(TimeInForce.DAY)
-    accepted = OrderAccepted(
-        Kind.ORDER_ACCEPTED, position, 1, TRANSACT_TIME, "ACME", MEMBER, 1, number + 2, position, cl_ord_id, "HOUSE",
-        "ALFA", UNITS, side, order_type, time_in_force, quantity, price,
-    )  # fmt: skip
-    fill = Fill(
-        Kind.FILL, position + 40, 1, TRANSACT_TIME, "ACME", MEMBER, position, cl_ord_id, "HOUSE", "ALFA", UNITS, side,
-        order_type, time_in_force, quantity, price, quantity, 0, price * quantity, price, quantity, Liquidity.ADDED, 1,
-    )  # fmt: skip
-    return tuple(accepted), tuple(fill)
+    attributes = OrderAttributes("HOUSE", "ALFA", Side.BUY, int(OrderType.LIMIT), int(TimeInForce.DAY), quantity, price)
+    order = (TRANSACT_TIME, "ACME", MEMBER, b"", position, cl_ord_id, attributes, UNITS)
+    accepted = OrderAccepted(position, 1, *order, 0, quantity, 0, 1, number + 2)
+    fill = Fill(position + 40, 1, *order, quantity, 0, price * quantity, price, quantity, Liquidity.ADDED, 1)
+    return accepted, fill

@@ -26,6 +26,7 @@ from exchange.hosting.process import (
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import Decision
+from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -141,7 +142,7 @@ def _list_halted(driver: Driver) -> list[HaltedInstrument]:
     return [
         HaltedInstrument(symbol=symbol, partition=driver.partition)
         for symbol, instrument in driver.decoder.instruments.items()
-        if instrument.halted
+        if instrument.phase is TradingPhase.HALTED
     ]
 
 

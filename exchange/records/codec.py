@@ -67,17 +67,6 @@ def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record |
 encode: Callable[[Payload | Sequence[Any]], bytes] = msgspec.msgpack.Encoder().encode
 """Encode a record as canonical bytes. There is no wrapper function, because this runs for every record."""
 
-Notional = int | str
-"""The sum of price times quantity over an order's fills, in ticks times lots. Read it with `int()`.
-
-MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal digits (docs/decisions/0033).
-"""
-
-# msgpack calls `default` only for a value that it cannot pack, and `int.__repr__` raises TypeError for other types.
-encode_with_notional: Callable[[Sequence[Any]], bytes] = msgpack.Packer(autoreset=True, default=int.__repr__).pack
-"""Encode like `encode`, for a record or snapshot with a `Notional` that may exceed 64 bits."""
-
-
 decode: Callable[[bytes], tuple[Any, ...]] = partial(msgpack.unpackb, use_list=False)
 """Decode a trusted payload, written by a decoder. Raises ValueError or a subclass for invalid msgpack.
 

@@ -16,15 +16,22 @@ from exchange.records.platform.damage import DamageAccepted
 from exchange.records.platform.decoder_commands import Decision
 from exchange.records.platform.epochs import EpochRecord
 from exchange.records.platform.passwords import PasswordSet
+from exchange.records.platform.projection import Projected
 from exchange.records.platform.session_journal import JournalRecord
+from exchange.records.trading.connection_state import GatewayAlive
+from exchange.records.trading.heartbeat import MatcherHeartbeat
 from exchange.records.trading.operator_commands import OperatorCommand
+from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.reference_data import RefdataRecord
+from exchange.records.trading.trade_tape import TapePayload
+from exchange.records.trading.user_feed import UserFeedPayload
 
 _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
+_TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload
 
-AnyRecord = _PlatformRecord | RefdataRecord | OperatorCommand
+AnyRecord = _PlatformRecord | Projected | _TradingRecord | RefdataRecord | OperatorCommand
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

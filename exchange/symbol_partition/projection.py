@@ -5,48 +5,51 @@ everything to find them.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+import msgspec
 
 from exchange.decoding.snapshot import Part
-from exchange.records.codec import MalformedPayloadError, decode, decode_fields, encode
+from exchange.records.codec import DECODE_ERRORS, Payload, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import PartitionKind
 from exchange.records.platform.projection import (
     STREAMS,
-    not_projected,
-    projected,
+    NotProjected,
+    Projected,
     projected_user_stream,
     projection_stream,
     scope_projection_of,
 )
 from exchange.records.record import Destination, Draft, Outputs, Record
-from exchange.records.trading import clock, order_entry, trade_tape, user_feed
+from exchange.records.registry import SCHEMAS, decode_record
+from exchange.records.trading import clock, user_feed
+from exchange.records.trading.order_entry import (
+    ChangeRequest,
+    InvalidOrder,
+    MassRequest,
+    NewOrder,
+    PossDupRequest,
+    ReplaceOrder,
+    StatusRequest,
+)
+from exchange.records.trading.trade_tape import (
+    InstrumentStateChanged,
+    MassResponse,
+    OrderRejected,
+    OrderReport,
+    RequestRejected,
+    StatusUnknown,
+    Trade,
+)
 from exchange.symbol_partition.drop_copy_scope import EncodedScope, Scope
 
 VERSION = 1
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"
-
-
-def _find_field_indexes(field: str) -> Mapping[int, int]:
-    """Return the index of `field` in each kind of request or report that has it."""
-    indexes = {}
-    for kind in Kind:
-        for module in (order_entry, trade_tape, user_feed):
-            record_class = getattr(module, kind.name.title().replace("_", ""), None)  # e.g. OrderAccepted
-            if record_class is not None and field in record_class._fields:
-                indexes[int(kind)] = record_class._fields.index(field)
-    return indexes
-
-
-_SYMBOL = _find_field_indexes("symbol")
-_ACCOUNT = _find_field_indexes("account")
-_HALVES = slice(trade_tape.Trade._fields.index("maker"), trade_tape.Trade._fields.index("taker") + 1)
-_PARTICIPANT_OF_HALF = trade_tape.TradeHalf._fields.index("participant")
-_ACCOUNT_OF_HALF = trade_tape.TradeHalf._fields.index("account")
-_PARTICIPANT_OF_FILL = user_feed.Fill._fields.index("participant")
 
 
 class ProjectionEntry(NamedTuple):
@@ -74,8 +77,7 @@ class Projection:
         self._partition = entry.partition
         self._is_user_partition = PartitionKind.of(entry.partition) is PartitionKind.USER
         self._destination = entry.into, projection_stream(entry.partition, name)
-        self._matches = _FILTERS[entry.key]
-        self._value: Any = entry.value
+        self._matches = _build_filter(entry)
         self._projected = 0
 
     def reads(self, stream: str) -> bool:
@@ -93,10 +95,10 @@ class Projection:
     ) -> Outputs:
         """Process one record, passed as separate fields; see exchange.decoding.decoder.Decoder."""
         try:
-            fields = decode_fields(payload)
-        except MalformedPayloadError:
+            record = decode_record(payload)
+        except DECODE_ERRORS:
             return ()
-        if not self._matches(fields, self._value):
+        if not self._matches(record):
             return ()
         self._projected += 1
         return ((self._destination_of(stream), self._encode_output(stream, stream_position, sequencing_time, payload)),)
@@ -105,21 +107,21 @@ class Projection:
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Publish a NotProjected marker; see exchange.decoding.decoder.Decoder."""
-        return ((self._destination_of(stream), encode(not_projected(self._partition, stream, stream_position))),)
+        return ((self._destination_of(stream), encode(NotProjected(self._partition, stream, stream_position))),)
 
     def _destination_of(self, stream: str) -> Destination:
         return self._destination
 
     def _encode_output(self, stream: str, stream_position: int, sequencing_time: int, payload: bytes) -> bytes:
-        return encode(projected(self._partition, stream, stream_position, sequencing_time, payload))
+        return encode(Projected(self._partition, stream, stream_position, sequencing_time, payload))
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the count of matched records, which is used to compare replicas."""
-        yield Part(_STATE, False, lambda: encode((0, self._projected)))
+        yield Part(_STATE, False, lambda: encode((self._projected,)))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot."""
-        _, self._projected = decode(parts[_STATE])
+        (self._projected,) = msgspec.msgpack.decode(parts[_STATE], type=tuple[int])
 
 
 class ScopeProjection(Projection):
@@ -133,7 +135,7 @@ class ScopeProjection(Projection):
     def __init__(self, name: str, entry: ProjectionEntry) -> None:
         super().__init__(name, entry)
         self._name = name
-        self._scope = self._value = Scope.of(*entry.value)
+        self._scope = Scope.of(*entry.value)
         self._into = entry.into
         self._destinations: dict[str, Destination] = {}
 
@@ -161,43 +163,55 @@ def kind_of_projection(name: str) -> str:
     return f"projection.{name}"
 
 
-def _matches_instrument(fields: tuple[Any, ...], symbol: str) -> bool:
-    return _field_equals(fields, _SYMBOL, symbol)
+def _build_filter(entry: ProjectionEntry) -> Callable[[Payload], bool]:
+    if isinstance(entry.value, str):
+        return partial(_FILTERS[entry.key], entry.value)
+    return partial(_matches_scope, Scope.of(*entry.value))
 
 
-def _matches_account(fields: tuple[Any, ...], account: str) -> bool:
-    return _field_equals(fields, _ACCOUNT, account) or account in _get_half_fields(fields, _ACCOUNT_OF_HALF)
+def _matches_instrument(symbol: str, record: Payload) -> bool:
+    match record:
+        case OrderReport() | NewOrder():
+            return record.attributes.symbol == symbol
+        case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged():
+            return record.symbol == symbol
+        case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
+            return record.symbol == symbol
+        case PossDupRequest():
+            return _matches_instrument(symbol, record.request)
+    return False
 
 
-def _is_fill_of(fields: tuple[Any, ...], participant: str) -> bool:
-    if fields[0] == Kind.FILL:
-        return len(fields) > _PARTICIPANT_OF_FILL and bool(fields[_PARTICIPANT_OF_FILL] == participant)
-    return participant in _get_half_fields(fields, _PARTICIPANT_OF_HALF)
+def _matches_account(account: str, record: Payload) -> bool:
+    match record:
+        case OrderReport() | NewOrder():
+            return record.attributes.account == account
+        case Trade():
+            return account in (record.maker.attributes.account, record.taker.attributes.account)
+        case ReplaceOrder() | InvalidOrder() | OrderRejected() | RequestRejected():
+            return record.account == account
+        case PossDupRequest():
+            return _matches_account(account, record.request)
+    return False
 
 
-def _matches_kind(fields: tuple[Any, ...], name: str) -> bool:
-    return bool(fields[0] == Kind[name.upper()])
+def _is_fill_of(participant: str, record: Payload) -> bool:
+    if isinstance(record, Trade):
+        return participant in (record.maker.participant, record.taker.participant)
+    return isinstance(record, user_feed.Fill) and record.participant == participant
 
 
-def _matches_scope(fields: tuple[Any, ...], scope: Scope) -> bool:
-    return fields[0] == Kind.FEED_HEARTBEAT or scope.is_relevant(fields)
+def _matches_kind(name: str, record: Payload) -> bool:
+    return type(record) is SCHEMAS.get(Kind[name.upper()])
 
 
-_FILTERS: Mapping[str, Callable[[tuple[Any, ...], Any], bool]] = {
+def _matches_scope(scope: Scope, record: Payload) -> bool:
+    return type(record) is user_feed.FeedHeartbeat or scope.is_relevant(record)
+
+
+_FILTERS: Mapping[str, Callable[[str, Payload], bool]] = {
     "instrument": _matches_instrument,
     "fills_of": _is_fill_of,
     "account": _matches_account,
     "records": _matches_kind,
-    SCOPE: _matches_scope,
 }
-
-
-def _field_equals(fields: tuple[Any, ...], indexes: Mapping[int, int], value: str) -> bool:
-    field_index = indexes.get(fields[0])
-    return field_index is not None and len(fields) > field_index and bool(fields[field_index] == value)
-
-
-def _get_half_fields(fields: tuple[Any, ...], field_index: int) -> list[Any]:
-    """Return one field from both halves of a Trade, or an empty list for any other record."""
-    halves = fields[_HALVES] if fields[0] == Kind.TRADE else ()
-    return [half[field_index] for half in halves if type(half) is tuple and len(half) > field_index]

@@ -5,45 +5,33 @@ involved (architecture, sessions: delivery). A matcher heartbeat goes to each us
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
-from msgpack import unpackb
+import msgspec
 
 from exchange.decoding.snapshot import Part
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.record import Destination, Draft, Outputs, Record
 from exchange.records.trading import heartbeat, reference_data, trade_tape
 from exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
-from exchange.records.trading.user_feed import ALL_PARTICIPANTS, Liquidity, feed_heartbeat, not_delivered, user_stream
-from exchange.symbol_partition.order_rules import decode_input
+from exchange.records.trading.trade_tape import Report, Trade, TradeHalf, decode_tape
+from exchange.records.trading.user_feed import (
+    ALL_PARTICIPANTS,
+    FeedHeartbeat,
+    Fill,
+    Liquidity,
+    NotDelivered,
+    user_stream,
+)
 
 VERSION = 1
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
-
-_TRADE = int(Kind.TRADE)
-_FILL = int(Kind.FILL)
 _ADDED = Liquidity.ADDED
 _REMOVED = Liquidity.REMOVED
 _TAPE = trade_tape.STREAM
 _INPUT_STREAMS = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
-_FORWARDED = tuple(
-    map(
-        int,
-        (
-            Kind.ORDER_ACCEPTED, Kind.ORDER_CANCELED, Kind.ORDER_REPLACED, Kind.ORDER_EXPIRED, Kind.ORDER_REJECTED,
-            Kind.CANCEL_REJECTED, Kind.REPLACE_REJECTED, Kind.ORDER_STATUS, Kind.STATUS_UNKNOWN, Kind.MASS_CANCELED,
-            Kind.MASS_STATUS_REPORTED, Kind.CONNECTION_STATE_REPORTED, Kind.ORDER_LISTED, Kind.ORDER_RESTATED,
-        ),
-    )
-)  # fmt: skip
-_PARTICIPANT = 4
-_TRADE_FIELDS = len(trade_tape.Trade._fields)
-_HALF_FIELDS = (len(trade_tape.TradeHalf._fields), len(trade_tape.TradeHalf._fields) + 1)
-"""Without and with a route (exchange.records.trading.routes)."""
-_SNAPSHOT_FORMAT = 2
 _STATE = "state"
+_decode_state = msgspec.msgpack.Decoder(list[tuple[str, str]]).decode
 
 
 class UserPartitioner:
@@ -81,64 +69,35 @@ class UserPartitioner:
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Send NotDelivered to every participant; see exchange.decoding.decoder.Decoder."""
-        output = encode(not_delivered(position))
+        output = encode(NotDelivered(position))
         return [(destination, output) for destination in self._destinations.values()]
 
     def _deliver(self, payload: bytes) -> Outputs:
         try:
-            fields = unpackb(payload, use_list=False)
-        except Exception:  # msgpack raises many exception types, all of which mean a malformed payload
+            record = decode_tape(payload)
+        except DECODE_ERRORS:
             return ()
-        if type(fields) is not tuple or not fields:
-            return ()
-        kind = fields[0]
-        if type(kind) is not int:
-            return ()
-        if kind == _TRADE:
-            return self._deliver_fills(fields)
-        if kind not in _FORWARDED or len(fields) <= _PARTICIPANT:
-            return ()
-        participant = fields[_PARTICIPANT]
-        destination = self._destinations.get(participant) if type(participant) is str else None
-        if destination is None:
-            return ()
-        return ((destination, payload),)
+        if type(record) is Trade:
+            return self._deliver_fills(record)
+        destination = self._destinations.get(record.participant) if isinstance(record, Report) else None
+        return () if destination is None else ((destination, payload),)
 
-    def _deliver_fills(self, trade: tuple[Any, ...]) -> Outputs:
-        if len(trade) != _TRADE_FIELDS or type(trade[2]) is not int:
-            return ()
-        _, cause, ordinal, now, number, symbol, units, price, quantity, maker, taker = trade
+    def _deliver_fills(self, trade: Trade) -> Outputs:
         outputs: list[tuple[Destination, bytes]] = []
-        for half, liquidity in ((maker, _ADDED), (taker, _REMOVED)):
-            if type(half) is not tuple or len(half) not in _HALF_FIELDS or type(half[0]) is not str:
-                return ()
-            destination = self._destinations.get(half[0])
+        for fill in split_trade(trade):
+            destination = self._destinations.get(fill.participant)
             if destination is not None:
-                # Field order must match Fill. The half supplies the fields from participant to notional,
-                # with the instrument between its account and its side.
-                (
-                    participant, session, order_position, cl_ord_id, account, side, order_type, time_in_force,
-                    ordered, limit, cumulative, leaves, notional, *route,
-                ) = half  # fmt: skip
-                fill = (
-                    _FILL, cause, ordinal, now, participant, session, order_position, cl_ord_id, account, symbol, units,
-                    side, order_type, time_in_force, ordered, limit, cumulative, leaves, notional, price, quantity,
-                    liquidity, number, *route,
-                )  # fmt: skip
                 try:
-                    payload = encode(fill)
-                except (ValueError, OverflowError):  # too deeply nested or too large to be a valid record
+                    outputs.append((destination, encode(fill)))
+                except OverflowError:  # the taker's ordinal in a malformed Trade can exceed 64 bits
                     return ()
-                outputs.append((destination, payload))
-            ordinal += 1
         return outputs
 
     def _deliver_heartbeats(self, position: int, payload: bytes) -> Outputs:
-        fields = decode_input(payload)
-        if tuple(map(type, fields)) != (int, int, int) or fields[0] != Kind.MATCHER_HEARTBEAT:
+        record = try_decode(heartbeat.decode_heartbeat, payload)
+        if record is None:
             return ()
-        _, tick, tick_time = fields
-        output = encode(feed_heartbeat(tick, position, tick_time))
+        output = encode(FeedHeartbeat(record.tick, position, record.tick_time))
         return [(destination, output) for destination in self._heartbeat_destinations]
 
     def _on_reference_data(self, payload: bytes) -> None:
@@ -155,19 +114,26 @@ class UserPartitioner:
         yield Part(_STATE, False, self._encode_state)
 
     def _encode_state(self) -> bytes:
-        return encode(
-            (
-                _SNAPSHOT_FORMAT,
-                [(participant, user_partition) for participant, (user_partition, _) in self._destinations.items()],
-            )
-        )
+        return encode([(participant, partition) for participant, (partition, _) in self._destinations.items()])
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
-        state = decode(parts[_STATE])
-        if state[0] != _SNAPSHOT_FORMAT:
-            raise ValueError(
-                f"partitioner snapshot has format {state[0]}; this version reads format {_SNAPSHOT_FORMAT}"
-            )
-        for participant, user_partition in state[1]:
+        """Restore the state from a snapshot. Raises ValueError if it is malformed."""
+        for participant, user_partition in _decode_state(parts[_STATE]):
             self._add_participant(participant, user_partition)
+
+
+def split_trade(trade: Trade) -> tuple[Fill, Fill]:
+    """Return the maker's fill and the taker's fill. Neither identifies the counterparty."""
+    return (
+        _build_fill(trade, trade.maker, trade.ordinal, _ADDED),
+        _build_fill(trade, trade.taker, trade.ordinal + 1, _REMOVED),
+    )
+
+
+def _build_fill(trade: Trade, half: TradeHalf, ordinal: int, liquidity: Liquidity) -> Fill:
+    # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
+    return Fill(
+        trade.cause, ordinal, trade.transact_time, half.participant, half.session, half.route, half.order_position,
+        half.cl_ord_id, half.attributes, trade.units, half.cum_qty, half.leaves_qty, half.notional, trade.price,
+        trade.quantity, liquidity, trade.number,
+    )  # fmt: skip

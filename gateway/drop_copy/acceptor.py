@@ -7,10 +7,11 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import decode
+from exchange.records.codec import encode
 from exchange.records.platform.session_journal import StateChangeReason
 from exchange.records.positions import Nanoseconds
-from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.order_entry import MassRequest, MassStatusRequest, StatusRequest, order_stream
+from exchange.records.trading.order_stream import decode_order_stream, unwrap
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
 from gateway.clock import instant
@@ -245,9 +246,10 @@ class DropCopyConnection(FixConnection):
         if isinstance(routed, SessionReject):
             self._reject(session, owned, message, routed, now)
             return
-        partitions, payload = routed
+        partitions, request = routed
+        assert isinstance(request, StatusRequest | MassStatusRequest)
         targets = (partitions,) if isinstance(partitions, str) else partitions
-        payload = restrict_to_scope(participant, scope, message, payload)
+        payload = encode(restrict_to_scope(participant, scope, request))
         key = message.sequence_index, message.msg_seq_num
         self._status_requests.append(_StatusRequest(key, targets, participant, payload))
         self._acceptor.requests += 1
@@ -257,7 +259,7 @@ class DropCopyConnection(FixConnection):
 
     def _convert_mass_status(
         self, session: SessionContext, message: ApplicationMessage, now: Instant
-    ) -> tuple[tuple[str, ...], bytes] | SessionReject:
+    ) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
         mass_status = self._acceptor.get_dispatcher(session).feed_state.mass_status
         reject_reason: RejectReason | None = RejectReason.THROTTLED
         if mass_status.count_status_requests(now.monotonic) < self._acceptor.limits.mass_status_requests:
@@ -326,6 +328,6 @@ async def _read_last_request_key(client: StreamClient, writer: ExclusivePublicat
     end = int(writer.next)
     with suppress(LogError):  # removed or corrupt
         async for payload in read_records(client, writer.partition, writer.name, max(0, end - 1), end):
-            _, sequence_index, seq_num, *_ = decode(payload)
-            return sequence_index, seq_num
+            request = unwrap(decode_order_stream(payload))
+            return request.sequence_index, request.msg_seq_num
     return 0, 0

@@ -7,11 +7,11 @@ records which came last. The canceled orders have their own drop copies.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from exchange.records.codec import decode
 from exchange.records.positions import StreamEnd, StreamPosition
-from exchange.symbol_partition.drop_copy_scope import Scope
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.drop_copy.trade_replay import MatchedRange, ReadRequest, RemovedDuringReplayError, Replay, Steps
@@ -128,8 +128,8 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
             position = (low + high) // 2
         return low
 
-    def _matches(self, stream: str, fields: tuple[Any, ...]) -> bool:
-        return self._scope.on(stream).in_scope(fields)
+    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+        return self._scope.on(stream).in_scope(record)
 
     def _emit(self, found: MatchedRange) -> Steps[None]:
         stream, scope = DropCopyEncoder(found.stream, Dialect.EXTENDED), self._scope.on(found.stream)
@@ -137,10 +137,9 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
         while position < found.end:
             copies = ReplayedCopies(found.stream, [], [])
             for payload in (yield from self._read(found.stream, position, found.end, COPIES_PER_READ)):
-                fields = decode(payload)
-                session = scope.reporting_session(fields)
-                if session is not None:
-                    msg_type, body = replayed_copy(stream, position, session, stream.report(fields, session))
+                record = decode_user_feed(payload)
+                if isinstance(record, OrderEvent) and (session := scope.reporting_session(record)):
+                    msg_type, body = replayed_copy(stream, position, session, stream.report(record, session))
                     copies.positions.append(position)
                     copies.messages.append((msg_type, POSS_RESEND + body))
                 position += 1

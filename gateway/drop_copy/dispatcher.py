@@ -7,11 +7,10 @@ defines the order of messages across streams (architecture, sessions: drop copy)
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import ReportRun
 from exchange.records.positions import StreamEnd, StreamPosition
-from exchange.records.trading.user_feed import feed_heartbeat_stream
+from exchange.records.trading.trade_tape import Report
+from exchange.records.trading.user_feed import UserFeedPayload, cause_of, decode_user_feed, feed_heartbeat_stream
 from exchange.streams.api import HistoryRemovedError
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies
@@ -24,11 +23,9 @@ from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
 from gateway.reports.dispatcher import Batch, Feed, Records, ReportDispatcher, send_reports
 from gateway.reports.history_reader import HistoryReader
-from gateway.reports.recipients import cause_of
 from gateway.reports.replayer import Replayer, get_history_reader
 from gateway.sessions.context import OwnedSession, SessionContext
 
-_TIME = 3
 AnyReplay = TradeReplay | ApplicationReplay
 
 
@@ -226,8 +223,8 @@ class DropCopyReplayer(Replayer):
         """Also keep the session from going live while it scans for status responses."""
         return bool(self._drop_copy.pending_requests.read) or super()._is_ahead()
 
-    def _report(self, run: ReportRun, position: int, fields: tuple[Any, ...], dialect: str) -> Message:
-        return self._drop_copy.feed_state.render_resend(run.stream, position, fields, dialect, run.replayed)
+    def _report(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+        return self._drop_copy.feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
 
     def _next_backlog_feed(self) -> Feed | None:
         for feed in self._feeds():
@@ -250,7 +247,7 @@ class DropCopyReplayer(Replayer):
         payloads = await self._history(name).records(name, first, min(feed.end - first, self._batch_size))
         if self._owned.fix.resending or not self._owned.fix.established or state.read.get(name, 0) != read:
             return  # a resend has priority and a reset rewinds; these records will be read again
-        records = [decode(payload) for payload in self._committed_prefix(feed, payloads)]
+        records = [decode_user_feed(payload) for payload in self._committed_prefix(feed, payloads)]
         self._drop_copy.send(feed, first, records, [None] * len(records), read, instant())
         self._connection.flush()
         state.read[name] = max(read, first + len(records))
@@ -282,8 +279,8 @@ class DropCopyReplayer(Replayer):
             payloads = await self._history(feed.name).records(feed.name, StreamPosition(position), self._batch_size)
         except HistoryRemovedError:
             return None
-        records = map(decode, payloads)
-        return next((fields[_TIME] for fields in records if len(fields) > _TIME and fields[0] != Kind.NOT_PROJECTED), 0)
+        records = map(decode_user_feed, payloads)
+        return next((record.transact_time for record in records if isinstance(record, Report)), 0)
 
     async def _after_backlog(self) -> bool:
         """Send the next batch of status responses or replay output. New reports are sent between batches."""
@@ -321,7 +318,7 @@ class DropCopyReplayer(Replayer):
                 except HistoryRemovedError:  # the client stalled past retention; it can repeat the request
                     first, payloads = int(feed.end), []
                 if not self._owned.fix.resending and self._owned.fix.established:
-                    records = [decode(payload) for payload in self._committed_prefix(feed, payloads)]
+                    records = [decode_user_feed(payload) for payload in self._committed_prefix(feed, payloads)]
                     self._drop_copy.send_responses(feed, first, records, instant())
                 return True
         return False

@@ -7,14 +7,19 @@ HopCompID(628) and HopRefID(630).
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
-from exchange.records.codec import encode
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import MassScope, scoped_status_request
-from exchange.records.trading.routes import split_route
-from exchange.records.trading.trade_tape import MassResponse
-from exchange.symbol_partition.drop_copy_scope import Scope
+from msgspec.structs import replace
+
+from exchange.records.trading.order_entry import (
+    MassScope,
+    MassStatusRequest,
+    ScopedStatusRequest,
+    StatusRequest,
+)
+from exchange.records.trading.order_stream import OrderStreamPayload
+from exchange.records.trading.trade_tape import MassCanceled, Report
+from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.dialect import Dialect
@@ -29,7 +34,7 @@ from gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
-from gateway.messages.execution_report import RENDERERS
+from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.mass_requests import MAX_STATE_BYTES, MassRequests
 
@@ -41,8 +46,6 @@ APPLICATION_TYPES: Final = frozenset(
 ApplicationMessageRequest requires the extended dialect. In the strict dialect the session layer rejects it.
 """
 
-_SESSION = 5
-_MASS_CANCELED = int(Kind.MASS_CANCELED)
 _COPY_INDICATOR = b"797=Y\x01"
 _SUFFIXES: Mapping[bytes, bytes] = {
     EXECUTION_REPORT: _COPY_INDICATOR,
@@ -64,49 +67,33 @@ _SEQUENCE_FIELDS: Mapping[str, bytes] = {
 class DropCopyEncoder:
     """Encodes the drop copies of one user stream, `<symbol partition>/<participant>`, in one dialect."""
 
-    __slots__ = ("_heads", "_partition_text", "_sequence_fields", "name", "participant", "symbol_partition")
+    __slots__ = ("_heads", "_sequence_fields", "name", "participant", "symbol_partition")
 
     def __init__(self, name: str, dialect: str = Dialect.STRICT) -> None:
         self.name = name
         self.symbol_partition, _, self.participant = name.partition("/")
-        self._partition_text = self.symbol_partition.encode("latin-1")
         self._heads: dict[str, bytes] = {}
         self._sequence_fields = _SEQUENCE_FIELDS[dialect] % name.encode("latin-1")
 
-    def copy(self, position: int, fields: tuple[Any, ...], scope: Scope, reports: dict[str, Message]) -> Message | None:
-        """Return the drop copy of the decoded record at a stream position, or None if it is out of scope.
+    def copies(self, first: int, events: Sequence[OrderEvent], reports: list[Message | None]) -> list[Message]:
+        """Return drop copies of the events from position `first`, each of the report to the event's own session.
 
-        `reports` caches the record's rendered reports by session. Missing ones are added, so that order entry and all
-        drop copies share one rendering. To reproduce an earlier drop copy, pass the scope that it was sent with.
-        """
-        session = scope.reporting_session(fields)
-        if session is None:
-            return None
-        report = reports.get(session)
-        if report is None:
-            report = reports[session] = self.report(fields, session)
-        return self.wrap(position, session, report)
-
-    def copies(self, first: int, records: Sequence[tuple[Any, ...]], reports: list[Message | None]) -> list[Message]:
-        """Return drop copies of the records from position `first`, each of the report to the record's own session.
-
-        `reports` caches those reports. Missing ones are added, as in `copy`.
+        `reports` caches those reports. Missing ones are added, so that all drop copies share one rendering.
         """
         copies = []
-        for index, fields in enumerate(records):
-            session, report = fields[_SESSION], reports[index]
+        for index, event in enumerate(events):
+            report = reports[index]
             if report is None:
-                report = reports[index] = self.report(fields, session)
-            copies.append(self.wrap(first + index, session, report))
+                report = reports[index] = self.report(event, event.session)
+            copies.append(self.wrap(first + index, event.session, report))
         return copies
 
-    def report(self, fields: tuple[Any, ...], session: str) -> Message:
+    def report(self, record: Report, session: str) -> Message:
         """Render a record as order entry reports it to `session`, but without the reply routing fields.
 
         A drop copy uses those tags to identify the originating session.
         """
-        fields, _ = split_route(fields)
-        return RENDERERS[fields[0]](fields, self._partition_text, session)
+        return render(record, self.symbol_partition, session, routed=False)
 
     def add_sequence_fields(self, position: int, message: Message) -> Message:
         """Add ApplID and ApplSeqNum to a message that is not a session's report."""
@@ -132,33 +119,28 @@ class MassCancelCopies:
     def __init__(self) -> None:
         self._by_session: dict[str, MassRequests] = {}
 
-    def on_record(
-        self, stream: DropCopyEncoder, position: int, fields: tuple[Any, ...], scope: Scope
-    ) -> Message | None:
-        """Process a decoded user-stream record. Return the drop copy of the resulting report, if any."""
-        if fields[0] != _MASS_CANCELED:
+    def on_record(self, stream: DropCopyEncoder, position: int, response: MassCanceled, scope: Scope) -> Message | None:
+        """Process one symbol partition's response. Return the drop copy of the resulting report, if any."""
+        session = response.session
+        if not scope.has_session(session, response.participant):
             return None
-        fields, _ = split_route(fields)
-        participant, session = fields[4:6]
-        if not scope.has_session(session, participant):
-            return None
-        if MassResponse(*fields).scope > MassScope.ALL:
+        if response.scope > MassScope.ALL:
             return None  # a rejected scope of FIX 5.0 SP2: the report would be invalid on a FIX 4.4 drop copy
         requests = self._by_session.setdefault(session, MassRequests(session))
-        report = requests.on_record(stream.symbol_partition, fields, 0)
+        report = requests.on_record(stream.symbol_partition, replace(response, route=b""), 0)
         if report is None and scope.projections:
-            report = requests.partial_response(fields)
+            report = requests.partial_response(response)
         return None if report is None else stream.wrap(position, session, report)
 
-    def state(self) -> tuple[Any, ...]:
-        """Return the incomplete responses in msgpack-serializable form. The sessions share one size budget."""
+    def state(self) -> dict[str, bytes]:
+        """Return the encoded incomplete responses, by session. The sessions share one size budget."""
         budget = MAX_STATE_BYTES // max(1, len(self._by_session))
         states = ((session, requests.state(budget)) for session, requests in self._by_session.items())
-        return tuple((session, state) for session, state in states if state)
+        return {session: state for session, state in states if state}
 
-    def restore(self, state: tuple[Any, ...]) -> None:
+    def restore(self, state: dict[str, bytes]) -> None:
         """Restore from the result of `state`."""
-        for session, requests in state:
+        for session, requests in state.items():
             self._by_session[session] = MassRequests(session)
             self._by_session[session].restore(requests, 0)
 
@@ -176,13 +158,13 @@ def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReas
     return participant if participant in owners else GatewayRejectReason.NOT_IN_SCOPE
 
 
-def restrict_to_scope(participant: str, scope: Scope, request: ApplicationMessage, payload: bytes) -> bytes:
+def restrict_to_scope(participant: str, scope: Scope, request: StatusRequest | MassStatusRequest) -> OrderStreamPayload:
     """Restrict a status request record to the scope's accounts and sessions, unless it covers the whole participant."""
     if participant in scope.participants:
-        return payload
+        return request
     accounts = tuple(sorted(account for account, owner in scope.accounts if owner == participant))
     sessions = tuple(sorted(session for session, owner in scope.sessions if owner == participant))
-    return encode(scoped_status_request(request.sequence_index, request.msg_seq_num, accounts, sessions, payload))
+    return ScopedStatusRequest(accounts, sessions, request)
 
 
 def build_business_reject(message: ApplicationMessage, reject_reason: GatewayRejectReason) -> Message:

@@ -4,27 +4,40 @@ The state is saved in the session's journal, so any gateway can resume from it a
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from exchange.records.kinds import Kind
-from exchange.symbol_partition.drop_copy_scope import COPIED_KINDS, Scope
+import msgspec
+
+from exchange.records.platform.projection import NotProjected
+from exchange.records.trading.trade_tape import (
+    MassCanceled,
+    MassResponse,
+    MassStatusReported,
+    OrderListed,
+    StatusReport,
+    StatusUnknown,
+)
+from exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
+from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
 from gateway.drop_copy.application_replay import replayed_copy
 from gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
-from gateway.reports.recipients import CONTROL_KINDS, cause_of
 from gateway.sessions.mass_requests import MassRequests
 
-_TIME = 3
-_SESSION = 5
-_NEVER = 2**63
-_MASS_CANCELED = int(Kind.MASS_CANCELED)
-_ORDER_LISTED = int(Kind.ORDER_LISTED)
-_STATUS_RESPONSES = frozenset((int(Kind.ORDER_STATUS), int(Kind.STATUS_UNKNOWN), _ORDER_LISTED))
-"""Record kinds that respond to a session's own status requests."""
-_QUARANTINE_MARKERS = frozenset((int(Kind.NOT_DELIVERED), int(Kind.NOT_PROJECTED)))
+_StatusResponse = StatusReport | StatusUnknown
+"""The records that respond to a session's own status requests."""
+_QuarantineMarker = NotDelivered | NotProjected
 """Placeholders for quarantined records, which may have described events in scope."""
+
+
+class _SavedState(msgspec.Struct, array_like=True, frozen=True):
+    """The feed state as stored in the session's journal. `totals` is keyed by user stream."""
+
+    totals: dict[str, TotalsState]
+    mass_cancels: dict[str, bytes]
+    mass_status: bytes
 
 
 class DropCopyBatch(NamedTuple):
@@ -38,7 +51,7 @@ class DropCopyBatch(NamedTuple):
 class DropCopyFeedState:
     """The feed state of session `name` in one dialect. `counts` enables the totals for feed heartbeats."""
 
-    def __init__(self, name: str, scopes: ScopeHistory, counts: bool, state: tuple[Any, ...], dialect: str) -> None:
+    def __init__(self, name: str, scopes: ScopeHistory, counts: bool, state: bytes, dialect: str) -> None:
         self.scopes = scopes
         self.completed_requests = 0
         """The number of status requests completed since the caller last cleared this counter."""
@@ -52,18 +65,17 @@ class DropCopyFeedState:
         self.mass_status = MassRequests(name)
         """The session's own mass status requests."""
         if state:
-            stream_totals, mass_cancels, mass_status = state
+            saved = msgspec.msgpack.decode(state, type=_SavedState)
             if not scopes.latest.projections:  # with projections, pending requests are dropped on disconnect
-                self.mass_status.restore(mass_status, 0)
-            for stream, totals in stream_totals:
-                saved = TotalsState(*totals)
-                self._totals[stream] = RunningTotals(stream, saved if counts else TotalsState(saved.end))
-            self._mass_cancels.restore(mass_cancels)
+                self.mass_status.restore(saved.mass_status, 0)
+            for stream, totals in saved.totals.items():
+                self._totals[stream] = RunningTotals(stream, totals if counts else TotalsState(totals.end))
+            self._mass_cancels.restore(saved.mass_cancels)
 
-    def state(self) -> tuple[Any, ...]:
-        """Return the state in the msgpack-serializable form that the constructor accepts."""
-        totals = tuple((stream, tuple(totals.state())) for stream, totals in self._totals.items())
-        return totals, self._mass_cancels.state(), self.mass_status.state()
+    def state(self) -> bytes:
+        """Encode the state in the form that the constructor accepts."""
+        totals = {stream: totals.state() for stream, totals in self._totals.items()}
+        return msgspec.msgpack.encode(_SavedState(totals, self._mass_cancels.state(), self.mass_status.state()))
 
     def pop_state_due(self) -> bool:
         """Return and clear the flag that the state must be journalled because a multi-record message was built."""
@@ -94,7 +106,7 @@ class DropCopyFeedState:
         self,
         name: str,
         first: int,
-        records: Sequence[tuple[Any, ...]],
+        records: Sequence[UserFeedPayload],
         reports: list[Message | None],
         unsent: int,
     ) -> list[DropCopyBatch | Message]:
@@ -109,43 +121,38 @@ class DropCopyFeedState:
         if totals is None:
             totals = self._totals[name] = RunningTotals(name, TotalsState(first))
         counted, scopes = totals.end, self.scopes.on(name)
-        if first >= unsent and scopes.has_all(stream.participant, records):
+        if first >= unsent and scopes.has_all(records, stream.participant):
             return [self._copy_all(stream, totals, first, records, reports)]
-        latest, since = scopes.latest, scopes.since
-        count_from = counted if self._counts else _NEVER
-        output: list[DropCopyBatch | Message] = []
-        positions, messages, causes = list[int](), list[Message](), list[int]()
-        for position, (fields, report) in enumerate(zip(records, reports, strict=True), first):
-            by_session = {} if report is None else {fields[_SESSION]: report}
-            scope = latest if len(fields) <= _TIME or fields[_TIME] >= since else scopes.at(fields[_TIME])
-            cause = fields[1]
-            copy = stream.copy(position, fields, scope, by_session)
-            reports[position - first] = by_session.get(fields[_SESSION]) if copy is not None else report
-            if copy is None and scope.projections and fields[0] in COPIED_KINDS:
-                # Send every record of a projection, even one selected by an earlier or later filter.
-                copy = self._render(stream, position, fields)
-            if position >= count_from:
-                totals.add(fields, copy is not None)
-            if copy is None:
-                if fields[0] in CONTROL_KINDS and position >= counted:
-                    response = self._on_mass_response(stream, position, fields, scope)
-                    if response is not None and position >= unsent:
-                        output += (DropCopyBatch(positions, messages, causes), response)
-                        positions, messages, causes = [], [], []
-                        self._state_due = True
-                if fields[0] in _QUARANTINE_MARKERS and latest.reads(name):
-                    copy, cause = self._render(stream, position, fields), cause_of(fields)
-                elif fields[0] in _STATUS_RESPONSES and fields[_SESSION] == self._name:
-                    copy = stream.report(fields, self._name)
-                    self.completed_requests += position >= counted and fields[0] != _ORDER_LISTED
-                else:
-                    continue
-            if position >= unsent:
-                positions.append(position)
-                messages.append(copy)
-                causes.append(cause)
+        batch = DropCopyBatch([], [], [])
+        output: list[DropCopyBatch | Message] = [batch]
+        for index, record in enumerate(records):
+            position = first + index
+            message = copied = None
+            if isinstance(record, OrderEvent):
+                session = scopes.reporting_session(record)
+                if session == record.session:
+                    report = reports[index] = reports[index] or stream.report(record, record.session)
+                    message, copied = stream.wrap(position, record.session, report), record
+                elif session is not None:
+                    message, copied = stream.wrap(position, session, stream.report(record, session)), record
+            elif isinstance(record, _StatusResponse) and record.session == self._name:
+                message = self._render(stream, position, record)
+                self.completed_requests += position >= counted and not isinstance(record, OrderListed)
+            elif isinstance(record, _QuarantineMarker) and scopes.latest.reads(name):
+                message = self._render(stream, position, record)
+            elif isinstance(record, MassResponse) and position >= counted:
+                response = self._on_mass_response(stream, position, record, scopes.at(record.transact_time))
+                if response is not None and position >= unsent:
+                    batch = DropCopyBatch([], [], [])
+                    output += (response, batch)
+                    self._state_due = True
+            if self._counts and position >= counted:
+                totals.add(copied)
+            if message is not None and position >= unsent:
+                batch.positions.append(position)
+                batch.messages.append(message)
+                batch.causes.append(cause_of(record))
         totals.end = max(counted, first + len(records))
-        output.append(DropCopyBatch(positions, messages, causes))
         return output
 
     def _copy_all(
@@ -153,43 +160,44 @@ class DropCopyFeedState:
         stream: DropCopyEncoder,
         totals: RunningTotals,
         first: int,
-        records: Sequence[tuple[Any, ...]],
+        records: Sequence[OrderEvent],
         reports: list[Message | None],
     ) -> DropCopyBatch:
         """Fast path of `on_records` for the usual case in which every record is in scope."""
         counted, end = totals.end, first + len(records)
         if self._counts:
-            for fields in records[max(0, counted - first) :]:
-                totals.add(fields, True)
+            for record in records[max(0, counted - first) :]:
+                totals.add(record)
         totals.end = max(counted, end)
         copies = stream.copies(first, records, reports)
-        return DropCopyBatch(list(range(first, end)), copies, [fields[1] for fields in records])
+        return DropCopyBatch(list(range(first, end)), copies, [record.cause for record in records])
 
     def _on_mass_response(
-        self, stream: DropCopyEncoder, position: int, fields: tuple[Any, ...], scope: Scope
+        self, stream: DropCopyEncoder, position: int, record: MassCanceled | MassStatusReported, scope: Scope
     ) -> Message | None:
         """Process one symbol partition's response to a mass request. Return the resulting message, if any."""
-        if fields[0] == _MASS_CANCELED:
-            return self._mass_cancels.on_record(stream, position, fields, scope)
-        report = self.mass_status.on_record(stream.symbol_partition, fields, 0)
+        if isinstance(record, MassCanceled):
+            return self._mass_cancels.on_record(stream, position, record, scope)
+        report = self.mass_status.on_record(stream.symbol_partition, record, 0)
         self.completed_requests += report is not None
         return report
 
-    def render_resend(self, name: str, position: int, fields: tuple[Any, ...], dialect: str, replayed: bool) -> Message:
+    def render_resend(self, name: str, position: int, record: UserFeedPayload, dialect: str, replayed: bool) -> Message:
         """Render a record's message again, in the dialect in which it was first sent."""
         stream = self.encoder_for(name) if dialect == self.dialect else DropCopyEncoder(name, dialect)
-        return self._render(stream, position, fields, replayed)
+        return self._render(stream, position, record, replayed)
 
     def _render(
-        self, stream: DropCopyEncoder, position: int, fields: tuple[Any, ...], replayed: bool = False
+        self, stream: DropCopyEncoder, position: int, record: UserFeedPayload, replayed: bool = False
     ) -> Message:
-        if fields[0] in _STATUS_RESPONSES:
-            return stream.report(fields, self._name)
-        if fields[0] in _QUARANTINE_MARKERS:
+        if isinstance(record, _StatusResponse):
+            return stream.report(record, self._name)
+        if isinstance(record, _QuarantineMarker):
             return stream.add_sequence_fields(position, not_delivered_news())
-        session = self.scopes.sent_as(fields)
+        assert isinstance(record, OrderEvent)
+        session = self.scopes.sent_as(record)
         make = replayed_copy if replayed else DropCopyEncoder.wrap
-        return make(stream, position, session, stream.report(fields, session))
+        return make(stream, position, session, stream.report(record, session))
 
     def feed_heartbeat(self, last_ticks: Mapping[str, int], now: int) -> Message:
         """Build a feed heartbeat with the totals of each stream in scope."""

@@ -5,18 +5,14 @@ the request until all responses have arrived. Like replays, pending requests are
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
-from exchange.records.kinds import Kind
+from exchange.records.trading.trade_tape import MassStatusReported, OrderListed, StatusReport, StatusUnknown
+from exchange.records.trading.user_feed import UserFeedPayload
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.fix.codec.messages import Message
 from gateway.sessions.mass_requests import MassRequests
 
-_SESSION = 5
-_REQUEST_KEY = slice(6, 8)
-_MASS_STATUS_REPORTED = int(Kind.MASS_STATUS_REPORTED)
-_ORDER_LISTED = int(Kind.ORDER_LISTED)
-_KINDS = (int(Kind.ORDER_STATUS), int(Kind.STATUS_UNKNOWN), _ORDER_LISTED, _MASS_STATUS_REPORTED)
+_StatusResponse = StatusReport | StatusUnknown | MassStatusReported
 
 
 class PendingStatusRequests:
@@ -37,26 +33,25 @@ class PendingStatusRequests:
         self._pending.add(request_key)
         self.read.setdefault(participant, dict(ends))
 
-    def on_records(self, name: str, first: int, records: Sequence[tuple[Any, ...]]) -> tuple[list[Message], int]:
+    def on_records(self, name: str, first: int, records: Sequence[UserFeedPayload]) -> tuple[list[Message], int]:
         """Scan a stream's records from position `first`. Return the responses and how many requests completed."""
         stream, responses, before = DropCopyEncoder(name), list[Message](), len(self._pending)
         self.read[name.partition("/")[2]][name] = first + len(records)
-        for fields in records:
-            if (
-                fields[0] not in _KINDS
-                or fields[_SESSION] != self._session
-                or fields[_REQUEST_KEY] not in self._pending
-            ):
+        for record in records:
+            if not isinstance(record, _StatusResponse) or record.session != self._session:
                 continue
-            if fields[0] == _MASS_STATUS_REPORTED:
-                last = self._mass_requests.on_record(stream.symbol_partition, fields, 0)
+            request_key = record.sequence_index, record.msg_seq_num
+            if request_key not in self._pending:
+                continue
+            if isinstance(record, MassStatusReported):
+                last = self._mass_requests.on_record(stream.symbol_partition, record, 0)
                 if last is None:
                     continue
                 responses.append(last)
             else:
-                responses.append(stream.report(fields, self._session))
-            if fields[0] != _ORDER_LISTED:
-                self._pending.remove(fields[_REQUEST_KEY])
+                responses.append(stream.report(record, self._session))
+            if not isinstance(record, OrderListed):
+                self._pending.remove(request_key)
         if not self._pending:
             self.read.clear()
         return responses, before - len(self._pending)

@@ -1,13 +1,14 @@
 """The history of a drop-copy session's scopes. Sans-I/O."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TypeGuard, get_args
 
-from exchange.symbol_partition.drop_copy_scope import COPIED_KINDS, NO_SCOPE, Scope
-from gateway.reports.recipients import REJECTED_AT
+from exchange.records.trading.trade_tape import OrderReport, Report
+from exchange.records.trading.user_feed import UserFeedPayload
+from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, OrderEvent, Scope
 
-_TIME = 3
-_SESSION = 5
+_ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubclass(schema, OrderReport))
+"""The order events other than rejects, whose drop copy depends on the reject reason."""
 
 
 class ScopeHistory:
@@ -54,7 +55,7 @@ class ScopeHistory:
             )
         return scopes
 
-    def has_all(self, participant: str, records: Sequence[tuple[Any, ...]]) -> bool:
+    def has_all(self, records: Sequence[UserFeedPayload], participant: str) -> TypeGuard[Sequence[OrderEvent]]:
         """Whether all these records of a participant's user stream are copied, each as its own session's report.
 
         This is a fast check for a whole batch. False may only mean that the records must be checked one by one.
@@ -63,21 +64,22 @@ class ScopeHistory:
         if participant not in scope.participants or scope.projections:
             return False
         # Time never decreases within a stream, so the first record is the oldest.
-        if not records or not {fields[0] for fields in records} <= COPIED_KINDS or records[0][_TIME] < self._since:
+        if not records or not isinstance(records[0], Report) or records[0].transact_time < self._since:
             return False
-        return all(scope.in_scope(fields) for fields in records if fields[0] in REJECTED_AT)
+        return all(scope.in_scope(record) for record in records if type(record) not in _ALWAYS_COPIED)
 
-    def reporting_session(self, fields: tuple[Any, ...]) -> str | None:
-        """Apply `Scope.reporting_session` as of the record's time. Every record in a projection counts as in scope."""
-        if fields[0] not in COPIED_KINDS:
-            return None
-        scope = self.at(fields[_TIME])
-        session = scope.reporting_session(fields)
-        return self._session_in_any_scope(fields) if session is None and scope.projections else session
+    def reporting_session(self, event: OrderEvent) -> str | None:
+        """Apply `Scope.reporting_session` as of the event's time.
 
-    def in_scope(self, fields: tuple[Any, ...]) -> bool:
-        """Whether a record was in scope at its own time."""
-        return self.reporting_session(fields) is not None
+        Every event in a projection counts as in scope, even one selected by an earlier or later filter.
+        """
+        scope = self.at(event.transact_time)
+        session = scope.reporting_session(event)
+        return self._session_in_any_scope(event) if session is None and scope.projections else session
+
+    def in_scope(self, record: UserFeedPayload) -> bool:
+        """Whether a record is an order event that was in scope at its own time."""
+        return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
 
     def reads(self, stream: str) -> bool:
         """Whether a user stream may contain events of any scope in the history."""
@@ -91,14 +93,14 @@ class ScopeHistory:
         """Return the earliest time at which a user stream may contain events in scope."""
         return next(since for since, scope in self._scopes if scope.reads(stream))
 
-    def sent_as(self, fields: tuple[Any, ...]) -> str:
+    def sent_as(self, event: OrderEvent) -> str:
         """Return the order-entry session that was named in a drop copy already sent.
 
         A gateway sees a new scope shortly after it takes effect, and uses the old one until then.
         """
-        session = self.reporting_session(fields)
-        return self._session_in_any_scope(fields) if session is None else session
+        session = self.reporting_session(event)
+        return self._session_in_any_scope(event) if session is None else session
 
-    def _session_in_any_scope(self, fields: tuple[Any, ...]) -> str:
-        sessions = (scope.reporting_session(fields) for _, scope in self._scopes)
-        return next(filter(None, sessions), fields[_SESSION])
+    def _session_in_any_scope(self, event: OrderEvent) -> str:
+        sessions = (scope.reporting_session(event) for _, scope in self._scopes)
+        return next(filter(None, sessions), event.session)

@@ -12,11 +12,12 @@ pass counts them, because the acknowledgement states the number of trades.
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
+from exchange.records.platform.projection import NotProjected
 from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.records.trading.trade_tape import Report
+from exchange.records.trading.user_feed import Fill, UserFeedPayload, cause_of, decode_user_feed
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import ScopeHistory
@@ -32,10 +33,6 @@ from gateway.messages.trade_capture import (
     parse_trade_request,
     trade_capture_report,
 )
-
-_FILL = int(Kind.FILL)
-_NOT_DELIVERED = int(Kind.NOT_DELIVERED)
-_NOT_PROJECTED = int(Kind.NOT_PROJECTED)
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""
@@ -98,10 +95,10 @@ class Replay(ABC, Generic[_Output]):
         """Perform the replay, appending the messages to send to `_output`."""
 
     @abstractmethod
-    def _matches(self, stream: str, fields: tuple[Any, ...]) -> bool:
+    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
         """Whether a decoded user-stream record matches the request."""
 
-    def _is_after(self, fields: tuple[Any, ...]) -> bool:
+    def _is_after(self, record: UserFeedPayload) -> bool:
         """Whether a non-matching record implies that no later record matches."""
         return False
 
@@ -110,12 +107,12 @@ class Replay(ABC, Generic[_Output]):
         position = first
         while position < end:
             for payload in (yield from self._read(name, position, end, RECORDS_PER_READ)):
-                fields = decode(payload)
-                if self._matches(name, fields):
+                record = decode_user_feed(payload)
+                if self._matches(name, record):
                     match_first = match_first if matches else position
                     match_end = position + 1
                     matches += 1
-                elif self._is_after(fields):
+                elif self._is_after(record):
                     return MatchedRange(name, match_first, match_end, matches)
                 position += 1
         return MatchedRange(name, match_first, match_end, matches)
@@ -173,46 +170,44 @@ class TradeReplay(Replay[Message]):
             payloads = yield ReadRequest(name, StreamPosition(middle), 1)
             if payloads is None:
                 low = retained_from = middle + 1
-            elif self._is_before(decode(payloads[0])):
+            elif self._is_before(decode_user_feed(payloads[0])):
                 low = middle + 1
             else:
                 high = middle
         return low, retained_from
 
-    def _is_before(self, fields: tuple[Any, ...]) -> bool:
+    def _is_before(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every earlier one, precedes the requested range."""
         request = self._request
-        if fields[0] == _NOT_PROJECTED:
+        if isinstance(record, NotProjected):
             return False
-        if fields[0] == _NOT_DELIVERED:
-            return request.cause is not None and fields[1] < request.cause
-        return fields[3] < request.since or (request.cause is not None and fields[1] < request.cause)
+        if isinstance(record, Report) and record.transact_time < request.since:
+            return True
+        return request.cause is not None and cause_of(record) < request.cause
 
-    def _is_after(self, fields: tuple[Any, ...]) -> bool:
+    def _is_after(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every later one, follows the requested range."""
         request = self._request
-        if fields[0] in (_NOT_DELIVERED, _NOT_PROJECTED):
+        if not isinstance(record, Report):
             return False
-        return fields[3] >= request.until or (request.cause is not None and fields[1] > request.cause)
+        return record.transact_time >= request.until or (request.cause is not None and record.cause > request.cause)
 
     def _emit(self, found: MatchedRange, trades: int, remaining: int) -> Steps[None]:
         """Emit the trades of one stream. Of the total `trades`, `remaining` are still unsent."""
         stream, scope = DropCopyEncoder(found.stream, self._dialect), self._scope.on(found.stream)
-        position = found.first
+        position, request = found.first, self._request
         while position < found.end:
             for payload in (yield from self._read(found.stream, position, found.end, RECORDS_PER_READ)):
-                fields = decode(payload)
-                session = scope.reporting_session(fields) if self._matches(found.stream, fields) else None
-                if session is not None:
-                    _, report = stream.report(fields, session)
-                    capture = trade_capture_report(report, self._request, trades, remaining == 1)
+                record = decode_user_feed(payload)
+                if type(record) is Fill and request.matches(record) and (session := scope.reporting_session(record)):
+                    capture = trade_capture_report(record, stream.symbol_partition, request, trades, remaining == 1)
                     msg_type, body = stream.wrap(position, session, capture)
                     self._output.append((msg_type, POSS_RESEND + body))
                     remaining -= 1
                 position += 1
 
-    def _matches(self, stream: str, fields: tuple[Any, ...]) -> bool:
-        return fields[0] == _FILL and self._request.matches(fields) and self._scope.on(stream).in_scope(fields)
+    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+        return type(record) is Fill and self._request.matches(record) and self._scope.on(stream).in_scope(record)
 
 
 def create_trade_replay(

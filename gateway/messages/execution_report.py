@@ -6,20 +6,33 @@ order: the requester then gets a reply, and the order's own session gets a repor
 IDs derive from log positions: OrderID is `<symbol partition>-<position>`, ExecID is `<symbol
 partition>-<cause>-<ordinal>`, and the trade ID (527) is `<symbol partition>-<cause>-T<number>`. All values are valid in
 a stock FIX 4.4 dictionary.
+
+A body is built as text and encoded as Latin-1, which restores the bytes that the member sent.
 """
 
-from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
-from exchange.records.codec import Notional
-from exchange.records.decimal_text import decimal_text
-from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import SIDE_CODES
-from exchange.records.trading.reference_data import Units
+from exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS
-from exchange.records.trading.routes import split_route
-from gateway.fix.codec.fields import timestamp_text
+from exchange.records.trading.trade_tape import (
+    CancelRejected,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderListed,
+    OrderRejected,
+    OrderReplaced,
+    OrderReport,
+    OrderRestated,
+    ReplaceRejected,
+    Report,
+    RequestRejected,
+    StatusReport,
+    StatusUnknown,
+)
+from exchange.records.trading.user_feed import Fill
+from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
@@ -30,358 +43,209 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.reject_reasons import OTHER
 from gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
+from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price
 
 # ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
-_CANCEL_REASON_FIELDS: Final[dict[int, bytes]] = {
-    CancelReason.IMMEDIATE_REMAINDER: b"378=99\x0158=IMMEDIATE_REMAINDER: "
-    b"unfilled quantity of an immediate-or-cancel order\x01",
-    CancelReason.MARKET_REMAINDER: b"378=99\x0158=MARKET_REMAINDER: unfilled quantity of a market order\x01",
-    CancelReason.FILL_OR_KILL: b"378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
-    CancelReason.OPERATOR: b"378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
-    CancelReason.CANCEL_ON_DISCONNECT: b"378=99\x0158=CANCEL_ON_DISCONNECT: "
-    b"the session that entered the order was disconnected\x01",
+_CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
+    CancelReason.IMMEDIATE_REMAINDER: "378=99\x0158=IMMEDIATE_REMAINDER: "
+    "unfilled quantity of an immediate-or-cancel order\x01",
+    CancelReason.MARKET_REMAINDER: "378=99\x0158=MARKET_REMAINDER: unfilled quantity of a market order\x01",
+    CancelReason.FILL_OR_KILL: "378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
+    CancelReason.OPERATOR: "378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
+    CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
+    "the session that entered the order was disconnected\x01",
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""
 
-AVG_PX_DECIMALS: Final = 8
-"""AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
-
-_CACHE_SIZE: Final = 16_384
-_SESSION: Final = 5
-_REPLACE_REJECTED: Final = int(Kind.REPLACE_REJECTED)
-_ORDER_LISTED: Final = int(Kind.ORDER_LISTED)
-_MASS_CANCEL: Final = int(CancelReason.MASS_CANCEL)
-
-
-class _TextCache(dict[Any, bytes]):
-    """A cache of encoded values, populated on demand and cleared when full."""
-
-    def __init__(self, make: Callable[[Any], bytes]) -> None:
-        super().__init__()
-        self._make = make
-
-    def __missing__(self, key: Any) -> bytes:
-        if len(self) >= _CACHE_SIZE:
-            self.clear()
-        text = self[key] = self._make(key)
-        return text
+_REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
+    OrderRejected: NEW_ORDER_SINGLE,
+    CancelRejected: ORDER_CANCEL_REQUEST,
+    ReplaceRejected: ORDER_CANCEL_REPLACE_REQUEST,
+}
+_MASS_CANCEL: Final = CancelReason.MASS_CANCEL
+_DIGITS: Final = "0123456789ABCDEF"
+"""The FIX character of a Side, OrdStatus or Liquidity, by value. Indexing is faster than formatting an enum."""
 
 
-class _UnitTexts:
-    """Caches of an instrument's encoded quantities (keyed by lots), and prices and averages (keyed by ticks).
+def render(report: Report, partition: str, session: str, routed: bool = True) -> Message:
+    """Render a report of the symbol partition `partition` as (MsgType, body) for `session`.
 
-    `price_fields` holds complete Price(44) fields. The entry for None, a market order, is empty.
+    The body starts with any reply routing fields, unless `routed` is False. Raises ValueError for a kind of record that
+    has no message of its own.
     """
-
-    __slots__ = ("averages", "price_fields", "prices", "quantities")
-
-    def __init__(self, units: Units) -> None:
-        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
-        self.quantities = _TextCache(lambda lots: decimal_text(lots * lot_mantissa, lot_decimals))
-        self.prices = _TextCache(lambda ticks: decimal_text(ticks * tick_mantissa, tick_decimals))
-        self.price_fields = _TextCache(lambda ticks: b"" if ticks is None else b"44=%b\x01" % self.prices[ticks])
-        self.averages = _TextCache(lambda ticks: average_price(ticks, 1, units))
-
-
-class _TextsByUnits(dict[Units, _UnitTexts]):
-    """The caches for each tick and lot size. The number of instruments bounds its size."""
-
-    def __missing__(self, units: Units) -> _UnitTexts:
-        texts = self[units] = _UnitTexts(units)
-        return texts
-
-
-def render(fields: tuple[Any, ...], symbol_partition: bytes, session: str) -> tuple[bytes, bytes]:
-    """Render a user-feed record (kind first) as (MsgType, body) for `session`, with any reply routing fields.
-
-    Raises ValueError for a record kind that is not reported.
-    """
-    fields, route = split_route(fields)
-    renderer = RENDERERS.get(fields[0])
-    if renderer is None:
-        raise ValueError(f"records of kind {fields[0]} are not reported")
-    msg_type, body = renderer(fields, symbol_partition, session)
-    # The routing fields belong to the order's own session, not to another session that changed the order.
-    return msg_type, route + body if route and session == fields[_SESSION] else body
-
-
-def _render_accepted(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    (
-        _, cause, ordinal, transact_time, _, _, _, _, order_position, cl_ord_id,
-        account, symbol, units, side, order_type, time_in_force, quantity, price,
-    ) = fields  # fmt: skip
-    texts = _texts[units]
-    order_quantity = texts.quantities[quantity]
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01150=0\x0139=0\x0111=%b\x01"
-        b"%b38=%b\x01%b151=%b\x0114=0\x016=0\x0160=%b\x01"
-    ) % (
-        partition, order_position, partition, cause, ordinal, cl_ord_id.encode("latin-1"),
-        _kind_texts[account, symbol, side, order_type, time_in_force], order_quantity, texts.price_fields[price],
-        order_quantity, _time_texts[transact_time],
-    )  # fmt: skip
-
-
-def _render_filled(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    (
-        _, cause, ordinal, transact_time, _, _, order_position, cl_ord_id,
-        account, symbol, units, side, order_type, time_in_force, quantity, price,
-        cumulative, leaves, notional, last_price, last_quantity, liquidity, number,
-    ) = fields  # fmt: skip
-    texts = _texts[units]
-    quantities = texts.quantities
-    ticks, remainder = divmod(int(notional), cumulative)
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01527=%b-%d-T%d\x01150=F\x0139=%d\x0111=%b\x01"
-        b"%b38=%b\x01%b"
-        b"32=%b\x0131=%b\x01851=%d\x01151=%b\x0114=%b\x016=%b\x0160=%b\x01"
-    ) % (
-        partition, order_position, partition, cause, ordinal, partition, cause, number, 1 if leaves else 2,
-        cl_ord_id.encode("latin-1"),
-        _kind_texts[account, symbol, side, order_type, time_in_force], quantities[quantity], texts.price_fields[price],
-        quantities[last_quantity], texts.prices[last_price], liquidity, quantities[leaves], quantities[cumulative],
-        average_price(notional, cumulative, units) if remainder else texts.averages[ticks], _time_texts[transact_time],
-    )  # fmt: skip
-
-
-def _render_canceled(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, cause, ordinal, transact_time, _, _, requester, _, _, cl_ord_id, order_position, order_cl_ord_id = fields[:12]
-    account, symbol, units, side, order_type, time_in_force, quantity, price = fields[12:20]
-    cumulative, notional, reason = fields[20:]
-    texts = _texts[units]
-    order_id = order_cl_ord_id.encode("latin-1")
-    if reason == _MASS_CANCEL:
-        # A mass cancel has one ClOrdID for many orders, so each order keeps its own and Text(58) names the request.
-        ids, reason_fields = b"11=%b\x01" % order_id, b"378=99\x0158=MASS_CANCEL %b\x01" % cl_ord_id.encode("latin-1")
-    elif requester == session and cl_ord_id is not None:
-        ids, reason_fields = b"11=%b\x0141=%b\x01" % (cl_ord_id.encode("latin-1"), order_id), b""
+    msg_type = EXECUTION_REPORT
+    # Tests of the exact type, in order of frequency, are the fastest dispatch that mypy can check.
+    if type(report) is OrderAccepted:
+        event = f"17={partition}-{report.cause}-{report.ordinal}\x01150=0\x0139=0\x0111={report.cl_ord_id}\x01"
+        text = _format_order(report, partition, event)
+    elif type(report) is Fill:
+        cause = f"{partition}-{report.cause}"
+        event = (
+            f"17={cause}-{report.ordinal}\x01527={cause}-T{report.trade_number}\x01150=F\x01"
+            f"39={'1' if report.leaves_qty else '2'}\x0111={report.cl_ord_id}\x01"
+        )
+        text = _format_order(report, partition, event)
+    elif type(report) is OrderCanceled:
+        text = _format_canceled(report, partition, session)
+    elif type(report) is OrderReplaced:
+        text = _format_replaced(report, partition, session)
+    elif type(report) is OrderExpired:
+        text = _format_order(report, partition, _format_event(report, partition, "C", "C", report.cl_ord_id))
+    elif type(report) is OrderRestated:
+        event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
+        # ExecRestatementReason(378)=1: a good-till order is renewed, without a corporate action (FIX 4.4 vol. 6).
+        text = _format_order(report, partition, event) + "378=1\x01"
+    elif isinstance(report, StatusReport):
+        text = _format_status(report, partition)
     else:
-        # An unsolicited cancel has no OrigClOrdID, and Text(58) gives the cause (order-state matrices, D).
-        ids, reason_fields = b"11=%b\x01" % order_id, _encode_cancel_reason(requester, reason)
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01150=4\x0139=4\x01%b"
-        b"%b38=%b\x01%b151=0\x0114=%b\x016=%b\x0160=%b\x01%b"
-    ) % (
-        partition, order_position, partition, cause, ordinal, ids,
-        _kind_texts[account, symbol, side, order_type, time_in_force], texts.quantities[quantity],
-        texts.price_fields[price], texts.quantities[cumulative], average_price(notional, cumulative, units),
-        _time_texts[transact_time], reason_fields,
-    )  # fmt: skip
+        msg_type, text = _format_reject(report, partition)
+    body = text.encode("latin-1", "replace")
+    # The routing fields belong to the order's own session, not to another session that changed the order.
+    return msg_type, report.route + body if report.route and routed and session == report.session else body
 
 
-def _encode_cancel_reason(requester: str | None, reason: int) -> bytes:
+def _format_attributes(attributes: OrderAttributes, texts: UnitTexts) -> str:
+    """Format the order as the member specified it. Every ExecutionReport about a converted order has these fields."""
+    account = "" if attributes.account is None else f"1={attributes.account}\x01"
+    price = "" if attributes.price is None else f"44={texts.prices[attributes.price]}\x01"
     return (
-        _CANCEL_REASON_FIELDS[reason]
-        if requester is None
-        else b"378=99\x01" + _encode_requester(b"canceled", requester)
+        f"{account}55={attributes.symbol}\x0154={_DIGITS[attributes.side]}\x0140={attributes.order_type}\x01"
+        f"59={attributes.time_in_force}\x0138={texts.quantities[attributes.quantity]}\x01{price}"
     )
 
 
-def _encode_requester(change: bytes, requester: str) -> bytes:
-    return b"58=REQUESTED: %b by session %b\x01" % (change, requester.encode("latin-1", "replace"))
+def _format_order(report: OrderReport, partition: str, event: str, priority: str = "") -> str:
+    """Format an ExecutionReport up to TransactTime(60).
+
+    `event` holds the fields from ExecID(17) to the ClOrdIDs, and `priority` the PriorityIndicator(638) of a replace.
+    """
+    texts = UNIT_TEXTS[report.units]
+    quantities = texts.quantities
+    last_fill, totals = "", "14=0\x016=0\x01"
+    if cum_qty := report.cum_qty:
+        ticks, remainder = divmod(int(report.notional), cum_qty)
+        avg_px = average_price(report.notional, cum_qty, report.units) if remainder else texts.averages[ticks]
+        totals = f"14={quantities[cum_qty]}\x016={avg_px}\x01"
+        if type(report) is Fill:
+            last_fill = (
+                f"32={quantities[report.last_qty]}\x0131={texts.prices[report.last_px]}\x01"
+                f"851={_DIGITS[report.liquidity]}\x01"
+            )
+    return (
+        f"37={partition}-{report.order_position}\x01{event}{_format_attributes(report.attributes, texts)}{last_fill}"
+        f"151={quantities[report.leaves_qty]}\x01{totals}{priority}60={TIME_TEXTS[report.transact_time]}\x01"
+    )
 
 
-def _render_replaced(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, cause, ordinal, transact_time, _, _, requester, _, _, cl_ord_id, orig_cl_ord_id, order_position = fields[:12]
-    account, symbol, units, side, order_type, time_in_force, quantity, price = fields[12:20]
-    cumulative, leaves, notional, keeps_priority = fields[20:]
-    texts = _texts[units]
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01150=5\x0139=%d\x0111=%b\x0141=%b\x01"
-        b"%b38=%b\x01%b151=%b\x0114=%b\x016=%b\x01638=%d\x0160=%b\x01%b"
-    ) % (
-        partition, order_position, partition, cause, ordinal, _derive_ord_status(cumulative, leaves),
-        cl_ord_id.encode("latin-1"), orig_cl_ord_id.encode("latin-1"),
-        _kind_texts[account, symbol, side, order_type, time_in_force], texts.quantities[quantity],
-        texts.price_fields[price], texts.quantities[leaves], texts.quantities[cumulative],
-        average_price(notional, cumulative, units), 0 if keeps_priority else 1, _time_texts[transact_time],
-        # Tag 41 is sent even if unsolicited, so that the order's own session can link the new ClOrdID to the old.
-        b"" if requester == session else _encode_requester(b"replaced", requester),
-    )  # fmt: skip
+def _format_event(report: Report, partition: str, exec_type: str, ord_status: str, cl_ord_id: str) -> str:
+    return f"17={partition}-{report.cause}-{report.ordinal}\x01150={exec_type}\x0139={ord_status}\x0111={cl_ord_id}\x01"
 
 
-def _derive_ord_status(cumulative: int, leaves: int) -> int:
+def derive_ord_status(report: OrderReport) -> str:
     """Return the OrdStatus(39) with the highest precedence: Filled, Partially filled, New (FIX 4.4 vol. 4)."""
-    if not leaves:
-        return 2
-    return 1 if cumulative else 0
+    if not report.leaves_qty:
+        return "2"
+    return "1" if report.cum_qty else "0"
 
 
-def _render_expired(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, cause, ordinal, transact_time, _, _, order_position, cl_ord_id, account, symbol, units = fields[:11]
-    side, order_type, time_in_force, quantity, price, cumulative, notional = fields[11:]
-    texts = _texts[units]
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01150=C\x0139=C\x0111=%b\x01%b38=%b\x01%b151=0\x0114=%b\x016=%b\x0160=%b\x01"
-    ) % (
-        partition, order_position, partition, cause, ordinal, cl_ord_id.encode("latin-1"),
-        _kind_texts[account, symbol, side, order_type, time_in_force], texts.quantities[quantity],
-        texts.price_fields[price], texts.quantities[cumulative], average_price(notional, cumulative, units),
-        _time_texts[transact_time],
-    )  # fmt: skip
-
-
-def _render_restated(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, cause, ordinal, transact_time, _, _, order_position, cl_ord_id, account, symbol, units = fields[:11]
-    side, order_type, time_in_force, quantity, price, cumulative, leaves, notional = fields[11:]
-    texts = _texts[units]
-    # ExecRestatementReason(378)=1: a good-till order is renewed, without a corporate action (FIX 4.4 vol. 6).
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01150=D\x0139=%d\x0111=%b\x01%b38=%b\x01%b151=%b\x0114=%b\x016=%b\x0160=%b\x01378=1\x01"
-    ) % (
-        partition, order_position, partition, cause, ordinal, _derive_ord_status(cumulative, leaves),
-        cl_ord_id.encode("latin-1"), _kind_texts[account, symbol, side, order_type, time_in_force],
-        texts.quantities[quantity], texts.price_fields[price], texts.quantities[leaves], texts.quantities[cumulative],
-        average_price(notional, cumulative, units), _time_texts[transact_time],
-    )  # fmt: skip
-
-
-def _render_status(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    kind, _, _, transact_time, _, _, _, _, request_id, order_position, cl_ord_id, account, symbol, units = fields[:14]
-    side, order_type, time_in_force, quantity, price, cumulative, leaves, notional, ord_status = fields[14:]
-    texts = _texts[units]
-    # ExecID is 0 in a status report (FIX 4.4 vol. 4, ExecutionReport).
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=0\x01150=I\x0139=%X\x0111=%b\x01%b%b38=%b\x01%b151=%b\x0114=%b\x016=%b\x0160=%b\x01"
-    ) % (
-        partition, order_position, ord_status, cl_ord_id.encode("latin-1"),
-        b"584=%b\x01" % request_id.encode("latin-1") if kind == _ORDER_LISTED else _request_id_field(request_id),
-        _kind_texts[account, symbol, side, order_type, time_in_force], texts.quantities[quantity],
-        texts.price_fields[price], texts.quantities[leaves], texts.quantities[cumulative],
-        average_price(notional, cumulative, units), _time_texts[transact_time],
-    )  # fmt: skip
-
-
-def _render_status_unknown(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, _, _, transact_time, _, _, _, _, request_id, cl_ord_id, symbol, side, reject_reason = fields
-    return EXECUTION_REPORT, (
-        b"37=NONE\x0117=0\x01150=I\x0139=8\x01103=%d\x0111=%b\x01%b55=%b\x0154=%b\x01151=0\x0114=0\x016=0\x01"
-        b"60=%b\x0158=%b\x01"
-    ) % (
-        UNKNOWN_ORDER, cl_ord_id.encode("latin-1"), _request_id_field(request_id), symbol.encode("latin-1"),
-        _side_code(side), _time_texts[transact_time], _reject_text(reject_reason, ""),
-    )  # fmt: skip
-
-
-def _side_code(side: int) -> bytes:
-    # A quarantined record can hold any number, which is reported as undisclosed.
-    return SIDE_CODES.get(side, b"7")
-
-
-def _request_id_field(request_id: str | None) -> bytes:
-    return b"" if request_id is None else b"790=%b\x01" % request_id.encode("latin-1")
-
-
-def _render_rejected(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    _, cause, ordinal, transact_time, _, _, _, _, cl_ord_id, account, symbol, units, side = fields[:13]
-    order_type, time_in_force, quantity, price, reject_reason, detail = fields[13:]
-    if reject_reason in ADMISSION_REJECTS:
-        return _render_admission_reject(NEW_ORDER_SINGLE, fields, reject_reason, detail)
-    reason = REJECT_MAPPINGS[reject_reason].ord_rej_reason
-    if units is None:
-        attributes = b"%b55=%b\x0154=%b\x01" % (_account_field(account), symbol.encode("latin-1"), _side_code(side))
+def _format_canceled(report: OrderCanceled, partition: str, session: str) -> str:
+    requester = report.requester
+    # An unsolicited cancel has no OrigClOrdID, and Text(58) gives the cause (order-state matrices, D).
+    if requester is None:
+        reason = _CANCEL_REASON_FIELDS[report.reason]
+    elif report.reason is _MASS_CANCEL:
+        # A mass cancel has one ClOrdID for many orders, so each order keeps its own and Text(58) names the request.
+        reason = f"378=99\x0158=MASS_CANCEL {requester.cl_ord_id}\x01"
+    elif requester.session != session:
+        reason = f"378=99\x0158=REQUESTED: canceled by session {requester.session}\x01"
     else:
-        kind = _kind_texts[account, symbol, side, order_type, time_in_force]
-        attributes = b"%b38=%b\x01%b" % (kind, _texts[units].quantities[quantity], _texts[units].price_fields[price])
-    return EXECUTION_REPORT, (
-        b"37=%b-%d\x0117=%b-%d-%d\x01150=8\x0139=8\x01103=%d\x0111=%b\x01%b151=0\x0114=0\x016=0\x0160=%b\x0158=%b\x01"
-    ) % (
-        partition, cause, partition, cause, ordinal, OTHER if reason is None else reason, cl_ord_id.encode("latin-1"),
-        attributes, _time_texts[transact_time], _reject_text(reject_reason, detail),
-    )  # fmt: skip
+        event = _format_event(report, partition, "4", "4", requester.cl_ord_id)
+        return _format_order(report, partition, f"{event}41={report.cl_ord_id}\x01")
+    return _format_order(report, partition, _format_event(report, partition, "4", "4", report.cl_ord_id)) + reason
 
 
-def _render_request_rejected(fields: tuple[Any, ...], partition: bytes, session: str) -> tuple[bytes, bytes]:
-    (
-        kind, _, _, transact_time, _, _, _, _, cl_ord_id, orig_cl_ord_id, order_position, ord_status, account,
-        reject_reason, detail,
-    ) = fields  # fmt: skip
-    if reject_reason in ADMISSION_REJECTS:
-        msg_type = ORDER_CANCEL_REPLACE_REQUEST if kind == _REPLACE_REJECTED else ORDER_CANCEL_REQUEST
-        return _render_admission_reject(msg_type, fields, reject_reason, detail)
-    reason = REJECT_MAPPINGS[reject_reason].cxl_rej_reason
+def _format_replaced(report: OrderReplaced, partition: str, session: str) -> str:
+    event = _format_event(report, partition, "5", derive_ord_status(report), report.cl_ord_id)
+    priority = "638=0\x01" if report.keeps_priority else "638=1\x01"
+    # Tag 41 is sent even if unsolicited, so that the order's own session can link the new ClOrdID to the old.
+    text = _format_order(report, partition, f"{event}41={report.orig_cl_ord_id}\x01", priority)
+    requester = report.requester.session
+    return text if requester == session else f"{text}58=REQUESTED: replaced by session {requester}\x01"
+
+
+def _format_status(report: StatusReport, partition: str) -> str:
+    request_id = format_optional("584" if type(report) is OrderListed else "790", report.request_id)
+    # ExecID is 0 in a status report (FIX 4.4 vol. 4, ExecutionReport).
+    event = f"17=0\x01150=I\x0139={_DIGITS[report.ord_status]}\x0111={report.cl_ord_id}\x01{request_id}"
+    return _format_order(report, partition, event)
+
+
+def _format_reject(report: Report, partition: str) -> tuple[bytes, str]:
+    if isinstance(report, StatusUnknown):
+        return EXECUTION_REPORT, _format_status_unknown(report) + _format_reason(report.reject_reason, "")
+    if not isinstance(report, OrderRejected | RequestRejected):
+        raise ValueError(f"records of kind {report.kind} are not reported")
+    reason = _format_reason(report.reject_reason, report.detail)
+    if report.reject_reason in ADMISSION_REJECTS:
+        return BUSINESS_MESSAGE_REJECT, _format_admission_reject(report) + reason
+    if isinstance(report, OrderRejected):
+        return EXECUTION_REPORT, _format_order_rejected(report, partition) + reason
+    return ORDER_CANCEL_REJECT, _format_request_rejected(report, partition) + reason
+
+
+def _format_status_unknown(report: StatusUnknown) -> str:
+    return (
+        f"37=NONE\x0117=0\x01150=I\x0139=8\x01103={UNKNOWN_ORDER}\x0111={report.cl_ord_id}\x01"
+        f"{format_optional('790', report.request_id)}{_format_symbol_and_side(report)}"
+        f"151=0\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
+    )
+
+
+def _format_order_rejected(report: OrderRejected, partition: str) -> str:
+    if report.attributes is None or report.units is None:
+        attributes = format_optional("1", report.account) + _format_symbol_and_side(report)
+    else:
+        attributes = _format_attributes(report.attributes, UNIT_TEXTS[report.units])
+    reason = REJECT_MAPPINGS[report.reject_reason].ord_rej_reason
+    return (
+        f"37={partition}-{report.cause}\x0117={partition}-{report.cause}-{report.ordinal}\x01150=8\x0139=8\x01"
+        f"103={OTHER if reason is None else reason}\x0111={report.cl_ord_id}\x01{attributes}"
+        f"151=0\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
+    )
+
+
+def _format_request_rejected(report: RequestRejected, partition: str) -> str:
     # An unknown order has OrderID NONE and OrdStatus 8 (FIX 4.4 vol. 4, OrderCancelReject). OrigClOrdID is required
-    # there, also in the answer to a request that had only an OrderID.
-    return ORDER_CANCEL_REJECT, b"37=%b\x0111=%b\x0141=%b\x0139=%X\x01%b434=%d\x01102=%d\x0160=%b\x0158=%b\x01" % (
-        b"NONE" if order_position is None else b"%b-%d" % (partition, order_position), cl_ord_id.encode("latin-1"),
-        orig_cl_ord_id.encode("latin-1") or b"NONE", 8 if ord_status is None else ord_status,
-        _account_field(account), 2 if kind == _REPLACE_REJECTED else 1, OTHER if reason is None else reason,
-        _time_texts[transact_time], _reject_text(reject_reason, detail),
-    )  # fmt: skip
+    # there, also in the response to a request that had only an OrderID.
+    order_id = "NONE" if report.order_position is None else f"{partition}-{report.order_position}"
+    ord_status = "8" if report.ord_status is None else _DIGITS[report.ord_status]
+    reason = REJECT_MAPPINGS[report.reject_reason].cxl_rej_reason
+    return (
+        f"37={order_id}\x0111={report.cl_ord_id}\x0141={report.orig_cl_ord_id or 'NONE'}\x0139={ord_status}\x01"
+        f"{format_optional('1', report.account)}434={'2' if type(report) is ReplaceRejected else '1'}\x01"
+        f"102={OTHER if reason is None else reason}\x0160={TIME_TEXTS[report.transact_time]}\x01"
+    )
 
 
-def _render_admission_reject(
-    msg_type: bytes, fields: tuple[Any, ...], reject_reason: int, detail: str
-) -> tuple[bytes, bytes]:
-    """Render a BusinessMessageReject(j) for a request that failed admission. Its ClOrdID remains unused.
+def _format_admission_reject(report: OrderRejected | RequestRejected) -> str:
+    """Format a BusinessMessageReject(j) for a request that failed admission. Its ClOrdID remains unused.
 
     BusinessRejectReason(380) is Other, because FIX 4.4 has no value for throttling.
     """
-    msg_seq_num, cl_ord_id = fields[7:9]
-    return BUSINESS_MESSAGE_REJECT, b"45=%d\x01372=%b\x01379=%b\x01380=0\x0158=%b\x01" % (
-        msg_seq_num,
-        msg_type,
-        cl_ord_id.encode("latin-1"),
-        _reject_text(reject_reason, detail),
-    )
+    ref_msg_type = _REQUEST_TYPES[type(report)].decode()
+    return f"45={report.msg_seq_num}\x01372={ref_msg_type}\x01379={report.cl_ord_id}\x01380=0\x01"
 
 
-def _kind_text(kind: tuple[str | None, str, int, int, int]) -> bytes:
-    """Encode the fields that many orders share: Account(1) if present, Symbol(55), Side, OrdType and TimeInForce."""
-    account, symbol, side, order_type, time_in_force = kind
-    return b"%b55=%b\x0154=%d\x0140=%d\x0159=%d\x01" % (
-        _account_field(account),
-        symbol.encode("latin-1"),
-        side,
-        order_type,
-        time_in_force,
-    )
+def _format_symbol_and_side(report: OrderRejected | StatusUnknown) -> str:
+    # A quarantined record can hold any number, which is reported as undisclosed.
+    return f"55={report.symbol}\x0154={SIDE_CODES.get(report.side, b'7').decode()}\x01"
 
 
-def _account_field(account: str | None) -> bytes:
-    return b"" if account is None else b"1=%b\x01" % account.encode("latin-1")
+def _format_reason(reject_reason: int, detail: str) -> str:
+    text = format_request_reject(reject_reason, detail).replace("\x01", " ")
+    return f"58={text}\x01"
 
 
-def average_price(notional: Notional, cumulative: int, units: Units) -> bytes:
-    """Format AvgPx(6) as notional * tick size / cumulative, rounded once half up, without trailing zeros.
-
-    `notional` is in ticks times lots, and `cumulative` in lots. The result is 0 for an order without fills.
-    """
-    if not cumulative:
-        return b"0"
-    mantissa, decimals, _, _ = units
-    places = AVG_PX_DECIMALS if decimals <= AVG_PX_DECIMALS else decimals
-    numerator = int(notional) * mantissa * 10**places
-    denominator = cumulative * 10**decimals
-    text = decimal_text((2 * numerator + denominator) // (2 * denominator), places)
-    return text.rstrip(b"0").rstrip(b".")
-
-
-_texts = _TextsByUnits()
-_kind_texts = _TextCache(_kind_text)
-_time_texts = _TextCache(timestamp_text)
-"""Cache of TransactTime(60), which all reports of a block share."""
-
-
-def _reject_text(reject_reason: int, detail: str) -> bytes:
-    return format_request_reject(reject_reason, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
-
-
-RENDERERS: Final[dict[int, Callable[[tuple[Any, ...], bytes, str], tuple[bytes, bytes]]]] = {
-    int(Kind.ORDER_ACCEPTED): _render_accepted,
-    int(Kind.FILL): _render_filled,
-    int(Kind.ORDER_CANCELED): _render_canceled,
-    int(Kind.ORDER_REJECTED): _render_rejected,
-    int(Kind.ORDER_REPLACED): _render_replaced,
-    int(Kind.ORDER_EXPIRED): _render_expired,
-    int(Kind.ORDER_RESTATED): _render_restated,
-    int(Kind.CANCEL_REJECTED): _render_request_rejected,
-    _REPLACE_REJECTED: _render_request_rejected,
-    int(Kind.ORDER_STATUS): _render_status,
-    _ORDER_LISTED: _render_status,
-    int(Kind.STATUS_UNKNOWN): _render_status_unknown,
-}
-"""The renderer for each record kind: (fields, symbol partition name, session name) to (MsgType, body).
-
-Renderers accept only a record's declared fields. Use `render` for a record with reply routing fields.
-"""
+def format_optional(tag: str, value: str | None) -> str:
+    """Format a field, or return an empty string if the value is None."""
+    return "" if value is None else f"{tag}={value}\x01"

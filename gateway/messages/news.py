@@ -5,10 +5,11 @@ session, and the next gateway resumes from them after a failover.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from zlib import crc32
 
-from exchange.records.kinds import Kind
+from exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected, Report
+from exchange.records.trading.user_feed import Fill
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
@@ -18,8 +19,7 @@ from gateway.messages.application_sequencing import build_heartbeat_report
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
 _MILLISECOND = 1_000_000
-_FILL = int(Kind.FILL)
-_WITHOUT_EXEC_ID = (int(Kind.CANCEL_REJECTED), int(Kind.REPLACE_REJECTED))
+_WITHOUT_EXEC_ID = (CancelRejected, ReplaceRejected)
 
 
 class TotalsState(NamedTuple):
@@ -51,22 +51,23 @@ class RunningTotals:
         self.end, self.day, self.first, self.reports, self.fills, self.digest = state
         self._day_end = self.day + _DAY if self.day else 0
 
-    def add(self, fields: tuple[Any, ...], is_copied: bool) -> None:
-        """Count the record (kind first) at `end`. `is_copied` is whether the session was sent a drop copy of it."""
+    def add(self, copied: Report | None) -> None:
+        """Count the record at `end`. `copied` is that record if the session was sent a drop copy of it."""
         self.end += 1
-        if not is_copied:
+        if copied is None:
             return
-        kind, cause, ordinal, transact_time = fields[:4]
+        transact_time = copied.transact_time
         if transact_time >= self._day_end:
             self.day = transact_time - transact_time % _DAY
             self._day_end = self.day + _DAY
             self.first = self.end
             self.reports = self.fills = self.digest = 0
         self.reports += 1
-        if kind == _FILL:
+        if type(copied) is Fill:
             self.fills += 1
-        if kind not in _WITHOUT_EXEC_ID:
-            self.digest = (self.digest + crc32(b"%b-%d-%d" % (self._symbol_partition, cause, ordinal))) & 0xFFFF_FFFF
+        if type(copied) not in _WITHOUT_EXEC_ID:
+            exec_id = b"%b-%d-%d" % (self._symbol_partition, copied.cause, copied.ordinal)
+            self.digest = (self.digest + crc32(exec_id)) & 0xFFFF_FFFF
 
     def state(self) -> TotalsState:
         """Return the state from which a new instance can resume."""

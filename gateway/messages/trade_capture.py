@@ -1,16 +1,16 @@
-"""Parses TradeCaptureReportRequest(AD), and builds its acknowledgement (AQ) and TradeCaptureReports(AE).
-
-An AE takes its values from the ExecutionReport of the same fill, so that the two always agree.
-"""
+"""Parses TradeCaptureReportRequest(AD), and builds its acknowledgement (AQ) and TradeCaptureReports(AE)."""
 
 import re
 from enum import Enum, unique
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from exchange.records.trading.user_feed import Fill
 from gateway.fix.codec.fields import SOH, TIMESTAMP_UNITS, Fields, parse_timestamp
 from gateway.fix.dictionary.tags import DATES, HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import OTHER
+from gateway.messages.execution_report import derive_ord_status, format_optional
+from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, average_price
 
 FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""
@@ -21,7 +21,6 @@ _ACCEPTED, _COMPLETED, _REJECTED = 0, 1, 2
 _SUCCESSFUL = 0
 _EXEC_ID = re.compile(rb"([^\x01]+)-(\d{1,18})-(\d{1,18})").fullmatch
 _TRADE_ID = re.compile(rb"([^\x01]+)-(\d{1,18})-T(\d{1,18})").fullmatch
-_LIQUIDITY = {b"1": b"LIQUIDITY_ADDED", b"2": b"LIQUIDITY_REMOVED"}
 
 
 @unique
@@ -58,14 +57,14 @@ class TradeRequest(NamedTuple):
     ordinal: int | None = None
     number: int | None = None
 
-    def matches(self, fill: tuple[Any, ...]) -> bool:
-        """Whether a Fill record (kind first) from `symbol_partition` matches the filters."""
+    def matches(self, fill: Fill) -> bool:
+        """Whether a fill from `symbol_partition` matches the filters."""
         return (
-            self.since <= fill[3] < self.until
-            and self.cause in (None, fill[1])
-            and self.ordinal in (None, fill[2])
-            and self.symbol in (None, fill[9])
-            and self.number in (None, fill[22])
+            self.since <= fill.transact_time < self.until
+            and self.cause in (None, fill.cause)
+            and self.ordinal in (None, fill.ordinal)
+            and self.symbol in (None, fill.attributes.symbol)
+            and self.number in (None, fill.trade_number)
         )
 
 
@@ -87,8 +86,7 @@ def parse_trade_request(fields: Fields) -> TradeRequest | TradeRejectReason:
     if b"55" in fields:
         request = request._replace(symbol=fields[b"55"].decode("latin-1"))
     if b"17" in fields or b"880" in fields:
-        filters = _parse_id(fields.get(b"17"), fields.get(b"880"))
-        return TradeRejectReason.MALFORMED_ID if filters is None else request._replace(**filters)
+        return _add_id_filter(request, fields.get(b"17"), fields.get(b"880"))
     return request
 
 
@@ -116,18 +114,20 @@ def _parse_time_range(dates: bytes) -> tuple[int, int] | None:
     return (spans[0][0], spans[-1][1]) if 1 <= len(spans) <= 2 else None
 
 
-def _parse_id(exec_id: bytes | None, trade_id: bytes | None) -> dict[str, Any] | None:
-    """Parse an ExecID `<symbol partition>-<cause>-<ordinal>` or a trade ID `...-T<number>`; None if invalid."""
+def _add_id_filter(
+    request: TradeRequest, exec_id: bytes | None, trade_id: bytes | None
+) -> TradeRequest | TradeRejectReason:
+    """Restrict a request to an ExecID `<symbol partition>-<cause>-<ordinal>` or a trade ID `...-T<number>`."""
     match = None
     if trade_id is None:
         match = _EXEC_ID(exec_id or b"")
     elif exec_id is None:
         match = _TRADE_ID(trade_id)
     if match is None:
-        return None
+        return TradeRejectReason.MALFORMED_ID
     partition, cause, last = match.groups()
-    filters = {"symbol_partition": partition.decode("latin-1"), "cause": int(cause)}
-    return {**filters, "ordinal" if trade_id is None else "number": int(last)}
+    request = request._replace(symbol_partition=partition.decode("latin-1"), cause=int(cause))
+    return request._replace(ordinal=int(last)) if trade_id is None else request._replace(number=int(last))
 
 
 def build_request_reject(request: TradeRequest, reject_reason: TradeRejectReason) -> tuple[bytes, bytes]:
@@ -150,18 +150,23 @@ def _acknowledgement(request: TradeRequest, result: int, status: int, total: byt
 
 
 def trade_capture_report(
-    execution_report: bytes, request: TradeRequest, trades: int, is_last: bool
+    fill: Fill, partition: str, request: TradeRequest, trades: int, is_last: bool
 ) -> tuple[bytes, bytes]:
-    """Build the (MsgType, body) of an AE from a fill's ExecutionReport body. `trades` is the total in the reply."""
-    er = dict(field.split(b"=", 1) for field in execution_report.split(SOH)[:-1])
-    account = b"1=%b\x01" % er[b"1"] if b"1" in er else b""
+    """Build the (MsgType, body) of an AE for a fill of a symbol partition. `trades` is the total in the reply.
+
+    The IDs and values equal those in the fill's ExecutionReport.
+    """
+    attributes, texts, time = fill.attributes, UNIT_TEXTS[fill.units], TIME_TEXTS[fill.transact_time]
+    exec_id, trade_id = f"{partition}-{fill.cause}-{fill.ordinal}", f"{partition}-{fill.cause}-T{fill.trade_number}"
+    last = "912=Y\x01" if is_last else ""
     # FIX 4.4 has no LastLiquidityInd in an AE, so the side's Text(58) carries it.
     return TRADE_CAPTURE_REPORT, (
-        b"571=%b\x01487=0\x01568=%b\x01150=F\x01748=%d\x01%b880=%b\x0117=%b\x0139=%b\x01527=%b\x01570=Y\x01"
-        b"55=%b\x0138=%b\x0132=%b\x0131=%b\x0175=%b\x016=%b\x0160=%b\x01"
-        b"552=1\x0154=%b\x0137=%b\x0111=%b\x01%b40=%b\x0158=%b\x01"
-    ) % (
-        er[b"17"], request.request_id, trades, b"912=Y\x01" if is_last else b"", er[b"527"], er[b"17"], er[b"39"],
-        er[b"527"], er[b"55"], er[b"38"], er[b"32"], er[b"31"], er[b"60"][:8], er[b"6"], er[b"60"],
-        er[b"54"], er[b"37"], er[b"11"], account, er[b"40"], _LIQUIDITY[er[b"851"]],
-    )  # fmt: skip
+        f"571={exec_id}\x01487=0\x01568={request.request_id.decode('latin-1')}\x01150=F\x01748={trades}\x01{last}"
+        f"880={trade_id}\x0117={exec_id}\x0139={derive_ord_status(fill)}\x01527={trade_id}\x01570=Y\x01"
+        f"55={attributes.symbol}\x0138={texts.quantities[attributes.quantity]}\x01"
+        f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[fill.last_px]}\x0175={time[:8]}\x01"
+        f"6={average_price(fill.notional, fill.cum_qty, fill.units)}\x0160={time}\x01"
+        f"552=1\x0154={attributes.side}\x0137={partition}-{fill.order_position}\x0111={fill.cl_ord_id}\x01"
+        f"{format_optional('1', attributes.account)}40={attributes.order_type}\x01"
+        f"58=LIQUIDITY_{fill.liquidity.name}\x01"
+    ).encode("latin-1")

@@ -6,17 +6,17 @@ it (architecture, sessions: rejections). The session sends a Reject(3) only for 
 
 from collections.abc import Collection
 
+from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.routes import with_route
-from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
 from gateway.order_entry.converter import MASS_REQUEST_TYPES, OrderEntry, SessionReject
 from gateway.sessions.context import SessionContext
 from gateway.sessions.throttle import Verdict
 
-Record = tuple[tuple[str, ...], bytes]
-"""(target symbol partitions, payload)."""
+Record = tuple[tuple[str, ...], OrderStreamPayload]
+"""(target symbol partitions, record)."""
 
 
 def admit(
@@ -41,33 +41,18 @@ def admit(
         verdict = session.throttle.check(message.msg_type, is_resend, now)
     passes = verdict is Verdict.ADMITTED and has_room
     reject_reason = None if passes else RejectReason.THROTTLED
-    home = session.entry.home_partition
+    home, route = session.entry.home_partition, encode_reply_routing(message.fields)
+    routing_reject = order_entry.validate_routing(message.fields) if route else None
     if message.msg_type in MASS_REQUEST_TYPES:
         whole_participant = session.entry.options.mass_cancel == "participant"
-        request = order_entry.convert_mass_request(home, message, whole_participant, reject_reason)
-        return _with_reply_routing(order_entry, message, request), False
+        request = order_entry.convert_mass_request(home, message, whole_participant, reject_reason, route)
+        return request if isinstance(request, SessionReject) else routing_reject or request, False
     if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
         routed = order_entry.convert(home, message)
         if not isinstance(routed, SessionReject) and routed[0] in stalled:
             reject_reason = RejectReason.GATE_CLOSED
-    if isinstance(message, SlowPathRequest):
-        outcome = order_entry.convert_slow_path(home, message, session.entry.options.stale_after_s, reject_reason)
-    elif reject_reason is not None:
-        outcome = order_entry.reject(home, message, reject_reason)
-    else:
-        outcome = order_entry.convert(home, message)
+    outcome = order_entry.convert_slow_path(home, message, session.entry.options.stale_after_s, reject_reason, route)
     if isinstance(outcome, SessionReject):
         return outcome, False
-    record = (outcome[0],), outcome[1]
-    return _with_reply_routing(order_entry, message, record), verdict is Verdict.REJECTED_WITH_LOGOUT
-
-
-def _with_reply_routing(
-    order_entry: OrderEntry, message: ApplicationMessage, outcome: Record | SessionReject
-) -> Record | SessionReject:
-    """Add the reply routing fields from the message's header to the record, so that responses carry them."""
-    route = encode_reply_routing(message.fields)
-    if not route or isinstance(outcome, SessionReject):
-        return outcome
-    targets, payload = outcome
-    return order_entry.validate_routing(message.fields) or (targets, with_route(payload, route))
+    partition, record = outcome
+    return routing_reject or ((partition,), record), verdict is Verdict.REJECTED_WITH_LOGOUT

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Mapping
 
 from exchange.records.codec import encode
-from exchange.records.trading.connection_state import gateway_alive, gateway_stream
+from exchange.records.trading.connection_state import GatewayAlive, gateway_stream
 from exchange.streams.api import ExclusivePublication, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import Fields
@@ -113,7 +113,7 @@ class CancelOnDisconnect:
 
     async def _send_heartbeats(self, partition: str) -> None:
         """Send heartbeats to one partition. Each has its own task, so one sequencer outage cannot block the others."""
-        client, payload = self._clients[partition], encode(gateway_alive(self._instance_id))
+        client, payload = self._clients[partition], encode(GatewayAlive(self._instance_id))
         writer = client.publication(partition, gateway_stream(self._gateway), None, from_end=True)
         while True:
             await writer.wait_open()

@@ -6,30 +6,30 @@ decoded as Latin-1, which preserves every byte.
 """
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
-from exchange.records.codec import decode, encode
 from exchange.records.decimal_text import decimal_text
-from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
-    InvalidRequest,
+    CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
+    MassCancel,
     MassScope,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
     OrderType,
+    PossDupRequest,
+    ReplaceOrder,
+    Route,
     Side,
+    StatusRequest,
     TimeInForce,
-    cancel_order,
-    invalid_cancel,
-    invalid_order,
-    invalid_replace,
-    mass_cancel,
-    mass_status_request,
-    poss_dup_request,
-    replace_order,
-    status_request,
 )
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.reject_reasons import RejectReason
@@ -66,19 +66,16 @@ APPLICATION_TYPES = frozenset(
 MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
 """The message types that concern multiple orders."""
 
-_SIDES = {b"%d" % side: int(side) for side in Side}
+SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceOrder | InvalidReplace | StatusRequest
+"""The record for a message of one of APPLICATION_TYPES."""
+
 # Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
-_ORDER_TYPES = {b"%d" % order_type: int(order_type) for order_type in OrderType}
-_TIMES_IN_FORCE = {b"%d" % time_in_force: int(time_in_force) for time_in_force in TimeInForce}
 _LIMIT = int(OrderType.LIMIT)
-# Only resting orders can be replaced. Checking this here gives it precedence over price errors (docs/members/rules.md).
-_RESTING_ORDER_TYPES = {b"%d" % _LIMIT: _LIMIT}
-_RESTING_TIMES_IN_FORCE = {b"%d" % time: int(time) for time in (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)}
-_NEW_ORDER = int(Kind.NEW_ORDER)
 _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384
+_Value = TypeVar("_Value", bound=int)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,18 +93,6 @@ class ReferenceView(Protocol):
     @property
     def instruments(self) -> Mapping[str, Units]:
         """Tick and lot sizes by symbol."""
-
-
-class _Listing(NamedTuple):
-    """A symbol's partition and units, with caches of parsed prices and quantities."""
-
-    partition: str
-    symbol: str
-    units: Units
-    ticks: dict[bytes, int]
-    lots: dict[bytes, int]
-    base_currency: bytes
-    """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
 
 
 class _NumberRejections(NamedTuple):
@@ -143,10 +128,77 @@ class _InvalidRequestError(Exception):
         self.detail = b"; ".join(filter(None, (value[:MAX_ECHO_BYTES], explanation))).decode("latin-1")
 
 
+class _SupportedValues(dict[bytes, _Value]):
+    """Maps the supported FIX values of a field to those stored in records. Any other raises _InvalidRequestError."""
+
+    def __init__(self, reject_reason: RejectReason, values: Iterable[_Value]) -> None:
+        super().__init__((b"%d" % value, value) for value in values)
+        self._reject_reason = reject_reason
+
+    def __missing__(self, text: bytes) -> _Value:
+        raise _InvalidRequestError(self._reject_reason, text, b"allowed: " + b", ".join(self))
+
+
+_SIDES = _SupportedValues(RejectReason.UNSUPPORTED_SIDE, Side)
+_ORDER_TYPES = _SupportedValues(RejectReason.UNSUPPORTED_ORDER_TYPE, map(int, OrderType))
+_TIMES_IN_FORCE = _SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, map(int, TimeInForce))
+# Only resting orders can be replaced. Checking this here gives it precedence over price errors (docs/members/rules.md).
+_RESTING_ORDER_TYPES = _SupportedValues(RejectReason.UNSUPPORTED_ORDER_TYPE, (_LIMIT,))
+_RESTING_TIMES_IN_FORCE = _SupportedValues(
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE, (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
+)
+
+
+class _UnitParser(dict[bytes | None, int]):
+    """Maps a positive decimal to ticks or lots. An invalid value, or None, raises _InvalidRequestError.
+
+    Values are parsed on first use and cached. The cache is cleared when it is full.
+    """
+
+    def __init__(self, mantissa: int, decimals: int, rejections: _NumberRejections) -> None:
+        super().__init__()
+        self._mantissa = mantissa
+        self._decimals = decimals
+        self._rejections = rejections
+
+    def __missing__(self, text: bytes | None) -> int:
+        rejections = self._rejections
+        if text is None:
+            raise _InvalidRequestError(rejections.missing)
+        try:
+            number = parse_units(text, self._mantissa, self._decimals)
+        except NotANumberError:
+            raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
+        except OffUnitError:
+            unit_size = b"%b size %b" % (rejections.unit, decimal_text(self._mantissa, self._decimals))
+            raise _InvalidRequestError(rejections.off_unit, text, unit_size) from None
+        if not number:
+            raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
+        if len(self) >= _MAX_CACHED_VALUES:
+            self.clear()
+        self[text] = number
+        return number
+
+
+class _Listing:
+    """A symbol's partition, and the parsers of its prices and quantities."""
+
+    def __init__(self, partition: str, symbol: bytes, units: Units) -> None:
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+        self.partition = partition
+        self.symbol = symbol.decode("latin-1")
+        self.ticks = _UnitParser(tick_mantissa, tick_decimals, _PRICE_REJECTIONS)
+        self.lots = _UnitParser(lot_mantissa, lot_decimals, _QUANTITY_REJECTIONS)
+        pair = _CURRENCY_PAIR.fullmatch(symbol)
+        self.base_currency = pair[1] if pair else b""
+        """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
+
+
 class OrderEntry:
     """Converts requests to records, and routes them by OrderID if present, otherwise by symbol.
 
-    `references` maps each symbol partition to its reference data, and may grow at run time.
+    `references` maps each symbol partition to its reference data, and may grow at run time. Fields are checked in the
+    order of `RejectReason`.
     """
 
     def __init__(
@@ -157,78 +209,65 @@ class OrderEntry:
         self._listings: dict[bytes, _Listing] = {}
 
     def convert(
-        self, home_partition: str, message: ApplicationMessage, unsupported: bytes | None = None
-    ) -> tuple[str, bytes] | SessionReject:
-        """Convert one of APPLICATION_TYPES to (symbol partition, payload), or to a session reject.
+        self, home_partition: str, message: ApplicationMessage, route: Route = b"", unsupported: bytes | None = None
+    ) -> tuple[str, SingleRequest] | SessionReject:
+        """Convert one of APPLICATION_TYPES to (symbol partition, record), or to a session reject.
 
         The session has already validated the required tags and TransactTime(60). If `unsupported` describes an
         unsupported field, an order or replace is rejected. Raises ValueError for any other MsgType.
         """
-        msg_type = message.msg_type
+        msg_type, fields = message.msg_type, message.fields
         if msg_type == NEW_ORDER_SINGLE:
-            return self._new_order(home_partition, message, unsupported)
+            return self._convert_order(home_partition, message, route, unsupported)
         if msg_type not in APPLICATION_TYPES:
             raise ValueError(f"MsgType {msg_type!r} is not an order entry message")
-        reject = self._validate_request(msg_type, message.fields)
+        reject = self._validate_request(msg_type, fields)
         if reject is not None:
             return reject
-        if msg_type == ORDER_CANCEL_REQUEST:
-            return self._cancel(home_partition, message)
-        if msg_type == ORDER_CANCEL_REPLACE_REQUEST:
-            return self._replace(home_partition, message, unsupported)
-        return self._status(home_partition, message)
+        listing = self._find_listing(fields[b"55"])
+        partition = self._partition_of(fields, home_partition if listing is None else listing.partition)
+        if msg_type == ORDER_STATUS_REQUEST:
+            return partition, _build_status_request(partition, message, route)
+        try:
+            listing = listing or self._require_listing(fields[b"55"])
+            return partition, _build_change_request(partition, message, route, listing, unsupported)
+        except _InvalidRequestError as error:
+            return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
 
     def convert_slow_path(
-        self, home_partition: str, order: SlowPathRequest, stale_after_s: int, reject_reason: RejectReason | None = None
-    ) -> tuple[str, bytes] | SessionReject:
-        """Convert an order or replace that is a possible duplicate or has unsupported fields. See `convert`.
+        self,
+        home_partition: str,
+        message: ApplicationMessage,
+        stale_after_s: int,
+        reject_reason: RejectReason | None = None,
+        route: Route = b"",
+    ) -> tuple[str, SingleRequest | PossDupRequest] | SessionReject:
+        """Convert like `convert`, and also handle unsupported fields, failed admission and possible duplicates.
+
+        `reject_reason`, one of ADMISSION_REJECTS, has the matcher reject an order or replace. The record goes to the
+        message's normal partition, so that a resend, which might pass admission, is recognized as already sequenced
+        (architecture, sessions). A possible duplicate stays flagged, so that the matcher can report the original.
 
         The matcher rejects a resend older than `stale_after_s` seconds; 0 disables this. The session has checked that a
-        resend has OrigSendingTime(122). A `reject_reason` works as in `reject`, but the record is still flagged as a
-        possible duplicate, so that the matcher can report the status of the original.
+        resend has OrigSendingTime(122).
         """
-        fields = order.fields
-        is_poss_dup = fields.get(b"43") == b"Y"
-        orig_sending_time = parse_timestamp(fields[b"122"]) if is_poss_dup else None
-        if reject_reason is None:
-            routed = self.convert(home_partition, order, describe_unsupported_field(order.msg_type, fields))
-        else:
-            routed = self.reject(home_partition, order, reject_reason)
-        poss_resend = order.msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
-        if isinstance(routed, SessionReject) or not (is_poss_dup or poss_resend):
-            return routed
-        partition, payload = routed
-        account = fields.get(b"1")
-        return partition, encode(
-            poss_dup_request(
-                None if account is None else account.decode("latin-1"),
-                fields[b"55"].decode("latin-1"),
-                orig_sending_time,
-                parse_timestamp(fields[b"52"]),
-                stale_after_s * NANOSECONDS_PER_SECOND,
-                poss_resend,
-                decode(payload),
-            )
-        )
-
-    def reject(
-        self, home_partition: str, message: ApplicationMessage, reject_reason: RejectReason, detail: str = ""
-    ) -> tuple[str, bytes] | SessionReject:
-        """Convert a NewOrderSingle(D) or replace (G) that failed admission to a record for the matcher to reject.
-
-        `reject_reason` is one of ADMISSION_REJECTS. The record goes to the message's normal partition, so that a
-        resend, which might pass admission, is recognized as already sequenced (architecture, sessions). Raises
-        ValueError for any other MsgType.
-        """
-        routed = self.convert(home_partition, message)
-        if isinstance(routed, SessionReject):
-            return routed
-        partition, _ = routed
-        if message.msg_type == ORDER_CANCEL_REPLACE_REQUEST:
-            return _rejected_request(partition, invalid_replace, message, reject_reason, detail)
-        if message.msg_type == NEW_ORDER_SINGLE:
-            return partition, _rejected_order(message, reject_reason, detail)
-        raise ValueError(f"MsgType {message.msg_type!r} is not subject to admission rejects")
+        msg_type, fields = message.msg_type, message.fields
+        is_slow_path = isinstance(message, SlowPathRequest)
+        unsupported = describe_unsupported_field(msg_type, fields) if is_slow_path and reject_reason is None else None
+        outcome = self.convert(home_partition, message, route, unsupported)
+        if isinstance(outcome, SessionReject):
+            return outcome
+        partition, request = outcome
+        if reject_reason is not None:
+            request = _build_invalid_request(partition, message, route, reject_reason, "")
+        if not is_slow_path or isinstance(request, CancelOrder | InvalidCancel | StatusRequest):
+            return partition, request
+        orig_sending_time = parse_timestamp(fields[b"122"]) if fields.get(b"43") == b"Y" else None
+        poss_resend = msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
+        if orig_sending_time is None and not poss_resend:
+            return partition, request
+        sending_time, stale_after = parse_timestamp(fields[b"52"]), stale_after_s * NANOSECONDS_PER_SECOND
+        return partition, PossDupRequest(orig_sending_time, sending_time, stale_after, poss_resend, request)
 
     def convert_mass_request(
         self,
@@ -236,12 +275,13 @@ class OrderEntry:
         message: ApplicationMessage,
         whole_participant: bool = False,
         reject_reason: RejectReason | None = None,
-    ) -> tuple[tuple[str, ...], bytes] | SessionReject:
-        """Convert one of MASS_REQUEST_TYPES to (symbol partitions, payload), or to a session reject.
+        route: Route = b"",
+    ) -> tuple[tuple[str, ...], MassCancel | MassStatusRequest] | SessionReject:
+        """Convert one of MASS_REQUEST_TYPES to (symbol partitions, record), or to a session reject.
 
         `whole_participant` entitles the session to act on all sessions of its participant. With a `reject_reason`, one
-        of ADMISSION_REJECTS, every target partition rejects the request; see `reject` for why. The home partition
-        rejects a request that cannot be routed.
+        of ADMISSION_REJECTS, every target partition rejects the request; see `convert_slow_path` for why. The home
+        partition rejects a request that cannot be routed.
         """
         msg_seq_num, msg_type, fields, sequence_index = message
         reject = self._validate_mass_request(msg_type, fields)
@@ -251,32 +291,35 @@ class OrderEntry:
         scope_tag, scopes = _SCOPES[msg_type]
         scope = scopes[fields[scope_tag]]
         symbol = fields[b"55"].decode("latin-1") if scope == MassScope.SYMBOL else None
+        side = _SIDES.get(fields.get(b"54", b""))
         targets, detail = tuple(self._references), ""
         try:
             if scope not in tuple(MassScope):
                 raise _InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
-                targets = ((self._listings.get(fields[b"55"]) or self._find(fields[b"55"])).partition,)
-            _check_side(fields)
+                targets = (self._require_listing(fields[b"55"]).partition,)
+            if b"54" in fields:
+                side = _SIDES[fields[b"54"]]
             if unsupported := describe_unsupported_field(msg_type, fields):
                 raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
         except _InvalidRequestError as error:
             targets = (home_partition,)
             if reject_reason is None:
                 reject_reason, detail = error.reject_reason, error.detail
-        request = (mass_cancel if cancels else mass_status_request)(
+        schema: type[MassCancel | MassStatusRequest] = MassCancel if cancels else MassStatusRequest
+        return targets, schema(
             sequence_index,
             msg_seq_num,
+            route,
             fields[b"11" if cancels else b"584"].decode("latin-1"),
             scope,
             symbol,
-            _SIDES.get(fields.get(b"54", b"")),
+            side,
             whole_participant,
             targets,
             reject_reason,
             detail,
         )
-        return targets, encode(request)
 
     def _validate_mass_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         tag, scopes = _SCOPES[msg_type]
@@ -286,133 +329,48 @@ class OrderEntry:
             return _WRONG_SIDE
         if scopes[fields[tag]] == MassScope.SYMBOL and b"55" not in fields:
             return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"55", "")
-        identifiers = (b"11", b"584", b"55")
-        if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in identifiers):
-            return self._too_long(fields, identifiers)
-        return None
+        return self._validate_lengths(fields, (b"11", b"584", b"55"))
 
-    def _new_order(
-        self, home_partition: str, message: ApplicationMessage, unsupported: bytes | None
-    ) -> tuple[str, bytes] | SessionReject:
-        msg_seq_num, _, fields, sequence_index = message
-        cl_ord_id = fields[b"11"]
-        account = fields.get(b"1")
-        symbol = fields[b"55"]
-        side = _SIDES.get(fields[b"54"])
-        if side is None and fields[b"54"] not in _FIX_SIDES:
+    def _convert_order(
+        self, home_partition: str, message: ApplicationMessage, route: Route, unsupported: bytes | None
+    ) -> tuple[str, SingleRequest] | SessionReject:
+        """Convert a NewOrderSingle(D). A limit order with a cached price and quantity needs no further Python call."""
+        fields = message.fields
+        cl_ord_id, account, symbol = fields[b"11"], fields.get(b"1"), fields[b"55"]
+        if fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
         limit = self._identifier_bytes
-        if len(cl_ord_id) > limit or len(symbol) > limit or (account is not None and len(account) > limit):
-            return self._too_long(fields, (b"11", b"55", b"1"))
-        cl_ord_id_text = cl_ord_id.decode("latin-1")
-        account_text = None if account is None else account.decode("latin-1")
+        is_too_long = len(cl_ord_id) > limit or len(symbol) > limit or (account is not None and len(account) > limit)
+        if is_too_long and (reject := self._validate_lengths(fields, (b"11", b"55", b"1"))):
+            return reject
         try:
-            listing = self._listings.get(symbol) or self._find(symbol)
-            # Fast path: a limit order whose price and quantity are cached.
-            order_type = _ORDER_TYPES.get(fields[b"40"])
-            time_in_force = _TIMES_IN_FORCE.get(fields.get(b"59", b"0"))
-            quantity = listing.lots.get(fields.get(b"38", b""))
-            price = listing.ticks.get(fields.get(b"44", b""))
-            is_uncached = side is None or time_in_force is None or quantity is None or price is None
-            if order_type != _LIMIT or is_uncached or unsupported or (listing.base_currency and b"15" in fields):
-                order_type, time_in_force, quantity, price = _parse_attributes(
-                    fields, listing, _ORDER_TYPES, _TIMES_IN_FORCE, unsupported
-                )
+            listing = self._listings.get(symbol) or self._require_listing(symbol)
+            side = _SIDES[fields[b"54"]]
+            order_type = _ORDER_TYPES[fields[b"40"]]
+            # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
+            time_in_force = _TIMES_IN_FORCE[fields.get(b"59", b"0")]
+            if unsupported or order_type != _LIMIT or (listing.base_currency and b"15" in fields):
+                _check_supported(fields, listing, order_type, unsupported)
+            price = listing.ticks[fields.get(b"44")] if order_type == _LIMIT else None
+            quantity = listing.lots[fields.get(b"38")]
         except _InvalidRequestError as error:
-            return home_partition, _rejected_order(message, error.reject_reason, error.detail)
-        # The order of the fields is that of NewOrder.
-        order = (
-            _NEW_ORDER, sequence_index, msg_seq_num, cl_ord_id_text, account_text, listing.symbol, side, order_type,
-            time_in_force, quantity, price,
-        )  # fmt: skip
-        return listing.partition, encode(order)
+            invalid = _build_invalid_request(home_partition, message, route, error.reject_reason, error.detail)
+            return home_partition, invalid
+        account_text = None if account is None else account.decode("latin-1")
+        attributes = OrderAttributes(account_text, listing.symbol, side, order_type, time_in_force, quantity, price)
+        order = NewOrder(message.sequence_index, message.msg_seq_num, route, cl_ord_id.decode("latin-1"), attributes)
+        return listing.partition, order
 
     def _validate_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         """Validate the fields of a cancel, replace or status request that do not depend on the order."""
         if fields[b"54"] not in _FIX_SIDES:
             return _WRONG_SIDE
-        if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in _REQUEST_IDENTIFIERS):
-            return self._too_long(fields, _REQUEST_IDENTIFIERS)
+        if reject := self._validate_lengths(fields, _REQUEST_IDENTIFIERS):
+            return reject
         # FIX 4.4 requires OrigClOrdID, but an OrderID is enough to identify the order.
         if msg_type != ORDER_STATUS_REQUEST and b"41" not in fields and b"37" not in fields:
             return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
         return None
-
-    def _cancel(self, home_partition: str, message: ApplicationMessage) -> tuple[str, bytes]:
-        msg_seq_num, _, fields, sequence_index = message
-        symbol = fields[b"55"]
-        partition = home_partition
-        try:
-            listing = self._listings.get(symbol) or self._find(symbol)
-            partition = listing.partition
-            _check_side(fields)
-        except _InvalidRequestError as error:
-            partition = self._partition_of(fields, partition)
-            return _rejected_request(partition, invalid_cancel, message, error.reject_reason, error.detail)
-        partition = self._partition_of(fields, listing.partition)
-        return partition, encode(
-            cancel_order(
-                sequence_index,
-                msg_seq_num,
-                fields[b"11"].decode("latin-1"),
-                fields.get(b"41", b"").decode("latin-1"),
-                order_position(fields.get(b"37"), partition),
-                listing.symbol,
-                _FIX_SIDES[fields[b"54"]],
-            )
-        )
-
-    def _replace(
-        self, home_partition: str, message: ApplicationMessage, unsupported: bytes | None
-    ) -> tuple[str, bytes]:
-        msg_seq_num, _, fields, sequence_index = message
-        symbol = fields[b"55"]
-        partition = self._partition_of(fields, home_partition)
-        try:
-            listing = self._listings.get(symbol) or self._find(symbol)
-            partition = self._partition_of(fields, listing.partition)
-            order_type, time_in_force, quantity, price = _parse_attributes(
-                fields, listing, _RESTING_ORDER_TYPES, _RESTING_TIMES_IN_FORCE, unsupported, is_replace=True
-            )
-        except _InvalidRequestError as error:
-            return _rejected_request(partition, invalid_replace, message, error.reject_reason, error.detail)
-        account = fields.get(b"1")
-        return partition, encode(
-            replace_order(
-                sequence_index,
-                msg_seq_num,
-                fields[b"11"].decode("latin-1"),
-                fields.get(b"41", b"").decode("latin-1"),
-                order_position(fields.get(b"37"), partition),
-                None if account is None else account.decode("latin-1"),
-                listing.symbol,
-                _FIX_SIDES[fields[b"54"]],
-                order_type,
-                time_in_force if b"59" in fields else None,
-                quantity,
-                price,
-            )
-        )
-
-    def _status(self, home_partition: str, message: ApplicationMessage) -> tuple[str, bytes]:
-        msg_seq_num, _, fields, sequence_index = message
-        symbol, request_id = fields[b"55"], fields.get(b"790")
-        try:
-            partition = (self._listings.get(symbol) or self._find(symbol)).partition
-        except _InvalidRequestError:
-            partition = home_partition
-        partition = self._partition_of(fields, partition)
-        return partition, encode(
-            status_request(
-                sequence_index,
-                msg_seq_num,
-                None if request_id is None else request_id.decode("latin-1"),
-                fields[b"11"].decode("latin-1"),
-                order_position(fields.get(b"37"), partition),
-                symbol.decode("latin-1"),
-                _FIX_SIDES[fields[b"54"]],
-            )
-        )
 
     def _partition_of(self, fields: Fields, otherwise: str) -> str:
         """Return the partition named in the request's OrderID, which holds the order's state, or `otherwise`."""
@@ -424,151 +382,107 @@ class OrderEntry:
 
     def validate_routing(self, fields: Fields) -> SessionReject | None:
         """Check the length of the routing fields, which are stored for the life of the order."""
-        if any(len(fields.get(tag, b"")) > self._identifier_bytes for tag in ROUTING_TAGS):
-            return self._too_long(fields, sorted(ROUTING_TAGS))
+        return self._validate_lengths(fields, sorted(ROUTING_TAGS))
+
+    def _validate_lengths(self, fields: Fields, tags: Sequence[bytes]) -> SessionReject | None:
+        limit = self._identifier_bytes
+        for tag in tags:
+            if len(fields.get(tag, b"")) > limit:
+                return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {limit} bytes")
         return None
 
-    def _too_long(self, fields: Fields, tags: Sequence[bytes]) -> SessionReject:
-        tag = next(tag for tag in tags if len(fields.get(tag, b"")) > self._identifier_bytes)
-        return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {self._identifier_bytes} bytes")
-
-    def _find(self, symbol: bytes) -> _Listing:
+    def _find_listing(self, symbol: bytes) -> _Listing | None:
         """Look up a symbol's listing. Only known symbols are cached, so unknown ones use no memory."""
-        text = symbol.decode("latin-1")
+        if listing := self._listings.get(symbol):
+            return listing
         for partition, reference in self._references.items():
-            units = reference.instruments.get(text)
+            units = reference.instruments.get(symbol.decode("latin-1"))
             if units is not None:
-                pair = _CURRENCY_PAIR.fullmatch(symbol)
-                listing = self._listings[symbol] = _Listing(partition, text, units, {}, {}, pair[1] if pair else b"")
-                return listing
-        upper = symbol.upper()
-        if any(upper.decode("latin-1") in reference.instruments for reference in self._references.values()):
-            symbol = b"%b; %b is one" % (symbol, upper)
+                return self._listings.setdefault(symbol, _Listing(partition, symbol, units))
+        return None
+
+    def _require_listing(self, symbol: bytes) -> _Listing:
+        if listing := self._find_listing(symbol):
+            return listing
+        if self._find_listing(symbol.upper()):
+            symbol = b"%b; %b is one" % (symbol, symbol.upper())
         raise _InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
-def _rejected_order(message: ApplicationMessage, reject_reason: RejectReason, detail: str) -> bytes:
-    """Encode a NewOrderSingle(D) for a matcher to reject."""
-    msg_seq_num, _, fields, sequence_index = message
-    account = fields.get(b"1")
-    return encode(
-        invalid_order(
-            sequence_index,
-            msg_seq_num,
-            fields[b"11"].decode("latin-1"),
-            None if account is None else account.decode("latin-1"),
-            fields[b"55"].decode("latin-1"),
-            _FIX_SIDES[fields[b"54"]],
-            reject_reason,
-            detail,
-        )
+def _build_change_request(
+    partition: str, message: ApplicationMessage, route: Route, listing: _Listing, unsupported: bytes | None
+) -> CancelOrder | ReplaceOrder:
+    """Build the record of a cancel or replace. Raises _InvalidRequestError."""
+    fields = message.fields
+    shared = _parse_change_fields(partition, message, route)
+    side = _SIDES[fields[b"54"]]
+    if message.msg_type == ORDER_CANCEL_REQUEST:
+        return CancelOrder(*shared, side)
+    order_type = _RESTING_ORDER_TYPES[fields[b"40"]]
+    time_in_force = _RESTING_TIMES_IN_FORCE[fields[b"59"]] if b"59" in fields else None
+    _check_supported(fields, listing, order_type, unsupported)
+    price = listing.ticks[fields[b"44"]] if b"44" in fields else None
+    quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
+    return ReplaceOrder(*shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price)
+
+
+def _parse_change_fields(
+    partition: str, message: ApplicationMessage, route: Route
+) -> tuple[int, int, Route, str, str, int | None, str]:
+    """Return the constructor arguments that all subclasses of ChangeRequest share."""
+    fields = message.fields
+    cl_ord_id, orig_cl_ord_id = fields[b"11"].decode("latin-1"), fields.get(b"41", b"").decode("latin-1")
+    position, symbol = order_position(fields.get(b"37"), partition), fields[b"55"].decode("latin-1")
+    return message.sequence_index, message.msg_seq_num, route, cl_ord_id, orig_cl_ord_id, position, symbol
+
+
+def _build_status_request(partition: str, message: ApplicationMessage, route: Route) -> StatusRequest:
+    fields = message.fields
+    return StatusRequest(
+        message.sequence_index,
+        message.msg_seq_num,
+        route,
+        request_id=_get_text(fields, b"790"),
+        cl_ord_id=fields[b"11"].decode("latin-1"),
+        order_position=order_position(fields.get(b"37"), partition),
+        symbol=fields[b"55"].decode("latin-1"),
+        side=_FIX_SIDES[fields[b"54"]],
     )
 
 
-def _rejected_request(
-    partition: str,
-    invalid: Callable[..., InvalidRequest],
-    message: ApplicationMessage,
-    reject_reason: RejectReason,
-    detail: str,
-) -> tuple[str, bytes]:
-    """Encode a cancel or replace for the matcher of `partition` to reject."""
-    msg_seq_num, _, fields, sequence_index = message
-    return partition, encode(
-        invalid(
-            sequence_index,
-            msg_seq_num,
-            fields[b"11"].decode("latin-1"),
-            fields.get(b"41", b"").decode("latin-1"),
-            order_position(fields.get(b"37"), partition),
-            fields[b"55"].decode("latin-1"),
-            _FIX_SIDES[fields[b"54"]],
-            reject_reason,
-            detail,
-        )
-    )
+def _build_invalid_request(
+    partition: str, message: ApplicationMessage, route: Route, reject_reason: RejectReason, detail: str
+) -> InvalidOrder | InvalidCancel | InvalidReplace:
+    """Build the record of an order, cancel or replace for the matcher of `partition` to reject."""
+    msg_seq_num, msg_type, fields, sequence_index = message
+    side = _FIX_SIDES[fields[b"54"]]
+    if msg_type == ORDER_CANCEL_REQUEST:
+        return InvalidCancel(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
+    if msg_type == ORDER_CANCEL_REPLACE_REQUEST:
+        return InvalidReplace(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
+    assert msg_type == NEW_ORDER_SINGLE, "a status request is not subject to admission"
+    cl_ord_id, symbol = fields[b"11"].decode("latin-1"), fields[b"55"].decode("latin-1")
+    account = _get_text(fields, b"1")
+    return InvalidOrder(sequence_index, msg_seq_num, route, cl_ord_id, account, symbol, side, reject_reason, detail)
 
 
-def _parse_attributes(
-    fields: Fields,
-    listing: _Listing,
-    order_types: Mapping[bytes, int],
-    times_in_force: Mapping[bytes, int],
-    unsupported: bytes | None,
-    is_replace: bool = False,
-) -> tuple[int, int, int | None, int | None]:
-    """Return (order type, time in force, lots, ticks or None). Checks run in the order of `RejectReason`.
-
-    A replace request may omit Price(44) and OrderQty(38). An omitted value is returned as None.
-    """
-    _check_side(fields)
-    order_type = order_types.get(fields[b"40"])
-    if order_type is None:
-        raise _InvalidRequestError(RejectReason.UNSUPPORTED_ORDER_TYPE, fields[b"40"], _list_allowed(order_types))
-    # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
-    time_in_force = times_in_force.get(fields.get(b"59", b"0"))
-    if time_in_force is None:
-        raise _InvalidRequestError(RejectReason.UNSUPPORTED_TIME_IN_FORCE, fields[b"59"], _list_allowed(times_in_force))
-    unsupported = unsupported or _find_conflict(fields, listing, order_type)
-    if unsupported is not None:
-        raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
-    mantissa, decimals, lot_mantissa, lot_decimals = listing.units
-    price = quantity = None
-    if order_type == _LIMIT and (b"44" in fields or not is_replace):
-        price = _to_units(fields.get(b"44"), mantissa, decimals, listing.ticks, _PRICE_REJECTIONS)
-    if b"38" in fields or not is_replace:
-        quantity = _to_units(fields.get(b"38"), lot_mantissa, lot_decimals, listing.lots, _QUANTITY_REJECTIONS)
-    return order_type, time_in_force, quantity, price
+def _get_text(fields: Fields, tag: bytes) -> str | None:
+    return fields[tag].decode("latin-1") if tag in fields else None
 
 
-def _check_side(fields: Fields) -> None:
-    side = fields.get(b"54")
-    if side is not None and side not in _SIDES:
-        raise _InvalidRequestError(RejectReason.UNSUPPORTED_SIDE, side, _list_allowed(_SIDES))
-
-
-def _list_allowed(values: Mapping[bytes, int]) -> bytes:
-    return b"allowed: " + b", ".join(values)
-
-
-def _find_conflict(fields: Fields, listing: _Listing, order_type: int) -> bytes | None:
-    """Describe a field that the venue cannot honor with this order type or instrument. None if there is none."""
-    if order_type != _LIMIT and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
-        return b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:MAX_ECHO_BYTES]
-    # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
+def _check_supported(fields: Fields, listing: _Listing, order_type: int, unsupported: bytes | None) -> None:
+    """Raise _InvalidRequestError for `unsupported`, or a field that conflicts with the order type or instrument."""
     base = listing.base_currency
-    if base and fields.get(b"15", base) != base:
-        return b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:MAX_ECHO_BYTES], base)
-    return None
-
-
-def _to_units(
-    text: bytes | None, mantissa: int, decimals: int, known: dict[bytes, int], rejections: _NumberRejections
-) -> int:
-    """Convert a positive decimal to ticks or lots, using the cache `known`."""
-    if text is None:
-        raise _InvalidRequestError(rejections.missing)
-    number = known.get(text)
-    if number is not None:
-        return number
-    try:
-        number = parse_units(text, mantissa, decimals)
-    except NotANumberError:
-        raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
-    except OffUnitError:
-        unit_size = b"%b size %b" % (rejections.unit, decimal_text(mantissa, decimals))
-        raise _InvalidRequestError(rejections.off_unit, text, unit_size) from None
-    if not number:
-        raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
-    return _cache_value(known, text, number)
-
-
-def _cache_value(numbers: dict[bytes, int], text: bytes, number: int) -> int:
-    """Cache and return a parsed value. The cache is cleared when it is full."""
-    if len(numbers) >= _MAX_CACHED_VALUES:
-        numbers.clear()
-    numbers[text] = number
-    return number
+    if unsupported:
+        explanation = unsupported
+    elif order_type != _LIMIT and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
+        explanation = b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:MAX_ECHO_BYTES]
+    elif base and fields.get(b"15", base) != base:
+        # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
+        explanation = b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:MAX_ECHO_BYTES], base)
+    else:
+        return
+    raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)
 
 
 def order_position(order_id: bytes | None, symbol_partition: str) -> int | None:

@@ -11,12 +11,18 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import groupby
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.records.trading.user_feed import ALL_PARTICIPANTS, FeedHeartbeat, feed_heartbeat_stream, user_stream
+from exchange.records.trading.trade_tape import ConnectionStateReported, OrderReport, Report
+from exchange.records.trading.user_feed import (
+    ALL_PARTICIPANTS,
+    FeedHeartbeat,
+    UserFeedPayload,
+    decode_user_feed,
+    feed_heartbeat_stream,
+    user_stream,
+)
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.telemetry.status import ReaderStatus
@@ -24,15 +30,17 @@ from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
-from gateway.messages.execution_report import RENDERERS, render
-from gateway.reports.recipients import CONTROL_KINDS, REJECTED_AT, recipients, rejection_code
+from gateway.messages.execution_report import render
+from gateway.reports.recipients import (
+    ControlReport,
+    RejectReport,
+    recipients,
+)
 from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.context import SessionContext
 
-Records = Sequence[tuple[Any, ...]]
-"""Decoded records. The first field of each is its kind."""
+Records = Sequence[UserFeedPayload]
 
-_SESSION = 5
 _FLUSH_RECORDS = 1_000
 """Flush after a run of this many records, because a block may exceed a session's `unsettled_seq_nums`."""
 
@@ -41,7 +49,7 @@ class Feed:
     """A participant's stream from one symbol partition, and the end received so far."""
 
     __slots__ = (
-        "drop_copies", "end", "is_heartbeat_stream", "live", "name", "number", "symbol_partition",
+        "drop_copies", "end", "is_heartbeat_stream", "live", "name", "number",
         "symbol_partition_name", "watched",
     )  # fmt: skip
 
@@ -65,7 +73,6 @@ class Feed:
         """The live drop copy sessions that cover the participant."""
         self.symbol_partition_name = name.partition("/")[0]
         self.is_heartbeat_stream = name == feed_heartbeat_stream(name)
-        self.symbol_partition = self.symbol_partition_name.encode("latin-1")
 
 
 class DropCopyReader(Protocol):
@@ -80,7 +87,7 @@ class ControlRecord(NamedTuple):
 
     session: SessionContext
     position: int
-    fields: tuple[Any, ...]
+    report: ControlReport
 
 
 class Batch(NamedTuple):
@@ -147,11 +154,10 @@ class ReportDispatcher:
         live, drop_copies = feed.live, feed.drop_copies
         if not live and not drop_copies:
             if payloads and feed.is_heartbeat_stream:
-                self.last_ticks[feed.name] = decode(payloads[-1])[3]
                 self._on_heartbeat(feed, payloads[-1], run.sequencing_time)
             return
         now = self._now = self._now or instant()
-        records = [decode(payload) for payload in payloads]
+        records = list(map(decode_user_feed, payloads))
         batches = render_reports(feed, records, expected, live) if live else ()
         for batch in batches:
             deliver(feed, batch, now)
@@ -165,9 +171,12 @@ class ReportDispatcher:
             self._flush()
 
     def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
+        heartbeat = decode_user_feed(payload)
+        if not isinstance(heartbeat, FeedHeartbeat):
+            return  # a projection skipped a quarantined heartbeat
+        tick_time = self.last_ticks[feed.name] = heartbeat.sequencing_time
         partition = feed.symbol_partition_name
         if feed.name == user_stream(partition, ALL_PARTICIPANTS):  # projections repeat heartbeats, possibly much later
-            tick_time = FeedHeartbeat(*decode(payload)).sequencing_time
             self.stalls.on_heartbeat(partition, tick_time, sequencing_time, time.monotonic_ns())
 
     def on_level(self, end: End) -> None:
@@ -248,10 +257,12 @@ class ReportDispatcher:
 
 def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
     symbol_partition = feed.symbol_partition_name
-    for fields in map(decode, payloads):
-        session = feed.watched.get(fields[5]) if fields[0] == Kind.CONNECTION_STATE_REPORTED else None
+    for record in map(decode_user_feed, payloads):
+        if type(record) is not ConnectionStateReported:
+            continue
+        session = feed.watched.get(record.session)
         if session is not None and session.owned is not None and session.owned.connection_state is not None:
-            session.owned.connection_state.on_report(symbol_partition, fields)
+            session.owned.connection_state.on_report(symbol_partition, record)
 
 
 def render_reports(
@@ -263,29 +274,28 @@ def render_reports(
     """
     batches: dict[str, Batch] = {}
     before: list[Batch | ControlRecord] = []
-    partition = feed.symbol_partition
-    for position, fields in enumerate(records, first):
-        kind = fields[0]
-        for name, request_sequence_index in recipients(fields):
+    partition = feed.symbol_partition_name
+    for position, record in enumerate(records, first):
+        for name, request_sequence_index in recipients(record):
             session = sessions.get(name)
             if session is None:
                 continue
-            if kind in CONTROL_KINDS:
-                before += [*filter(None, (batches.pop(name, None),)), ControlRecord(session, position, fields)]
-                if request_sequence_index is not None and position >= session.poss_resend_end(feed.name):
-                    session.on_response()
-                continue
+            is_response = request_sequence_index is not None and position >= session.poss_resend_end(feed.name)
+            if is_response:
+                session.on_response()
+            if not isinstance(record, OrderReport):
+                if isinstance(record, ControlReport):
+                    before += [*filter(None, (batches.pop(name, None),)), ControlRecord(session, position, record)]
+                    continue
+                assert isinstance(record, RejectReport)
+                if is_response:
+                    session.rejections[record.reject_reason.name] += 1
             batch = batches.get(name)
             if batch is None:
                 batch = batches[name] = Batch(session, [], [], [])
             batch.positions.append(position)
-            report = RENDERERS[kind] if type(fields[-1]) is not bytes else render  # reply routing fields are rare
-            batch.messages.append(report(fields, partition, name))
-            batch.causes.append(fields[1])
-            if request_sequence_index is not None and position >= session.poss_resend_end(feed.name):
-                session.on_response()
-                if kind in REJECTED_AT:
-                    session.rejections[rejection_code(fields)] += 1
+            batch.messages.append(render(record, partition, name))
+            batch.causes.append(record.cause)
     return [*before, *batches.values()] if before else batches.values()
 
 
@@ -296,8 +306,8 @@ def _original_reports(batches: Iterable[Batch | ControlRecord], first: int, reco
         if isinstance(batch, Batch):
             name = batch.session.name
             for position, message in zip(batch.positions, batch.messages, strict=True):
-                fields = records[position - first]
-                if fields[_SESSION] == name and type(fields[-1]) is not bytes:
+                record = records[position - first]
+                if isinstance(record, Report) and record.session == name and not record.route:
                     reports[position - first] = message
     return reports
 
@@ -307,9 +317,9 @@ def deliver(feed: Feed, batch: Batch | ControlRecord, now: Instant) -> None:
     if isinstance(batch, Batch):
         send_reports(feed, batch, now)
         return
-    session, position, fields = batch
+    session, position, report = batch
     assert session.owned is not None
-    session.owned.on_control_record(feed.name, position, feed.symbol_partition_name, fields, now)
+    session.owned.on_control_record(feed.name, position, feed.symbol_partition_name, report, now)
 
 
 def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:

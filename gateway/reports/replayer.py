@@ -7,10 +7,7 @@ of the socket, so a large replay uses bounded memory and does not block other se
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
-from typing import Any
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import (
     AdministrativeRun,
     JournalRange,
@@ -20,7 +17,8 @@ from exchange.records.platform.session_journal import (
 )
 from exchange.records.positions import StreamPosition
 from exchange.records.trading.order_entry import MassScope
-from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.trade_tape import MassStatusReported, Report
+from exchange.records.trading.user_feed import UserFeedPayload, cause_of, decode_user_feed
 from exchange.streams.api import HistoryRemovedError, LogError, StreamClient
 from exchange.telemetry.log import logger
 from gateway.clock import instant
@@ -35,7 +33,6 @@ from gateway.messages.news import LostRange, journal_lost_news, never_sent_news
 from gateway.reports.dispatcher import Feed, Records, ReportDispatcher, deliver, render_reports
 from gateway.reports.history_reader import HistoryReader
 from gateway.reports.levels import Levels
-from gateway.reports.recipients import cause_of
 from gateway.reports.removed_messages import RemovedMessages
 from gateway.reports.replay_pacer import ReplayPacer
 from gateway.sessions.context import Connection, OwnedSession, SessionContext
@@ -45,7 +42,6 @@ log = logger()
 
 _NOT_REQUEUED = NOT_RESENT_AFTER_RESET | {REJECT, BUSINESS_MESSAGE_REJECT}
 """Not requeued after a reset. A reject refers to a MsgSeqNum, which by then identifies a different message."""
-_SCOPE = MassResponse._fields.index("scope")
 _NO_LIMIT = 2**63
 _LEVEL_POLL_S = 0.02
 """The interval at which commit levels are polled."""
@@ -222,12 +218,13 @@ class Replayer:
             except HistoryRemovedError:
                 self._missing[stream] = range(position, await self._first_retained(stream, position))
                 return None
-        msg_type, body = self._report(run, position, decode(payload), dialect)
+        msg_type, body = self._report(run, position, decode_user_feed(payload), dialect)
         return msg_type, POSS_RESEND + body if run.poss_resend else body
 
-    def _report(self, run: ReportRun, position: int, fields: tuple[Any, ...], dialect: str) -> Message:
+    def _report(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
         """Render one report of a run, without PossResend(97). Order entry reports do not depend on the dialect."""
-        return render(fields, run.stream.partition("/")[0].encode("latin-1"), self._session.name)
+        assert isinstance(record, Report)
+        return render(record, run.stream.partition("/")[0], self._session.name)
 
     # --- requeued messages and the report backlog
 
@@ -288,7 +285,7 @@ class Replayer:
             return payloads
         end = self._level_end(feed)
         for index, payload in enumerate(payloads):
-            cause = cause_of(decode(payload))
+            cause = cause_of(decode_user_feed(payload))
             if cause >= end:
                 self._awaited_causes[feed.name] = cause
                 return payloads[:index]
@@ -301,17 +298,19 @@ class Replayer:
         payloads = await self._history(feed.name).records(feed.name, first, min(feed.end - first, self._batch_size))
         if fix.resending or not fix.established or state.read.get(feed.name, 0) != first:
             return  # a resend or a reset came in between; the records are read again
-        records = self._truncate_at_order_list([decode(payload) for payload in self._committed_prefix(feed, payloads)])
+        records = self._truncate_at_order_list(
+            [decode_user_feed(payload) for payload in self._committed_prefix(feed, payloads)]
+        )
         self._send(feed, first, records)
         # Journal the reports before any state record that counts them as sent.
         self._connection.flush()
         state.read[feed.name] = first + len(records)
 
-    def _truncate_at_order_list(self, records: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+    def _truncate_at_order_list(self, records: Records) -> Records:
         """Truncate the records at the end of the Logon's order list, while that list is incomplete."""
         if self._owned.mass_requests.awaits_orders:
-            for index, fields in enumerate(records, 1):
-                if fields[0] == Kind.MASS_STATUS_REPORTED and fields[_SCOPE] == MassScope.AT_LOGON:
+            for index, record in enumerate(records, 1):
+                if isinstance(record, MassStatusReported) and record.scope == MassScope.AT_LOGON:
                     return records[:index]
         return records
 

@@ -6,15 +6,14 @@ All state is recovered from the streams, never from a gateway's memory (architec
 import asyncio
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.partitions import SESSION
 from exchange.records.platform.session_journal import SessionState, StateChangeReason
 from exchange.records.positions import Epoch
-from exchange.records.trading.order_entry import MassRequest, is_request, order_stream
+from exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SessionRecord, order_stream
+from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
 from exchange.streams.api import (
     ClaimRejectedError,
     ClaimRejectReason,
@@ -37,7 +36,6 @@ from gateway.sessions.mass_requests import MassRequests
 _CLAIM_RETRY_S = 0.02
 _RELEASE_WAIT_S = 0.5
 """How long to wait for another gateway to finish releasing a session."""
-_TARGETS = MassRequest._fields.index("targets")
 _FIRST_READ_COUNT = 1
 log = logger()
 
@@ -100,9 +98,9 @@ class SessionAcquirer:
         journal = SessionJournal(state, writer.next, self._epoch)
         writer.stage([journal.record_state(reason)])
         writer.on_resumed = partial(self._resume, journal)
-        sequenced = {fields[2] for records in recent.values() for fields in records}
+        sequenced = {request.msg_seq_num for records in recent.values() for request in records}
         requests = MassRequests(entry.comp_id, self._limits.mass_timeout_s)
-        requests.restore(tuple(state.mass_requests), instant().monotonic)
+        requests.restore(state.mass_requests, instant().monotonic)
         await self._complete_mass_requests(requests, state.mass_requests_seq_num, recent, orders)
         owned = OwnedSession(
             self._fix_session(entry, state.numbers, wire_format), journal, writer, orders, sequenced, requests
@@ -237,7 +235,7 @@ class SessionAcquirer:
         self,
         requests: MassRequests,
         journalled_seq_num: int,
-        recent: Mapping[str, Sequence[tuple[Any, ...]]],
+        recent: Mapping[str, Sequence[SessionRecord]],
         orders: Mapping[str, ExclusivePublication],
     ) -> None:
         """Publish partly delivered mass requests to their remaining partitions, ahead of any newer request.
@@ -246,16 +244,16 @@ class SessionAcquirer:
         `journalled_seq_num` that are not in `requests` have already been answered.
         """
         missing: set[str] = set()
-        reached: dict[tuple[Any, ...], set[str]] = {}
+        reached: dict[MassCancel | MassStatusRequest, set[str]] = {}
         for partition, records in recent.items():
-            for fields in records:
-                if fields[0] in (Kind.MASS_CANCEL, Kind.MASS_STATUS_REQUEST):
-                    reached.setdefault(fields, set()).add(partition)
-        for fields, partitions in sorted(reached.items(), key=lambda entry: entry[0][2]):
-            payload = encode(fields)
-            if fields[2] > journalled_seq_num:
-                requests.track(payload, instant().monotonic)
-            for partition in fields[_TARGETS]:
+            for record in records:
+                if isinstance(record, MassCancel | MassStatusRequest):
+                    reached.setdefault(record, set()).add(partition)
+        for request, partitions in sorted(reached.items(), key=lambda entry: entry[0].msg_seq_num):
+            payload = encode(request)
+            if request.msg_seq_num > journalled_seq_num:
+                requests.track(request, instant().monotonic)
+            for partition in request.targets:
                 if partition not in partitions:
                     orders[partition].stage([payload])
                     missing.add(partition)
@@ -264,15 +262,15 @@ class SessionAcquirer:
 
     async def _read_sequenced_requests(
         self, partition: str, writer: ExclusivePublication, state: JournalState
-    ) -> list[tuple[Any, ...]]:
+    ) -> list[SessionRecord]:
         """Return the requests in an order stream that follow `settled_inbound_seq_num`, searching from the end."""
-        messages: list[tuple[Any, ...]] = []
+        messages: list[SessionRecord] = []
         end, count = int(writer.next), _FIRST_READ_COUNT
         while end > 0:
             start = max(0, end - count)
             try:
                 records = [
-                    decode(payload)
+                    unwrap(decode_order_stream(payload))
                     async for payload in read_records(self._clients[partition], partition, writer.name, start, end)
                 ]
             except HistoryRemovedError:
@@ -280,12 +278,9 @@ class SessionAcquirer:
                     break  # records removed by retention were settled long ago
                 count //= 2
                 continue
-            recent = [
-                fields
-                for fields in records
-                if (fields[1], fields[2]) > (state.sequence_index, state.settled_inbound_seq_num)
-            ]
-            messages = [fields for fields in recent if is_request(fields)] + messages
+            settled = state.sequence_index, state.settled_inbound_seq_num
+            recent = [record for record in records if (record.sequence_index, record.msg_seq_num) > settled]
+            messages = [*filter(is_request, recent), *messages]
             if not recent:
                 break
             end, count = start, count * 8

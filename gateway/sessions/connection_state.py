@@ -12,9 +12,9 @@ from enum import Enum
 
 from exchange.records.codec import encode
 from exchange.records.trading.connection_state import (
-    disconnect_completed,
-    session_connected,
-    session_disconnected,
+    DisconnectCompleted,
+    SessionConnected,
+    SessionDisconnected,
 )
 from exchange.records.trading.trade_tape import ConnectionStateReported
 from gateway.fix.codec.fields import Fields
@@ -69,7 +69,7 @@ class SessionConnectionState:
         """Return the connect record, which goes to every partition before the Logon is answered."""
         settings = self._settings
         return encode(
-            session_connected(
+            SessionConnected(
                 sequence_index, last_number, self._fencing_token, gateway, instance_id, settings.cancels,
                 settings.grace_ticks, settings.good_till_cancel,
             )
@@ -79,9 +79,8 @@ class SessionConnectionState:
         """Track a new partition. The caller sends it the record from `begin`."""
         self._reports.setdefault(symbol_partition, None)
 
-    def on_report(self, symbol_partition: str, fields: tuple[object, ...]) -> None:
+    def on_report(self, symbol_partition: str, report: ConnectionStateReported) -> None:
         """Handle a ConnectionStateReported for this session. Reports about earlier connections are ignored."""
-        report = ConnectionStateReported(*fields)  # type: ignore[arg-type]
         if report.fencing_token >= self._fencing_token or report.canceled_for >= self._fencing_token:
             self._reports[symbol_partition] = report
 
@@ -112,9 +111,7 @@ class SessionConnectionState:
         latest = self._latest()
         if latest is None:
             return []
-        payload = encode(
-            disconnect_completed(sequence_index, last_number, latest.canceled_for, latest.good_till_cancel)
-        )
+        payload = encode(DisconnectCompleted(sequence_index, last_number, latest.canceled_for, latest.good_till_cancel))
         lagging = [*self._lagging(), *(self.unanswered if timed_out else ())]
         due = [partition for partition in lagging if self._completed.get(partition, 0) < latest.canceled_for]
         self._completed |= dict.fromkeys(due, latest.canceled_for)
@@ -123,7 +120,7 @@ class SessionConnectionState:
     def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> bytes:
         """Return the disconnect record, which goes to every partition."""
         cancels = self._settings.cancels and (end is ConnectionEnd.LOST or self._settings.always)
-        return encode(session_disconnected(sequence_index, last_number, self._fencing_token, cancels))
+        return encode(SessionDisconnected(sequence_index, last_number, self._fencing_token, cancels))
 
     def _latest(self) -> ConnectionStateReported | None:
         """Return the report with the most recent cancel on disconnect, or None if no partition has canceled."""

@@ -8,13 +8,13 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import encode
-from exchange.records.kinds import Kind
 from exchange.records.platform.session_journal import StateChangeReason
-from exchange.records.trading.order_entry import MassScope, mass_status_request
+from exchange.records.trading.order_entry import MassScope, MassStatusRequest
+from exchange.records.trading.trade_tape import ConnectionStateReported, MassCanceled, MassStatusReported
 from exchange.streams.api import ExclusivePublication
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
@@ -159,22 +159,27 @@ class OwnedSession:
         return self.fix.next_out - self._settled_out
 
     def on_control_record(
-        self, feed: str, position: int, symbol_partition: str, fields: tuple[Any, ...], now: Instant
+        self,
+        feed: str,
+        position: int,
+        symbol_partition: str,
+        report: MassCanceled | MassStatusReported | ConnectionStateReported,
+        now: Instant,
     ) -> None:
         """Handle a user stream record that updates the connection state or a mass request.
 
         The reports that precede it must already have sequence numbers.
         """
-        if fields[0] == Kind.CONNECTION_STATE_REPORTED:
+        if isinstance(report, ConnectionStateReported):
             if self.connection_state is not None:
-                self.connection_state.on_report(symbol_partition, fields)
+                self.connection_state.on_report(symbol_partition, report)
             return
         if position < self.journal.state.poss_resend_below_position.get(feed, 0):
             return  # counted before a reset, which requeues the original response
-        answer = self.mass_requests.on_record(symbol_partition, fields, now.monotonic)
+        answer = self.mass_requests.on_record(symbol_partition, report, now.monotonic)
         if answer is not None:
             msg_type, body = answer
-            is_poss_resend = fields[1] < self.journal.state.poss_resend_below_cause.get(symbol_partition, 0)
+            is_poss_resend = report.cause < self.journal.state.poss_resend_below_cause.get(symbol_partition, 0)
             self.fix.send_stored(msg_type, POSS_RESEND + body if is_poss_resend else body, now)
         self._control_record_ends[feed] = position + 1
 
@@ -184,7 +189,7 @@ class OwnedSession:
         epoch, number = self.last_received
         request_id = f"LOGON-{epoch}-{self.journal_writer.fencing_token}"
         targets = tuple(self.orders)
-        request = mass_status_request(epoch, number, request_id, MassScope.AT_LOGON, None, None, False, targets)
+        request = MassStatusRequest(epoch, number, b"", request_id, MassScope.AT_LOGON, None, None, False, targets)
         self.mass_requests.track_logon_request(request, now.monotonic)
         return encode(request)
 

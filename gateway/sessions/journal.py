@@ -8,9 +8,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
-from typing import Any
 
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.platform.session_journal import (
     STATE_EVERY,
     AdministrativeRun,
@@ -60,9 +59,9 @@ class JournalState:
     requeued_range: JournalRange | None = None
     applied_resets: dict[str, int] = field(default_factory=dict)
     cancel_on_disconnect: bool = False
-    mass_requests: Sequence[Any] = ()
+    mass_requests: bytes = b""
     wire_format: WireFormat = CANONICAL
-    drop_copy_state: tuple[Any, ...] = ()
+    drop_copy_state: bytes = b""
     mass_requests_seq_num: int = 0
     announced_resets: dict[str, int] = field(default_factory=dict)
 
@@ -85,9 +84,9 @@ class JournalState:
             announced_resets=state.announced_resets,
             wire_format=WireFormat(state.begin_string, state.dialect, state.time_decimals),
             cancel_on_disconnect=state.cancel_on_disconnect,
-            mass_requests=decode(state.mass_requests),
+            mass_requests=state.mass_requests,
             mass_requests_seq_num=state.mass_requests_seq_num,
-            drop_copy_state=decode(state.drop_copy_state),
+            drop_copy_state=state.drop_copy_state,
         )
 
     def to_record(self, reason: StateChangeReason, partition_epoch: int) -> SessionState:
@@ -112,9 +111,9 @@ class JournalState:
             dialect=self.wire_format.dialect,
             time_decimals=self.wire_format.decimals,
             cancel_on_disconnect=self.cancel_on_disconnect,
-            mass_requests=encode(self.mass_requests),
+            mass_requests=self.mass_requests,
             mass_requests_seq_num=self.mass_requests_seq_num,
-            drop_copy_state=encode(self.drop_copy_state),
+            drop_copy_state=self.drop_copy_state,
         )
 
     def apply(self, record: MessagesSent) -> dict[str, int]:
@@ -175,7 +174,7 @@ class SessionJournal:
         self.state = state
         self.position = position
         self.partition_epoch = partition_epoch
-        self.drop_copy_state: Callable[[], tuple[Any, ...]] | None = None
+        self.drop_copy_state: Callable[[], bytes] | None = None
         """Returns the current feed state of a drop copy session."""
         self._unacked: deque[tuple[int, int, dict[str, int]]] = deque()
         """Per record, oldest first: (last MsgSeqNum, next journal position, read position of each stream in it)."""

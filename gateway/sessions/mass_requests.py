@@ -13,14 +13,13 @@ request belongs to the connection: the next Logon issues a new one, and the old 
 """
 
 from collections.abc import Mapping
-from typing import Any
 
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import MassRequest, MassScope
+import msgspec
+
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from exchange.records.trading.routes import Route, split_route
-from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
@@ -31,11 +30,6 @@ from gateway.messages.order_rejects import format_request_reject
 _SECOND = 1_000_000_000
 MAX_STATE_BYTES = 32_768
 """Maximum bytes of open requests in the session state. The state is one record, and thousands may be open."""
-_REQUESTS = {
-    int(Kind.MASS_CANCELED): int(Kind.MASS_CANCEL),
-    int(Kind.MASS_STATUS_REPORTED): int(Kind.MASS_STATUS_REQUEST),
-}
-"""Maps the record kind of a response to that of its request."""
 # MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
 _MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
     int(RejectReason.UNSUPPORTED_SCOPE): 0,
@@ -45,16 +39,28 @@ _MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
 }
 _NO_SYMBOL = "[N/A]"
 _SIDE_UNDISCLOSED = 7
+_Request = MassCancel | MassStatusRequest
+_Response = MassCanceled | MassStatusReported
+
+
+class _SavedRequest(msgspec.Struct, array_like=True, frozen=True):
+    """An open request as stored in the session's journal."""
+
+    request: _Request
+    is_partly_answered: bool
+    responses: dict[str, _Response]
+
+
+_decode_state = msgspec.msgpack.Decoder(list[_SavedRequest]).decode
 
 
 class _OpenRequest:
     """A request and its responses so far, by target. `requested_at` is None after a partial response."""
 
-    def __init__(self, request: MassRequest, requested_at: int | None, route: Route = b"") -> None:
+    def __init__(self, request: _Request, requested_at: int | None) -> None:
         self.request = request
         self.requested_at = requested_at
-        self.route = route
-        self.responses: dict[str, MassResponse] = {}
+        self.responses: dict[str, _Response] = {}
 
     @property
     def pending(self) -> list[str]:
@@ -67,13 +73,12 @@ class _OpenRequest:
         orders = sum(response.orders for _, response in responses)
         time = max((response.transact_time for _, response in responses), default=None)
         end = (b"" if time is None else b"60=%b\x01" % timestamp_text(time)) + text
-        if self.request.kind == Kind.MASS_CANCEL:
-            return ORDER_MASS_CANCEL_REPORT, self.route + self._mass_cancel_report(
-                responses, orders, reject_reason
-            ) + end
-        return EXECUTION_REPORT, self.route + self._last_status(orders, reject_reason) + end
+        route = self.request.route
+        if isinstance(self.request, MassCancel):
+            return ORDER_MASS_CANCEL_REPORT, route + self._mass_cancel_report(responses, orders, reject_reason) + end
+        return EXECUTION_REPORT, route + self._last_status(orders, reject_reason) + end
 
-    def _text(self, responses: list[tuple[str, MassResponse]]) -> tuple[bytes, int | None]:
+    def _text(self, responses: list[tuple[str, _Response]]) -> tuple[bytes, int | None]:
         """Return the Text(58) field, which may be empty, and the reject reason, if any."""
         if self.pending:
             return b"58=PARTIAL: %b pending\x01" % ", ".join(self.pending).encode("latin-1"), None
@@ -93,7 +98,7 @@ class _OpenRequest:
         return b"58=%b\x01" % text, reject_reason
 
     def _mass_cancel_report(
-        self, responses: list[tuple[str, MassResponse]], orders: int, reject_reason: int | None
+        self, responses: list[tuple[str, _Response]], orders: int, reject_reason: int | None
     ) -> bytes:
         request = self.request
         report_id = f"{responses[0][0]}-{responses[0][1].cause}" if responses else "NONE"
@@ -150,15 +155,13 @@ class MassRequests:
             del self._status_requests[next(iter(self._status_requests))]
         return len(self._status_requests)
 
-    def track(self, payload: bytes, now: int) -> None:
-        """Track a request whose `payload` is being published to its targets. Idempotent."""
-        fields, route = split_route(decode(payload))
-        request = MassRequest(*fields)
+    def track(self, request: _Request, now: int) -> None:
+        """Track a request that is being published to its targets. Idempotent."""
         key = request.sequence_index, request.msg_seq_num
         if key not in self._open:
-            self._add(key, _OpenRequest(request, now, route))
+            self._add(key, _OpenRequest(request, now))
 
-    def track_logon_request(self, request: MassRequest, now: int) -> None:
+    def track_logon_request(self, request: _Request, now: int) -> None:
         """Track the gateway's own request for the session's live orders, which is being published to its targets."""
         self._at_logon = _OpenRequest(request, now)
 
@@ -177,29 +180,23 @@ class MassRequests:
     def _add(self, key: tuple[int, int], added: _OpenRequest) -> None:
         self._open[key] = added
         request = added.request
-        if (
-            request.kind == Kind.MASS_STATUS_REQUEST
-            and request.reject_reason is None
-            and added.requested_at is not None
-        ):
+        if isinstance(request, MassStatusRequest) and request.reject_reason is None and added.requested_at is not None:
             self.add_status_request(key, added.requested_at)
 
-    def on_record(self, symbol_partition: str, fields: tuple[Any, ...], now: int) -> Message | None:
-        """Handle a user stream record from `symbol_partition`, after its report, if any, has been sent.
+    def on_record(self, symbol_partition: str, response: _Response, now: int) -> Message | None:
+        """Handle the response of `symbol_partition`, after the reports that precede it have been sent.
 
         Return the final response if this was the last pending target. A request unknown to this gateway is
         reconstructed from its first response.
         """
-        if fields[0] not in _REQUESTS or fields[5] != self._session:
+        if response.session != self._session:
             return None
-        fields, route = split_route(fields)
-        response = MassResponse(*fields)
         if response.scope == MassScope.AT_LOGON:
             return self._on_logon_response(symbol_partition, response)
         key = response.sequence_index, response.msg_seq_num
         request = self._open.get(key)
         if request is None:
-            request = self._open[key] = _OpenRequest(_request_of(response), now, route)
+            request = self._open[key] = _OpenRequest(_request_of(response), now)
         request.responses[symbol_partition] = response
         if request.pending:
             return None
@@ -207,13 +204,9 @@ class MassRequests:
         self._status_requests.pop(key, None)
         return request.message()
 
-    def _on_logon_response(self, symbol_partition: str, response: MassResponse) -> Message | None:
+    def _on_logon_response(self, symbol_partition: str, response: _Response) -> Message | None:
         open_request = self._at_logon
-        if open_request is None or open_request.request[1:4] != (
-            response.sequence_index,
-            response.msg_seq_num,
-            response.request_id,
-        ):
+        if open_request is None or _identify(open_request.request) != _identify(response):
             return None
         open_request.responses[symbol_partition] = response
         if open_request.pending:
@@ -221,9 +214,8 @@ class MassRequests:
         self._at_logon = None
         return open_request.message()
 
-    def partial_response(self, fields: tuple[Any, ...]) -> Message:
-        """Build a partial response to the open request that the record `fields` answers."""
-        response = MassResponse(*fields)
+    def partial_response(self, response: _Response) -> Message:
+        """Build a partial response to the open request that `response` answers."""
         return self._open[response.sequence_index, response.msg_seq_num].message()
 
     def next_deadline(self) -> int | None:
@@ -243,37 +235,39 @@ class MassRequests:
     def _unanswered(self) -> list[_OpenRequest]:
         return [*self._open.values(), *(() if self._at_logon is None else (self._at_logon,))]
 
-    def state(self, max_bytes: int = MAX_STATE_BYTES) -> tuple[Any, ...]:
-        """Return the open requests as record fields, for failover.
+    def state(self, max_bytes: int = MAX_STATE_BYTES) -> bytes:
+        """Encode the open requests, for failover. The result is empty if there are none.
 
         The newest requests are omitted if they exceed `max_bytes`. For those, the next owner counts only the responses
         that have yet to arrive.
         """
-        kept: list[tuple[Any, ...]] = []
+        kept: list[_SavedRequest] = []
         for request in self._open.values():
-            fields: tuple[Any, ...] = (
-                tuple(request.request),
-                request.requested_at is None,
-                tuple(request.responses.items()),
-            )
-            if request.route:
-                fields += (request.route,)
-            max_bytes -= len(encode(fields))
+            saved = _SavedRequest(request.request, request.requested_at is None, request.responses)
+            max_bytes -= len(msgspec.msgpack.encode(saved))
             if max_bytes < 0:
                 break
-            kept.append(fields)
-        return tuple(kept)
+            kept.append(saved)
+        return encode(kept) if kept else b""
 
-    def restore(self, state: tuple[Any, ...], now: int) -> None:
-        """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
-        for fields, is_partly_answered, responses, *route in state:
-            request = _OpenRequest(MassRequest(*fields), None if is_partly_answered else now, *route)
-            request.responses = {target: MassResponse(*response) for target, response in responses}
-            self._add((request.request.sequence_index, request.request.msg_seq_num), request)
+    def restore(self, state: bytes, now: int) -> None:
+        """Restore the output of `state`. The `mass_answer_s` timeouts restart at `now`."""
+        for saved in _decode_state(state) if state else ():
+            request = _OpenRequest(saved.request, None if saved.is_partly_answered else now)
+            request.responses = saved.responses
+            self._add((saved.request.sequence_index, saved.request.msg_seq_num), request)
 
 
-def _request_of(response: MassResponse) -> MassRequest:
+def _identify(record: _Request | _Response) -> tuple[int, int, str]:
+    return record.sequence_index, record.msg_seq_num, record.request_id
+
+
+def _request_of(response: _Response) -> _Request:
     """Reconstruct a request from a response. Of the gateway's rejects, only admission rejects have several targets."""
     is_written = len(response.targets) == 1 or response.reject_reason in ADMISSION_REJECTS
-    rejected = (response.reject_reason, response.detail) if is_written else (None, "")
-    return MassRequest(_REQUESTS[response.kind], *response[6:14], *rejected)
+    reject_reason, detail = (response.reject_reason, response.detail) if is_written else (None, "")
+    schema: type[_Request] = MassCancel if isinstance(response, MassCanceled) else MassStatusRequest
+    return schema(
+        response.sequence_index, response.msg_seq_num, response.route, response.request_id, response.scope,
+        response.symbol, response.side, response.whole_participant, response.targets, reject_reason, detail,
+    )  # fmt: skip

@@ -16,7 +16,10 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
+from exchange.records.codec import encode
 from exchange.records.positions import Nanoseconds
+from exchange.records.trading.order_entry import MassCancel, MassStatusRequest
+from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.streams.api import ClaimRejectedError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
@@ -397,7 +400,7 @@ class FixConnection(asyncio.Protocol):
                 continue  # deduplicate before admission, which might now give a different result
             if default_account is not None and event.msg_type == NEW_ORDER_SINGLE:
                 event.fields.setdefault(b"1", default_account)
-            outcome: tuple[str | tuple[str, ...], bytes] | SessionReject
+            outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
             if is_unrestricted and type(event) is ApplicationMessage and event.msg_type in APPLICATION_TYPES:
                 outcome = convert(home, event)
             else:
@@ -405,7 +408,8 @@ class FixConnection(asyncio.Protocol):
             if isinstance(outcome, SessionReject):
                 self._reject(session, owned, event, outcome, now)
                 continue
-            targets, payload = outcome
+            targets, request = outcome
+            payload = encode(request)
             for partition in (targets,) if isinstance(targets, str) else targets:
                 if partition in staged and staged[partition][0].sequence_index == event.sequence_index:
                     staged[partition][1].append(payload)
@@ -448,7 +452,9 @@ class FixConnection(asyncio.Protocol):
             self._acceptor.order_entry, session, event, owned.fix.requested_until, now.monotonic, has_room, stalled
         )
         if event.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
-            owned.mass_requests.track(outcome[1], now.monotonic)
+            _, request = outcome
+            assert isinstance(request, MassCancel | MassStatusRequest)
+            owned.mass_requests.track(request, now.monotonic)
         if must_log_out:
             self._end = ConnectionEnd.LOST
             owned.fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(self._acceptor.limits.throttle_breaches), now)

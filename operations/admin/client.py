@@ -14,7 +14,6 @@ from typing import Any
 
 from exchange.hosting.local_storage import NotApplicableError, accept_lost_logs, find_unaccepted_damage
 from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
-from exchange.records.kinds import Kind
 from exchange.records.partitions import COMMAND, SESSION
 from exchange.records.platform import damage
 from exchange.records.platform.passwords import PasswordSet
@@ -36,7 +35,7 @@ from exchange.records.trading.reference_data import (
     SessionAdded,
     SessionRemoved,
 )
-from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CommandRejected, InputRejected
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
@@ -131,12 +130,12 @@ class AdminClient:
         confirmation = await self._peer.publish(partition, _COMMANDS, [payload], await_matcher=True)
         (position,), response = confirmation.positions, confirmation.response
         assert response is not None
-        if response[0] == Kind.COMMAND_REJECTED:
-            reject_reason, detail = RejectReason(response[4]), response[5]
+        if isinstance(response, CommandRejected):
+            reject_reason, detail = response.reject_reason, response.detail
             raise CheckFailedError(
                 f"rejected: {reject_reason.name} ({detail}): {_format_position(partition, position)}"
             )
-        assert response[0] != Kind.INPUT_REJECTED, "the matcher could not decode an operator command"
+        assert not isinstance(response, InputRejected), "the matcher could not decode an operator command"
         return position
 
     # --- reference data

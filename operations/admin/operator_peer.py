@@ -8,10 +8,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 from exchange.hosting.process import stream_clients
-from exchange.records.codec import decode_fields
 from exchange.records.partitions import SESSION
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading import trade_tape
@@ -34,8 +32,8 @@ class Confirmation:
         self.reading = False
         self.positions: list[Position] = []
         """Partition positions of the settled records, in order."""
-        self.response: tuple[Any, ...] | None = None
-        """The fields of the tape record caused by the first published record."""
+        self.response: trade_tape.TapePayload | None = None
+        """The tape record caused by the first published record."""
         self._stream = writer.name
         self._next = writer.next
         self._end = writer.next + count
@@ -67,7 +65,8 @@ class Confirmation:
                     self.positions.append(Position(run.position + offset))
                     self._next = StreamPosition(self._next + 1)
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
-            responses = (fields for fields in map(decode_fields, run.payloads) if fields[1] == self.positions[0])
+            records = map(trade_tape.decode_tape, run.payloads)
+            responses = (record for record in records if record.cause == self.positions[0])
             self.response = next(responses, None)
 
     def on_level(self, end: End) -> None:

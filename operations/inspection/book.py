@@ -19,6 +19,7 @@ from exchange.decoding.decisions import logged_decisions
 from exchange.decoding.quarantine import under_quarantine
 from exchange.records.positions import End, Position
 from exchange.records.trading.reference_data import Units
+from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import History
 from exchange.symbol_partition.book.order_book import BookSide, Order
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -79,7 +80,7 @@ def view_book(
     if instrument is None:
         return BookView(symbol, position, (), (), halted=False)
     bids, asks = (tuple(_levels(side, units)) for side in (instrument.book.bids, instrument.book.asks))
-    return BookView(symbol, position, bids, asks, instrument.halted)
+    return BookView(symbol, position, bids, asks, instrument.phase is TradingPhase.HALTED)
 
 
 def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:

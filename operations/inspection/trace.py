@@ -10,24 +10,47 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from msgspec.structs import asdict
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import Payload, encode, try_decode
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
+from exchange.records.registry import decode_record
 from exchange.records.trading import operator_commands, trade_tape
-from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    ChangeRequest,
+    InvalidOrder,
+    NewOrder,
+    PossDupRequest,
+    ReplaceOrder,
+    SessionRecord,
+    StatusRequest,
+    order_stream,
+)
 from exchange.records.trading.reference_data import Units
-from exchange.records.trading.user_feed import Liquidity, user_stream
+from exchange.records.trading.trade_tape import (
+    OrderAccepted,
+    OrderCanceled,
+    OrderRejected,
+    OrderReplaced,
+    OrderReport,
+    Requester,
+    RequestRejected,
+    Response,
+    StatusReport,
+    TapeRecord,
+    Trade,
+)
+from exchange.records.trading.user_feed import Fill, cause_of, decode_user_feed, user_stream
 from exchange.streams.api import History, HistoryRemovedError, RecordsLostError
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import (
-    describe_payload,
     price_text,
     quantity_text,
     record_to_json,
@@ -36,12 +59,6 @@ from operations.history.record_text import (
 )
 from operations.history.venue_log import listings, parse_order_id, read_log
 
-_ORDERS = ("new_order", "invalid_order")
-_EXECUTIONS = (
-    "order_accepted", "order_rejected", "trade", "fill", "order_canceled", "order_replaced", "order_expired",
-    "order_restated",
-)  # fmt: skip
-"""Record kinds that are reported with their own ExecID(17)."""
 _HEADINGS = (
     "partition",
     "position",
@@ -66,12 +83,12 @@ _REQUEST_FIELDS = (
     "detail", "who", "why",
 )  # fmt: skip
 _RESPONSE_FIELDS = (
-    "last_quantity", "last_price", "liquidity", "cumulative", "leaves", "keeps_priority", "ord_status", "reason",
+    "last_qty", "last_px", "liquidity", "cum_qty", "leaves_qty", "keeps_priority", "ord_status", "reason",
     "reject_reason", "detail",
 )  # fmt: skip
 """Fields shown in the table, in this order. `--json` prints all fields."""
-_QUANTITIES = ("quantity", "last_quantity", "cumulative", "leaves")
-_PRICES = ("price", "last_price")
+_QUANTITIES = ("quantity", "last_qty", "cum_qty", "leaves_qty")
+_PRICES = ("price", "last_px")
 
 
 class Request(NamedTuple):
@@ -83,14 +100,14 @@ class Request(NamedTuple):
 
 
 class TraceEntry(NamedTuple):
-    """One record about the order. `fields` are its payload fields by name; for a trade, those of the order's side."""
+    """One record about the order. `subject` is its payload, the request in a wrapper, or its fill of a trade."""
 
     partition: str
     record: Record
     kind: str
     exec_id: str | None
     request: Request | None
-    fields: Mapping[str, Any]
+    subject: Payload
 
     def to_json(self) -> dict[str, Any]:
         """Return the `--json` output: that of `tail`, plus the partition, the ExecID(17) and the request."""
@@ -109,27 +126,16 @@ def trace_order(
     partition, position = parse_order_id(venue, order_id)
     log = read_log(data_dir)
     ends = {name: settled.get(name, table.end) for name, table in log.partitions.items()}
-    traced: list[TraceEntry] = []
     if position < ends.get(partition, 0):
-        order = next(log.records(partition, position, End(position + 1)))
-        if _request_kind(*_describe(order.payload)) in _ORDERS:
-            traced = _Search(log, partition, order).run(ends, progress)
-    if not traced:
-        raise CheckFailedError(f"{order_id}: no order has this OrderID")
-    listing = listings(venue, log).get(traced[0].fields["symbol"])
-    return traced, None if listing is None else listing.units
-
-
-def _describe(payload: bytes) -> tuple[str, dict[str, Any]]:
-    """Decode like `describe_payload`, but flatten the request inside a PossDupRequest, including its `kind`."""
-    kind, fields = describe_payload(payload)
-    request = fields.get("request")
-    return kind, fields | request if isinstance(request, dict) else fields
-
-
-def _request_kind(kind: str, fields: Mapping[str, Any]) -> str:
-    """Return the kind of a request, looking through a PossDupRequest wrapper."""
-    return str(fields.get("kind", kind))
+        record = next(log.records(partition, position, End(position + 1)))
+        payload = try_decode(decode_record, record.payload)
+        order = payload.request if isinstance(payload, PossDupRequest) else payload
+        if isinstance(order, NewOrder | InvalidOrder) and (
+            traced := _Search(log, partition, record).run(ends, progress)
+        ):
+            listing = listings(venue, log).get(order.attributes.symbol if isinstance(order, NewOrder) else order.symbol)
+            return traced, None if listing is None else listing.units
+    raise CheckFailedError(f"{order_id}: no order has this OrderID")
 
 
 class _Search:
@@ -148,7 +154,7 @@ class _Search:
         self._found: dict[tuple[str, int], TraceEntry] = {}
 
     def run(self, ends: Mapping[str, End], progress: Progress) -> list[TraceEntry]:
-        self._on_request(self._order, *_describe(self._order.payload))
+        self._on_request(self._order, decode_record(self._order.payload))
         self._scan(self._partition, self._order.position, ends[self._partition], progress)
         for partition, end in ends.items():
             first = _find_by_cause(self._log, partition, self._user_stream, self._order.position)
@@ -170,62 +176,71 @@ class _Search:
     def _on_record(self, partition: str, record: Record) -> None:
         # Every symbol partition has a tape, and the same position is a different order in each.
         is_home = partition == self._partition
+        payload = try_decode(decode_record, record.payload)
+        if payload is None:
+            return
         if record.stream == self._user_stream or (is_home and record.stream == trade_tape.STREAM):
-            self._on_response(partition, record, *_describe(record.payload))
-        elif is_home and record.position > self._order.position:
-            kind, fields = _describe(record.payload)
-            if record.stream.startswith(self._requests) and self._refers_to_order(kind, fields):
-                self._on_request(record, kind, fields)
+            for response in split_trade(payload) if isinstance(payload, Trade) else (payload,):
+                if isinstance(response, TapeRecord):
+                    self._on_response(partition, record, payload.kind.name.lower(), response)
+        elif (
+            is_home
+            and record.position > self._order.position
+            and record.stream.startswith(self._requests)
+            and self._refers_to_order(payload)
+        ):
+            self._on_request(record, payload)
 
-    def _refers_to_order(self, kind: str, fields: Mapping[str, Any]) -> bool:
+    def _refers_to_order(self, payload: Payload) -> bool:
         """Whether a request refers to the order: by OrderID(37) if it has one, otherwise by ClOrdID."""
-        if fields.get("order_position") is not None:
-            return bool(fields["order_position"] == self._order.position)
-        requests_status = kind == "status_request" or fields.get("poss_resend")
-        referenced = fields.get("cl_ord_id" if requests_status else "orig_cl_ord_id")
-        return referenced in self._cl_ord_ids
+        match payload:
+            case ChangeRequest() | StatusRequest() | operator_commands.CancelOnBehalf() if (
+                payload.order_position is not None
+            ):
+                return payload.order_position == self._order.position
+            case ChangeRequest():
+                return payload.orig_cl_ord_id in self._cl_ord_ids
+            case StatusRequest():
+                return payload.cl_ord_id in self._cl_ord_ids
+            case PossDupRequest(poss_resend=True):  # the response is the status of the original
+                return payload.request.cl_ord_id in self._cl_ord_ids
+            case PossDupRequest():
+                return self._refers_to_order(payload.request)
+        return False
 
-    def _on_request(self, record: Record, kind: str, fields: Mapping[str, Any]) -> None:
+    def _on_request(self, record: Record, payload: Payload) -> None:
         self._causes.add(record.position)
         self._add_needle(record.position)
-        if _request_kind(kind, fields) in (*_ORDERS, "replace_order", "cancel_order"):
-            self._cl_ord_ids.add(fields["cl_ord_id"])
-            self._add_needle(fields["cl_ord_id"])
-        _, _, session = record.stream.rpartition("/")
-        request = Request(session, fields["sequence_index"], fields["msg_seq_num"]) if "msg_seq_num" in fields else None
-        self._found[self._partition, record.position] = TraceEntry(self._partition, record, kind, None, request, fields)
+        subject = payload.request if isinstance(payload, PossDupRequest) else payload
+        if isinstance(subject, NewOrder | InvalidOrder | ReplaceOrder | CancelOrder):
+            self._cl_ord_ids.add(subject.cl_ord_id)
+            self._add_needle(subject.cl_ord_id)
+        request = None
+        if isinstance(subject, SessionRecord):
+            request = Request(record.stream.rpartition("/")[2], subject.sequence_index, subject.msg_seq_num)
+        entry = TraceEntry(self._partition, record, payload.kind.name.lower(), None, request, subject)
+        self._found[self._partition, record.position] = entry
 
-    def _on_response(self, partition: str, record: Record, kind: str, fields: dict[str, Any]) -> None:
-        ordinal = fields.get("ordinal", 0)
-        if kind == "trade":
-            trade_side = next((name for name in ("maker", "taker") if self._is_own_side(fields[name])), None)
-            if trade_side is None:
-                return
-            ordinal += trade_side == "taker"
-            liquidity = Liquidity.REMOVED if trade_side == "taker" else Liquidity.ADDED
-            trade = {"last_quantity": fields["quantity"], "last_price": fields["price"], "liquidity": liquidity}
-            fields = fields | fields[trade_side] | trade
-        cause, referenced = fields.get("cause", -1), fields.get("order_position")
-        if referenced is None and cause not in self._causes:
+    def _on_response(self, partition: str, record: Record, kind: str, response: TapeRecord) -> None:
+        referenced = response.order_position if isinstance(response, OrderReport | RequestRejected) else None
+        if referenced is None and response.cause not in self._causes:
             return
         if referenced is not None and referenced != self._order.position:
-            if kind != "fill":  # the matcher had evicted the order, and another order reused its ClOrdID
-                self._found.pop((self._partition, cause), None)
+            if not isinstance(response, Fill):  # the matcher had evicted the order, and another reused its ClOrdID
+                self._found.pop((self._partition, response.cause), None)
             return
-        exec_id = f"{self._partition}-{cause}-{ordinal}" if kind in _EXECUTIONS else None
-        self._found[partition, record.position] = TraceEntry(
-            partition, record, kind, exec_id, _originating_request(fields), fields
-        )
-
-    def _is_own_side(self, trade_side: Any) -> bool:
-        return isinstance(trade_side, dict) and trade_side["order_position"] == self._order.position
+        has_exec_id = isinstance(response, OrderReport | OrderRejected) and not isinstance(response, StatusReport)
+        exec_id = f"{self._partition}-{response.cause}-{response.ordinal}" if has_exec_id else None
+        entry = TraceEntry(partition, record, kind, exec_id, _originating_request(response), response)
+        self._found[partition, record.position] = entry
 
 
-def _originating_request(fields: Mapping[str, Any]) -> Request | None:
+def _originating_request(response: TapeRecord) -> Request | None:
     """Return the request that a tape record responds to, if any."""
-    if fields.get("msg_seq_num") is None:
-        return None
-    return Request(fields.get("requester") or fields["session"], fields["sequence_index"], fields["msg_seq_num"])
+    source = response.requester if isinstance(response, OrderCanceled | OrderReplaced) else response
+    if isinstance(source, Requester | Response | OrderAccepted | StatusReport):
+        return Request(source.session, source.sequence_index, source.msg_seq_num)
+    return None
 
 
 def print_trace(traced: list[TraceEntry], units: Units | None, console: Console) -> None:
@@ -253,9 +268,12 @@ def _columns_that_fit(columns: list[tuple[str, ...]], width: int) -> list[tuple[
 
 
 def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, ...]]:
-    for partition, record, kind, exec_id, request, fields in traced:
+    for partition, record, kind, exec_id, request, subject in traced:
         location = f"{record.stream}[{record.stream_position}]"
-        shown = _RESPONSE_FIELDS if "cause" in fields else _REQUEST_FIELDS
+        fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
+        if subject.kind.name.lower() != kind:
+            fields["kind"] = subject.kind.name.lower()
+        shown = _RESPONSE_FIELDS if isinstance(subject, TapeRecord) else _REQUEST_FIELDS
         details = " ".join(
             f"{name}={_text(name, fields[name], units)}" for name in shown if fields.get(name) not in (None, "")
         )
@@ -265,10 +283,10 @@ def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, 
         )  # fmt: skip
 
 
-def _text(name: str, value: Any, units: Units | None) -> str:
-    if units is not None and name in _PRICES:
+def _text(name: str, value: object, units: Units | None) -> str:
+    if units is not None and isinstance(value, int) and name in _PRICES:
         return price_text(value, units)
-    if units is not None and name in _QUANTITIES:
+    if units is not None and isinstance(value, int) and name in _QUANTITIES:
         return quantity_text(value, units)
     return value_text(name, value)
 
@@ -285,7 +303,7 @@ def _find_by_cause(log: History, partition: str, user_stream: str, position: int
             return cause(lost.end) - 1 if lost.end < end else position
         except HistoryRemovedError:
             return -1  # retention removes the oldest records
-        fields = decode(record.payload)
-        return int(fields[2 if fields[0] == Kind.FEED_HEARTBEAT else 1])
+        record = record
+        return cause_of(decode_user_feed(record.payload))
 
     return bisect_left(range(end), position, key=cause)

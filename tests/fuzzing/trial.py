@@ -17,8 +17,6 @@ from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Final
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.acceptor import RECEIVED_TYPES
 from gateway.drop_copy.application_replay import create_application_replay
@@ -46,6 +44,7 @@ from gateway.sessions.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.fix.wire import ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 from tests.gateway.order_entry.test_converter import Reference
+from tests.records import new_order
 
 FRAMES: Final = 200
 """Frames per trial."""
@@ -248,7 +247,7 @@ class Trial:
         assert isinstance(order, ApplicationMessage)
         converted = self._entry.convert("sym-1", order)
         assert not isinstance(converted, SessionReject)
-        assert decode_fields(converted[1]) == (Kind.NEW_ORDER, 1, number, "A1", None, "ABC", 1, 2, 0, 10, 990)
+        assert converted[1] == new_order(1, number, "A1", None, "ABC", 1, 2, 0, 10, 990)
         assert self._other.take() == [text(answer)]
         held = held_bytes(self._session)
         assert held < MAX_SESSION_BYTES, f"the session holds {held} bytes"

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from exchange.decoding.quarantine import under_quarantine
-from exchange.records.codec import decode, encode
+from exchange.records.codec import Payload, encode
 from exchange.records.trading import clock, operator_commands, reference_data
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
 from exchange.records.trading.reference_data import (
@@ -20,16 +20,18 @@ from exchange.records.trading.reference_data import (
     Units,
 )
 from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.user_feed import decode_user_feed
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.wire_format import WireFormat
 from gateway.fix.session.memory_session import MemorySession
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.messages.execution_report import render
 from gateway.messages.venue_session import VENUE_DICTIONARIES
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.reports.recipients import CONTROL_KINDS, recipients
+from gateway.reports.recipients import recipients
 from gateway.sessions.mass_requests import MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
 
@@ -94,13 +96,13 @@ class SansIoVenue:
             self._report(partition, user_record)
 
     def _report(self, partition: str, payload: bytes) -> None:
-        fields = decode(payload)
-        for name, request_sequence_index in recipients(fields):
+        record = decode_user_feed(payload)
+        for name, request_sequence_index in recipients(record):
             self.unanswered[name] -= request_sequence_index is not None
-            if fields[0] in CONTROL_KINDS:
-                message = self.mass_requests[name].on_record(partition, fields, self.now)
+            if isinstance(record, MassResponse):
+                message = self.mass_requests[name].on_record(partition, record, self.now)
             else:
-                message = render(fields, partition.encode(), name)
+                message = render(record, partition, name)
             if message is not None:
                 self._sessions[name].send_application(*message, 0, 0, at(0))
 
@@ -127,23 +129,19 @@ class SansIoVenue:
                 if isinstance(outcome, SessionReject):
                     session.reject(event.msg_seq_num, event.fields, *_fields_of(outcome), at(0))
                     continue
-                partitions, payload = outcome
+                partitions, request = outcome
                 if event.msg_type in MASS_REQUEST_TYPES:
-                    self.mass_requests[name].track(payload, self.now)
+                    self.mass_requests[name].track(request, self.now)
                 self.unanswered[name] += len(partitions)
                 for partition in partitions:
-                    self.sequence(partition, f"orders/{PARTICIPANTS[name]}/{name}", payload)
+                    self.sequence(partition, f"orders/{PARTICIPANTS[name]}/{name}", encode(request))
         return self.receive(name)
 
-    def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], bytes] | SessionReject:
+    def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], Payload] | SessionReject:
         if message.msg_type in MASS_REQUEST_TYPES:
             return self._entry.convert_mass_request("sym-1", message, name in self.entitled, self.admission_reject)
-        if isinstance(message, SlowPathRequest):
-            outcome = self._entry.convert_slow_path("sym-1", message, 30, self.admission_reject)
-        elif self.admission_reject is not None and message.msg_type in (b"D", b"G"):
-            outcome = self._entry.reject("sym-1", message, self.admission_reject)
-        else:
-            outcome = self._entry.convert("sym-1", message)
+        reject_reason = self.admission_reject if message.msg_type in (b"D", b"G") else None
+        outcome = self._entry.convert_slow_path("sym-1", message, 30, reject_reason)
         return outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
 
     def receive(self, name: str) -> list[str]:

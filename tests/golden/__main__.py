@@ -4,7 +4,7 @@ import argparse
 import sys
 
 from exchange.records.codec import encode
-from exchange.records.trading.order_entry import new_order
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.symbol_partition.matching.cl_ord_ids import PAGE
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, path_of, replay, save
@@ -19,7 +19,10 @@ def generate_inputs() -> Inputs:
     page.put("refdata", encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 50)))
     page.put("refdata", encode(ParticipantAdded("ACME", "user-1")))
     for number in range(PAGE + 2):
-        page.put("orders/ACME/ACME-1", encode(new_order(1, number + 1, f"C{number}", None, "ALFA", 1, 2, 3, 1, 100)))
+        page.put(
+            "orders/ACME/ACME-1",
+            encode(NewOrder(1, number + 1, b"", f"C{number}", OrderAttributes(None, "ALFA", 1, 2, 3, 1, 100))),
+        )
     now = page.records[0].event_time  # a constant time compresses better
     orders = [
         record._replace(event_time=now, sequencing_time=now) for record in page.records if record.stream != "tape"

@@ -4,33 +4,36 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from unittest.mock import patch
 
+from msgspec import structs
+
 from exchange.decoding.decoder import Decoder
-from exchange.records.codec import decode_fields, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import Payload, encode
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Draft, Record
 from exchange.records.trading.connection_state import (
-    disconnect_completed,
-    gateway_alive,
-    session_connected,
-    session_disconnected,
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
 )
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
-    cancel_order,
-    invalid_cancel,
-    invalid_order,
-    invalid_replace,
-    mass_cancel,
-    mass_status_request,
-    new_order,
-    poss_dup_request,
-    replace_order,
-    status_request,
+    CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
+    PossDupRequest,
+    ReplaceOrder,
+    Request,
+    StatusRequest,
 )
 from exchange.records.trading.reference_data import (
     DayEndSet,
@@ -41,8 +44,7 @@ from exchange.records.trading.reference_data import (
     SessionAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.routes import split_route, with_route
-from exchange.records.trading.trade_tape import OrderAccepted
+from exchange.records.trading.trade_tape import OrderAccepted, decode_tape
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.matching import cl_ord_ids
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -93,9 +95,8 @@ class SequencedPartition:
         if self._matcher.reads(stream):
             for draft in self._matcher.apply(record):
                 self._append(draft.stream, draft.payload)
-                fields, _ = split_route(decode_fields(draft.payload))
-                if fields[0] == Kind.ORDER_ACCEPTED:
-                    self.accepted.append(OrderAccepted(*fields))
+                if draft.stream == "tape" and isinstance(report := decode_tape(draft.payload), OrderAccepted):
+                    self.accepted.append(report)
 
     def _append(self, stream: str, payload: bytes) -> Record:
         position = len(self.records)
@@ -140,13 +141,14 @@ def program(seed: int, length: int) -> list[Record]:
             cl_ord_id = f"X{choice.randrange(60)}" if choice.random() < 0.1 else f"N{position}"
             own = [order for order in sequence.accepted[-30:] if session.startswith(order.participant)]
             if own and choice.random() < 0.45:
-                payload = encode(_request_on(choice, position, cl_ord_id, choice.choice(own)))
+                request = _request_on(choice, position, cl_ord_id, choice.choice(own))
             elif choice.random() < 0.2:
-                payload = encode(_connection_or_mass_request(choice, position, cl_ord_id))
+                request = _connection_or_mass_request(choice, position, cl_ord_id)
             else:
-                payload = encode(_order(choice, position, cl_ord_id))
+                request = _order(choice, position, cl_ord_id)
             if choice.random() < 0.2:
-                payload = with_route(payload, b"57=DESK-%d\x01" % choice.randrange(3))
+                request = _with_route(request, b"57=DESK-%d\x01" % choice.randrange(3))
+            payload = encode(request)
             if choice.random() < 0.04:
                 payload = corrupt(choice, payload)
             sequence.put(f"orders/{session.split('-')[0]}/{session}", payload)
@@ -172,69 +174,91 @@ def corrupt(choice: random.Random, payload: bytes) -> bytes:
     return payload[:at] + bytes([choice.randrange(256)]) * choice.randrange(2) + payload[at + 1 :]
 
 
-def _order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
+def _with_route(record: Payload, route: bytes) -> Payload:
+    if isinstance(record, PossDupRequest):
+        return structs.replace(record, request=_with_route(record.request, route))
+    return structs.replace(record, route=route) if isinstance(record, Request) else record
+
+
+def _order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
     order = _new_order(choice, position, cl_ord_id)
     if choice.random() < 0.9:
         return order
     now = 1_750_000_000_000_000_000 + position * FIVE_MINUTES
     orig_sending_time = choice.choice((None, now, now - 3 * FIVE_MINUTES, now - 9 * FIVE_MINUTES))
-    return poss_dup_request(None, "ALFA", orig_sending_time, now, 5 * FIVE_MINUTES, choice.random() < 0.5, tuple(order))
+    return PossDupRequest(orig_sending_time, now, 5 * FIVE_MINUTES, choice.random() < 0.5, order)
 
 
-def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
+def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
     symbol = choice.choice(("ALFA", "ALFA", "ALFA", "BETA", "NONE"))
     side = choice.choice((1, 1, 1, 2, 5, 6))
     draw = choice.random()
     if symbol == "BETA" and draw < 0.6:  # notionals above 64 bits
-        return new_order(1, position, cl_ord_id, None, symbol, side, 2, 1, choice.randrange(1, 55), 2**63 - 1)
+        return NewOrder(
+            1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 2, 1, choice.randrange(1, 55), 2**63 - 1)
+        )
     if draw < 0.85:
-        return new_order(
-            1, position, cl_ord_id, choice.choice((None, "HOUSE")), symbol, side, 2, choice.choice((0, 0, 1, 1, 3, 4)),
-            choice.randrange(0, 55), choice.choice((None, *range(95, 106))),
-        )  # fmt: skip
+        return NewOrder(
+            1,
+            position,
+            b"",
+            cl_ord_id,
+            OrderAttributes(
+                choice.choice((None, "HOUSE")),
+                symbol,
+                side,
+                2,
+                choice.choice((0, 0, 1, 1, 3, 4)),
+                choice.randrange(0, 55),
+                choice.choice((None, *range(95, 106))),
+            ),
+        )
     if draw < 0.95:
-        return new_order(1, position, cl_ord_id, None, symbol, side, 1, 3, choice.randrange(1, 40), None)
-    return invalid_order(1, position, cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
+        return NewOrder(
+            1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 1, 3, choice.randrange(1, 40), None)
+        )
+    return InvalidOrder(1, position, b"", cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
 
 
 def _epoch_or_heartbeat(choice: random.Random) -> tuple[str, bytes]:
     if choice.random() < 0.3:
         return "epochs", encode(EpochBegan("sym-1", 2, 0, ()))
-    return "gateways/gateway-1", encode(gateway_alive(choice.randrange(1, 4)))
+    return "gateways/gateway-1", encode(GatewayAlive(choice.randrange(1, 4)))
 
 
-def _connection_or_mass_request(choice: random.Random, position: int, cl_ord_id: str) -> Sequence[Any]:
+def _connection_or_mass_request(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
     """Generate a connection record or a mass request."""
     draw = choice.random()
     if draw < 0.5:
         scope = choice.choice(((7, None, None), (1, "ALFA", None), (1, "ALFA", 1), (1, "NONE", None)))
-        make = choice.choice((mass_cancel, mass_status_request, mass_status_request))
-        return make(1, position, cl_ord_id, *scope, choice.random() < 0.5, ("sym-1", "sym-2"))
+        make = choice.choice((MassCancel, MassStatusRequest, MassStatusRequest))
+        return make(1, position, b"", cl_ord_id, *scope, choice.random() < 0.5, ("sym-1", "sym-2"))
     if draw < 0.8:
-        return session_connected(1, position, position, "gateway-1", choice.randrange(1, 4), True, 2, draw < 0.6)
+        return SessionConnected(1, position, position, "gateway-1", choice.randrange(1, 4), True, 2, draw < 0.6)
     if draw < 0.9:
-        return session_disconnected(1, position, choice.randrange(position), draw < 0.85)
-    return disconnect_completed(1, position, choice.randrange(position), draw < 0.95)
+        return SessionDisconnected(1, position, choice.randrange(position), draw < 0.85)
+    return DisconnectCompleted(1, position, choice.randrange(position), draw < 0.95)
 
 
-def _request_on(choice: random.Random, position: int, cl_ord_id: str, order: OrderAccepted) -> Sequence[Any]:
-    by_position = choice.choice((None, order.order_position))
-    ids = (cl_ord_id, order.cl_ord_id, by_position)
+def _request_on(choice: random.Random, position: int, cl_ord_id: str, accepted: OrderAccepted) -> Payload:
+    order = accepted.attributes
+    by_position = choice.choice((None, accepted.order_position))
+    ids = (cl_ord_id, accepted.cl_ord_id, by_position)
     draw = choice.random()
     if draw < 0.3:
-        return cancel_order(1, position, *ids, order.symbol, order.side)
+        return CancelOrder(1, position, b"", *ids, order.symbol, order.side)
     if draw < 0.7:
-        return replace_order(
-            1, position, *ids, order.account, order.symbol, order.side, 2, choice.choice((None, 0, 1)),
+        return ReplaceOrder(
+            1, position, b"", *ids, order.symbol, order.account, order.side, 2, choice.choice((None, 0, 1)),
             choice.choice((None, choice.randrange(1, 55))),
             choice.choice((None, order.price, choice.randrange(95, 106))),
         )  # fmt: skip
     if draw < 0.9:
         request_id = choice.choice((None, "Q"))
-        return status_request(1, position, request_id, order.cl_ord_id, by_position, order.symbol, order.side)
+        return StatusRequest(1, position, b"", request_id, accepted.cl_ord_id, by_position, order.symbol, order.side)
     if draw < 0.95:
-        return invalid_cancel(1, position, *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
-    return invalid_replace(1, position, *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
+        return InvalidCancel(1, position, b"", *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
+    return InvalidReplace(1, position, b"", *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
 
 
 def apply_all(decoder: Decoder, records: Sequence[Record]) -> list[list[Draft]]:

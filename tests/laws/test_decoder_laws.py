@@ -8,19 +8,23 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgpack
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
-from exchange.records.codec import decode_fields, encode
+from exchange.records.codec import encode, try_decode
 from exchange.records.kinds import Kind
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.records.trading.order_entry import new_order
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.trade_tape import MassResponse, decode_tape
+from exchange.records.trading.user_feed import decode_user_feed
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import CONTROL_KINDS, recipients
+from gateway.reports.recipients import recipients
 from gateway.sessions.mass_requests import MassRequests
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
@@ -37,7 +41,7 @@ def use_small_pages() -> Iterator[None]:
 def test_programs_cover_every_tape_record_kind() -> None:
     """The laws would pass vacuously on inputs that produce no output."""
     records = [record for seed in range(3) for record in program(seed, 600)]
-    kinds = Counter(decode_fields(record.payload)[0] for record in records if record.stream == "tape")
+    kinds = Counter(decode_tape(record.payload).kind for record in records if record.stream == "tape")
     assert set(kinds) == set(range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1))
     assert min(kinds.values()) > 10
     for case in CASES:
@@ -134,16 +138,15 @@ requests = [record.payload for record in program(7, 150)]
 @st.composite
 def altered_payloads(draw: st.DrawFn) -> bytes:
     """Generate a valid payload with one field replaced by an arbitrary value."""
-    fields = list(decode_fields(draw(st.sampled_from(requests).filter(decodes))))
-    fields[draw(st.integers(0, len(fields) - 1))] = draw(values)
+    fields = nested = msgpack.unpackb(draw(st.sampled_from(requests).filter(decodes)))
+    while (arrays := [field for field in nested if field and isinstance(field, list)]) and draw(st.booleans()):
+        nested = arrays[draw(st.integers(0, len(arrays) - 1))]
+    nested[draw(st.integers(0, len(nested) - 1))] = draw(values)
     return encode(fields)
 
 
 def decodes(payload: bytes) -> bool:
-    try:
-        return len(decode_fields(payload)) > 1
-    except ValueError:
-        return False
+    return try_decode(decode_record, payload) is not None
 
 
 streams = st.one_of(st.sampled_from(STREAMS), st.sampled_from(("tape", "orders/ACME/ACME-1")))
@@ -185,18 +188,21 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
         drafts = decoder.apply(_record(position, stream, payload))
         assert drafts or not (stream.startswith("orders/") and case.name == "matcher")
         for draft in drafts:
-            fields = decode_fields(draft.payload)
-            assert fields[0] in list(Kind)
-            assert draft.stream != "tape" or fields[1] == position
+            output = decode_record(draft.payload)
+            assert draft.stream != "tape" or output.cause == position
     restored = case.make()
     restored.restore(decode_snapshot(encode_snapshot(decoder.snapshot())))
     assert encode_snapshot(restored.snapshot()) == encode_snapshot(decoder.snapshot())
-    valid = _record(position + 1, "orders/ACME/ACME-1", encode(new_order(1, 2, "FRESH", None, "ALFA", 1, 2, 0, 5, 96)))
+    valid = _record(
+        position + 1,
+        "orders/ACME/ACME-1",
+        encode(NewOrder(1, 2, b"", "FRESH", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96))),
+    )
     assert decoder.apply(valid) == restored.apply(valid)
 
 
 @given_hostile_records
-@example([("orders/ACME/ACME-1", encode(new_order(1, 2, "\u0100", None, "ALFA", 1, 2, 0, 5, 96)))])
+@example([("orders/ACME/ACME-1", encode(NewOrder(1, 2, b"", "\u0100", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96))))])
 @settings(max_examples=300, deadline=None)
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
     """The resulting rejects must also render as FIX messages."""
@@ -221,18 +227,18 @@ def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
                 if case.name == "matcher"
                 else outputs
             )
-            for fields in (decode_fields(report) for _, report in reports):
-                for session, _ in recipients(fields):
-                    assert b"QUARANTINED" in render_reject(fields, session)
+            for reject in (decode_user_feed(report) for _, report in reports):
+                for session, _ in recipients(reject):
+                    assert b"QUARANTINED" in render_reject(reject, session)
     assert encode_snapshot(decoder.snapshot()) == before
 
 
-def render_reject(fields: tuple[Any, ...], session: str) -> bytes:
+def render_reject(reject: Any, session: str) -> bytes:
     """Render the reject that a session receives. For a mass request, simulate a response from every partition."""
-    if fields[0] not in CONTROL_KINDS:
-        return render(fields, b"sym-1", session)[1]
+    if not isinstance(reject, MassResponse):
+        return render(reject, "sym-1", session)[1]
     requests = MassRequests(session)
-    messages = [requests.on_record(target, fields, 0) for target in dict.fromkeys(fields[13])]
+    messages = [requests.on_record(target, reject, 0) for target in dict.fromkeys(reject.targets)]
     return messages[-1][1] if messages and messages[-1] is not None else b"QUARANTINED: no target partitions"
 
 

@@ -4,11 +4,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.records.codec import decode
 from exchange.records.record import Record
+from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.user_feed import decode_user_feed
 from exchange.streams.local.storage.log_reader import open_log
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import CONTROL_KINDS, recipients
+from gateway.reports.recipients import ControlReport, recipients
 from gateway.sessions.mass_requests import MassRequests
 from tests.processes.members import HEADER, ReportBody
 
@@ -37,12 +38,14 @@ def _reports(records: Iterable[Record]) -> Iterator[Report]:
         source, slash, _ = record.stream.partition("/")
         if not slash:
             continue  # the appender's internal stream
-        fields = decode(record.payload)
-        for session, _ in recipients(fields):
-            if fields[0] not in CONTROL_KINDS:
-                content = _parse_body(*render(fields, source.encode(), session))
+        report = decode_user_feed(record.payload)
+        for session, _ in recipients(report):
+            if not isinstance(report, ControlReport):
+                content = _parse_body(*render(report, source, session))
                 yield Report(session, record.stream, record.stream_position, content)
-            elif answer := mass_requests.setdefault(session, MassRequests(session)).on_record(source, fields, 0):
+            elif isinstance(report, MassResponse) and (
+                answer := mass_requests.setdefault(session, MassRequests(session)).on_record(source, report, 0)
+            ):
                 yield Report(session, MASS_SUMMARIES, 0, _parse_body(*answer))
 
 

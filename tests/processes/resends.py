@@ -6,9 +6,7 @@ from pathlib import Path
 
 from bench.load_client import LoadClient, LoadSession
 from bench.order_program import OrderProgram
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
-from exchange.records.trading.trade_tape import STREAM, OrderAccepted
+from exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
 from exchange.streams.local.storage.log_reader import open_log
 
 CL_ORD_ID = re.compile(r"(?:^|\x01)11=([^\x01]+)\x01")
@@ -55,6 +53,9 @@ def accepted_ids(data: Path) -> Counter[str]:
     """Count the ClOrdIDs of the accepted orders on a stopped venue's trade tapes."""
     log = open_log(data)
     tapes = (
-        decode(record.payload) for name in ("sym-1", "sym-2") for record in log.records(name) if record.stream == STREAM
+        decode_tape(record.payload)
+        for name in ("sym-1", "sym-2")
+        for record in log.records(name)
+        if record.stream == STREAM
     )
-    return Counter(OrderAccepted(*fields).cl_ord_id for fields in tapes if fields[0] == Kind.ORDER_ACCEPTED)
+    return Counter(report.cl_ord_id for report in tapes if isinstance(report, OrderAccepted))

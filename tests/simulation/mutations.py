@@ -17,6 +17,7 @@ from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage import log
 from exchange.streams.local.storage.log_reader import LoadedLog
 from exchange.streams.local.stream_writer import StreamWriter
+from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.simulation.hosting import Replacement
 from tests.simulation.session_mutations import SESSION_MUTATIONS
@@ -74,20 +75,13 @@ def wall_clock_in_matcher(world: World) -> Iterator[Replacement]:
 
 def iterated_set(world: World) -> Iterator[Replacement]:
     """Expire Day orders in an instrument order that depends on the process's hash seed."""
-    original = Matcher._expire
 
-    def expire(self: Matcher, cause: Any) -> Any:
+    def resting_orders(self: Market) -> Iterator[Any]:
         salt = 0 if world.running is None else world.running.salt
-        ordered = self.instruments
-        self.instruments = dict(
-            sorted(ordered.items(), key=lambda entry: hash((salt, len(entry[0]), *entry[0].encode())))
-        )
-        try:
-            return original(self, cause)
-        finally:
-            self.instruments = ordered
+        for symbol in sorted(self.instruments, key=lambda symbol: hash((salt, len(symbol), *symbol.encode()))):
+            yield from self.instruments[symbol].book.orders()
 
-    yield Matcher, "_expire", expire
+    yield Market, "resting_orders", resting_orders
 
 
 def unsettled_checkpoint(_: World) -> Iterator[Replacement]:

@@ -4,18 +4,16 @@ A drop-copy scope projection has one output stream per user stream (`sym-1/ACME/
 the records unchanged.
 """
 
-from typing import NamedTuple
-
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 STREAMS = "projection/"
 """The name prefix of projection streams. No decoder reads them."""
 
 
-class Projected(NamedTuple):
+class Projected(Payload, frozen=True, tag=Kind.PROJECTED.value):
     """Wraps the record at `stream_position` of `stream` in `partition`, with its original `sequencing_time`."""
 
-    kind: int
     partition: str
     stream: str
     stream_position: int
@@ -23,23 +21,12 @@ class Projected(NamedTuple):
     record: bytes
 
 
-class NotProjected(NamedTuple):
+class NotProjected(Payload, frozen=True, tag=Kind.NOT_PROJECTED.value):
     """The record at `stream_position` of `stream` was quarantined, so it was not tested against the filter."""
 
-    kind: int
     partition: str
     stream: str
     stream_position: int
-
-
-def not_projected(partition: str, stream: str, stream_position: int) -> NotProjected:
-    """Build a NotProjected record."""
-    return NotProjected(Kind.NOT_PROJECTED, partition, stream, stream_position)
-
-
-def projected(partition: str, stream: str, stream_position: int, sequencing_time: int, record: bytes) -> Projected:
-    """Build a Projected record."""
-    return Projected(Kind.PROJECTED, partition, stream, stream_position, sequencing_time, record)
 
 
 def projection_stream(partition: str, name: str) -> str:

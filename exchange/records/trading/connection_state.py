@@ -4,9 +4,13 @@ A session's records go to its order stream. They carry the client's last MsgSeqN
 heartbeats go to a separate stream and cover all its sessions. See docs/members/rules.md for the matcher's rules.
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
 
+import msgspec
+
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
+from exchange.records.trading.order_entry import SessionRecord, Unsigned
 
 GATEWAY_STREAMS = "gateways/"
 """The name prefix of gateway heartbeat streams."""
@@ -15,7 +19,7 @@ GATEWAY_TIMEOUT_TICKS = 30
 """Clock ticks without a GatewayAlive (3 seconds) after which a gateway's sessions count as disconnected."""
 
 
-class SessionConnected(NamedTuple):
+class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.value):
     """A session logged on at `gateway`. This voids any pending cancel on disconnect for an earlier connection.
 
     `fencing_token` starts at 1 and increases with each connection of the session. `instance_id` increases with each
@@ -23,81 +27,39 @@ class SessionConnected(NamedTuple):
     ends, unless a SessionDisconnected says to keep them. GTC orders are included only with `good_till_cancel`.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    fencing_token: int
+    fencing_token: Unsigned
     gateway: str
-    instance_id: int
+    instance_id: Unsigned
     cancels: bool
-    grace_ticks: int
+    grace_ticks: Unsigned
     good_till_cancel: bool
 
 
-class SessionDisconnected(NamedTuple):
+class SessionDisconnected(SessionRecord, frozen=True, tag=Kind.SESSION_DISCONNECTED.value):
     """The connection with `fencing_token` ended. If `cancels` is False, it ended cleanly and its orders stay live."""
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    fencing_token: int
+    fencing_token: Unsigned
     cancels: bool
 
 
-class GatewayAlive(NamedTuple):
+class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
     """A gateway heartbeat. A higher `instance_id` means a restart, which disconnected the gateway's sessions."""
 
-    kind: int
-    instance_id: int
+    instance_id: Unsigned
 
 
-class DisconnectCompleted(NamedTuple):
+class DisconnectCompleted(SessionRecord, frozen=True, tag=Kind.DISCONNECT_COMPLETED.value):
     """Another partition ran cancel on disconnect for the connection with `fencing_token`, so this one must too.
 
     Orders that the session entered on later connections are not affected.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    fencing_token: int
+    fencing_token: Unsigned
     good_till_cancel: bool
 
 
-def session_connected(
-    sequence_index: int,
-    msg_seq_num: int,
-    fencing_token: int,
-    gateway: str,
-    instance_id: int,
-    cancels: bool,
-    grace_ticks: int,
-    good_till_cancel: bool = False,
-) -> SessionConnected:
-    """Build a SessionConnected record."""
-    return SessionConnected(
-        Kind.SESSION_CONNECTED, sequence_index, msg_seq_num, fencing_token, gateway, instance_id, cancels, grace_ticks,
-        good_till_cancel,
-    )  # fmt: skip
-
-
-def session_disconnected(
-    sequence_index: int, msg_seq_num: int, fencing_token: int, cancels: bool
-) -> SessionDisconnected:
-    """Build a SessionDisconnected record."""
-    return SessionDisconnected(Kind.SESSION_DISCONNECTED, sequence_index, msg_seq_num, fencing_token, cancels)
-
-
-def gateway_alive(instance_id: int) -> GatewayAlive:
-    """Build a GatewayAlive record."""
-    return GatewayAlive(Kind.GATEWAY_ALIVE, instance_id)
-
-
-def disconnect_completed(
-    sequence_index: int, msg_seq_num: int, fencing_token: int, good_till_cancel: bool
-) -> DisconnectCompleted:
-    """Build a DisconnectCompleted record."""
-    return DisconnectCompleted(Kind.DISCONNECT_COMPLETED, sequence_index, msg_seq_num, fencing_token, good_till_cancel)
+decode_gateway_alive: Callable[[bytes], GatewayAlive] = msgspec.msgpack.Decoder(GatewayAlive).decode
+"""Decode and validate a gateway heartbeat. Raises one of DECODE_ERRORS if it is malformed."""
 
 
 def gateway_stream(gateway: str) -> str:

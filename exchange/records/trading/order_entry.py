@@ -6,20 +6,25 @@ message, which together identify the message permanently (architecture, sessions
 
 from collections.abc import Mapping
 from enum import IntEnum
-from typing import Any, NamedTuple
+from typing import Annotated
 
+import msgspec
+
+from exchange.records.codec import MAX_INT, Options, Payload
 from exchange.records.kinds import Kind
 from exchange.records.trading.reject_reasons import RejectReason
 
 NO_ORDER = -1
 """The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""
 
+Unsigned = Annotated[int, msgspec.Meta(ge=0, le=MAX_INT)]
 
-def is_request(fields: tuple[Any, ...]) -> bool:
-    """Return whether an order stream record came from a member's message rather than from the gateway itself."""
-    if fields[0] == Kind.MASS_STATUS_REQUEST and fields[4] == MassScope.AT_LOGON:
-        return False
-    return Kind.POSS_DUP_REQUEST <= int(fields[0]) < Kind.INSTRUMENT_ADDED
+Route = bytes
+"""The FIX-encoded routing fields of a reply, such as `57=DESK-1` followed by SOH. Empty if there are none.
+
+A message sent by a desk or through a hub names its originator in the header, and replies must name it too (FIX 4.4
+vol. 1, third-party routing).
+"""
 
 
 class Side(IntEnum):
@@ -78,127 +83,131 @@ class MassScope(IntEnum):
     ALL = 7
 
 
-class NewOrder(NamedTuple):
-    """NewOrderSingle(D), converted. `quantity` in lots, `price` in ticks (None for a market order)."""
+class OrderOptions(Options, frozen=True):
+    """The attributes that most orders do not have. An order without any has None instead of an empty OrderOptions."""
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    cl_ord_id: str
+
+class OrderAttributes(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """An order as the member specified it. Requests, resting orders, snapshots and reports share this schema.
+
+    `quantity` is the total in lots, including fills. `price` is in ticks, or None for a market order. `order_type` (an
+    OrderType) and `time_in_force` (a TimeInForce) are plain ints, so that the reject can echo an unsupported value.
+    """
+
     account: str | None
     symbol: str
-    side: int
+    side: Side
     order_type: int
     time_in_force: int
     quantity: int
     price: int | None
+    options: OrderOptions | None = None
 
 
-class CancelOrder(NamedTuple):
-    """OrderCancelRequest(F). Identifies the order by `order_position` (from OrderID(37)) or by `orig_cl_ord_id`.
+class SessionRecord(Payload, frozen=True):
+    """The base of requests and connection state records: a point in the session's inbound message sequence."""
+
+    sequence_index: Unsigned
+    msg_seq_num: Unsigned
+
+
+class Request(SessionRecord, frozen=True):
+    """The base of member requests. After a failover, the gateway uses these records to discard duplicates."""
+
+    route: Route
+
+
+class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
+    """NewOrderSingle(D), converted."""
+
+    cl_ord_id: str
+    attributes: OrderAttributes
+
+
+class ChangeRequest(Request, frozen=True):
+    """The base of cancels and replaces. Identifies the order by `order_position` or, if None, by `orig_cl_ord_id`.
 
     `order_position` is None if OrderID(37) was absent, and NO_ORDER if it is malformed or from another partition.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
     order_position: int | None
     symbol: str
-    side: int
 
 
-class ReplaceOrder(NamedTuple):
-    """OrderCancelReplaceRequest(G), converted. Identifies the order like a CancelOrder.
+class CancelOrder(ChangeRequest, frozen=True, tag=Kind.CANCEL_ORDER.value):
+    """OrderCancelRequest(F)."""
+
+    side: Side
+
+
+class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
+    """OrderCancelReplaceRequest(G), converted.
 
     `quantity` is the order's new total in lots, including fills; `price` in ticks. `account`, `time_in_force`,
-    `quantity` and `price` are None if the message omits them: the order keeps its current value.
+    `quantity`, `price` and `options` are None if the message omits them: the order keeps its current value.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    cl_ord_id: str
-    orig_cl_ord_id: str
-    order_position: int | None
     account: str | None
-    symbol: str
-    side: int
+    side: Side
     order_type: int
     time_in_force: int | None
     quantity: int | None
     price: int | None
+    options: OrderOptions | None = None
 
 
-class StatusRequest(NamedTuple):
+class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
     """OrderStatusRequest(H). Identifies the order by `order_position` (from OrderID(37)) or by `cl_ord_id`.
 
     `request_id` is OrdStatusReqID(790), echoed in the response. A request with an unroutable symbol goes to the
     session's home partition, where the symbol is also unknown.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
     request_id: str | None
     cl_ord_id: str
     order_position: int | None
     symbol: str
-    side: int
+    side: Annotated[int, msgspec.Meta(ge=1, le=len(SIDE_CODES))]
 
 
-class InvalidOrder(NamedTuple):
+class InvalidOrder(Request, frozen=True, tag=Kind.INVALID_ORDER.value):
     """A NewOrderSingle(D) that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
     Written to the session's home symbol partition, so that the reject has IDs, a drop copy and an audit trail. `symbol`
     and `detail` hold text from the message.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
     cl_ord_id: str
     account: str | None
     symbol: str
-    side: int
-    reject_reason: int
+    side: Unsigned
+    reject_reason: RejectReason
     detail: str
 
 
-class InvalidRequest(NamedTuple):
+class InvalidRequest(ChangeRequest, frozen=True):
     """A cancel or replace that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
     Written to the symbol's partition, so that the reject carries the order's status, or to the home partition if the
-    symbol is unknown. Identifies the order like a CancelOrder. `symbol` and `detail` hold text from the message.
+    symbol is unknown. `symbol` and `detail` hold text from the message.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    cl_ord_id: str
-    orig_cl_ord_id: str
-    order_position: int | None
-    symbol: str
-    side: int
-    reject_reason: int
+    side: Unsigned
+    reject_reason: RejectReason
     detail: str
 
 
-class InvalidCancel(InvalidRequest):
+class InvalidCancel(InvalidRequest, frozen=True, tag=Kind.INVALID_CANCEL.value):
     """An invalid OrderCancelRequest(F)."""
 
-    __slots__ = ()
 
-
-class InvalidReplace(InvalidRequest):
+class InvalidReplace(InvalidRequest, frozen=True, tag=Kind.INVALID_REPLACE.value):
     """An invalid OrderCancelReplaceRequest(G)."""
 
-    __slots__ = ()
 
-
-class MassRequest(NamedTuple):
+class MassRequest(Request, frozen=True):
     """A mass cancel or mass status request. The same record is written to each symbol partition in `targets`.
 
     `request_id` is echoed in the response. `scope` is the value of tag 530 or 585: a MassScope, or an unsupported
@@ -206,252 +215,48 @@ class MassRequest(NamedTuple):
     instead of this session's only. If the gateway set `reject_reason`, the home partition rejects the request.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
     request_id: str
-    scope: int
+    scope: Unsigned
     symbol: str | None
-    side: int | None
+    side: Side | None
     whole_participant: bool
     targets: tuple[str, ...]
-    reject_reason: int | None
-    detail: str
+    reject_reason: RejectReason | None = None
+    detail: str = ""
 
 
-class MassCancel(MassRequest):
+class MassCancel(MassRequest, frozen=True, tag=Kind.MASS_CANCEL.value):
     """OrderMassCancelRequest(q); `request_id` is its ClOrdID(11)."""
 
-    __slots__ = ()
 
-
-class MassStatusRequest(MassRequest):
+class MassStatusRequest(MassRequest, frozen=True, tag=Kind.MASS_STATUS_REQUEST.value):
     """OrderMassStatusRequest(AF); `request_id` is its MassStatusReqID(584)."""
 
-    __slots__ = ()
 
-
-class ScopedStatusRequest(NamedTuple):
+class ScopedStatusRequest(Payload, frozen=True, tag=Kind.SCOPED_STATUS_REQUEST.value):
     """A status request from a drop-copy session whose scope covers only some of a participant's orders.
 
-    Only orders for one of `accounts`, or entered by one of `sessions`, are visible to it. `request_payload` is an
-    encoded StatusRequest or MassStatusRequest.
+    Only orders for one of `accounts`, or entered by one of `sessions`, are visible to it.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
     accounts: tuple[str, ...]
     sessions: tuple[str, ...]
-    request_payload: bytes
+    request: StatusRequest | MassStatusRequest
 
 
-class PossDupRequest(NamedTuple):
+class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     """A new order or replace that the member flagged with PossDupFlag(43) or PossResend(97).
 
-    `request` holds the fields of the wrapped record, whose ClOrdID, account and symbol are repeated here.
     `orig_sending_time` and `sending_time` are in nanoseconds UTC by the member's clock; `orig_sending_time` is None
     without PossDupFlag. The request is rejected if it was first sent more than `stale_after` nanoseconds earlier; 0
     disables this check. `poss_resend` is PossResend(97)=Y.
     """
 
-    kind: int
-    sequence_index: int
-    msg_seq_num: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    orig_sending_time: int | None
-    sending_time: int
-    stale_after: int
+    orig_sending_time: Unsigned | None
+    sending_time: Unsigned
+    stale_after: Unsigned
     poss_resend: bool
-    request: tuple[Any, ...]
-
-
-def new_order(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    account: str | None,
-    symbol: str,
-    side: int,
-    order_type: int,
-    time_in_force: int,
-    quantity: int,
-    price: int | None,
-) -> NewOrder:
-    """Build a NewOrder record."""
-    return NewOrder(
-        Kind.NEW_ORDER, sequence_index, msg_seq_num, cl_ord_id, account, symbol, side, order_type, time_in_force,
-        quantity, price,
-    )  # fmt: skip
-
-
-def cancel_order(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    orig_cl_ord_id: str,
-    order_position: int | None,
-    symbol: str,
-    side: int,
-) -> CancelOrder:
-    """Build a CancelOrder record."""
-    return CancelOrder(
-        Kind.CANCEL_ORDER, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side
-    )
-
-
-def replace_order(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    orig_cl_ord_id: str,
-    order_position: int | None,
-    account: str | None,
-    symbol: str,
-    side: int,
-    order_type: int,
-    time_in_force: int | None,
-    quantity: int | None,
-    price: int | None,
-) -> ReplaceOrder:
-    """Build a ReplaceOrder record."""
-    return ReplaceOrder(
-        Kind.REPLACE_ORDER, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, account, symbol,
-        side, order_type, time_in_force, quantity, price,
-    )  # fmt: skip
-
-
-def status_request(
-    sequence_index: int,
-    msg_seq_num: int,
-    request_id: str | None,
-    cl_ord_id: str,
-    order_position: int | None,
-    symbol: str,
-    side: int,
-) -> StatusRequest:
-    """Build a StatusRequest record."""
-    return StatusRequest(
-        Kind.STATUS_REQUEST, sequence_index, msg_seq_num, request_id, cl_ord_id, order_position, symbol, side
-    )
-
-
-def invalid_order(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    account: str | None,
-    symbol: str,
-    side: int,
-    reject_reason: RejectReason,
-    detail: str,
-) -> InvalidOrder:
-    """Build an InvalidOrder record."""
-    return InvalidOrder(
-        Kind.INVALID_ORDER, sequence_index, msg_seq_num, cl_ord_id, account, symbol, side, int(reject_reason), detail
-    )
-
-
-def invalid_cancel(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    orig_cl_ord_id: str,
-    order_position: int | None,
-    symbol: str,
-    side: int,
-    reject_reason: RejectReason,
-    detail: str,
-) -> InvalidCancel:
-    """Build an InvalidCancel record."""
-    return InvalidCancel(
-        Kind.INVALID_CANCEL, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
-        int(reject_reason), detail,
-    )  # fmt: skip
-
-
-def invalid_replace(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    orig_cl_ord_id: str,
-    order_position: int | None,
-    symbol: str,
-    side: int,
-    reject_reason: RejectReason,
-    detail: str,
-) -> InvalidReplace:
-    """Build an InvalidReplace record."""
-    return InvalidReplace(
-        Kind.INVALID_REPLACE, sequence_index, msg_seq_num, cl_ord_id, orig_cl_ord_id, order_position, symbol, side,
-        int(reject_reason), detail,
-    )  # fmt: skip
-
-
-def mass_cancel(
-    sequence_index: int,
-    msg_seq_num: int,
-    cl_ord_id: str,
-    scope: int,
-    symbol: str | None,
-    side: int | None,
-    whole_participant: bool,
-    targets: tuple[str, ...],
-    reject_reason: RejectReason | None = None,
-    detail: str = "",
-) -> MassCancel:
-    """Build a MassCancel record."""
-    return MassCancel(
-        Kind.MASS_CANCEL, sequence_index, msg_seq_num, cl_ord_id, scope, symbol, side, whole_participant, targets,
-        reject_reason, detail,
-    )  # fmt: skip
-
-
-def mass_status_request(
-    sequence_index: int,
-    msg_seq_num: int,
-    request_id: str,
-    scope: int,
-    symbol: str | None,
-    side: int | None,
-    whole_participant: bool,
-    targets: tuple[str, ...],
-    reject_reason: RejectReason | None = None,
-    detail: str = "",
-) -> MassStatusRequest:
-    """Build a MassStatusRequest record."""
-    return MassStatusRequest(
-        Kind.MASS_STATUS_REQUEST, sequence_index, msg_seq_num, request_id, scope, symbol, side, whole_participant,
-        targets, reject_reason, detail,
-    )  # fmt: skip
-
-
-def scoped_status_request(
-    sequence_index: int, msg_seq_num: int, accounts: tuple[str, ...], sessions: tuple[str, ...], request_payload: bytes
-) -> ScopedStatusRequest:
-    """Build a ScopedStatusRequest record."""
-    return ScopedStatusRequest(
-        Kind.SCOPED_STATUS_REQUEST, sequence_index, msg_seq_num, accounts, sessions, request_payload
-    )
-
-
-def poss_dup_request(
-    account: str | None,
-    symbol: str,
-    orig_sending_time: int | None,
-    sending_time: int,
-    stale_after: int,
-    poss_resend: bool,
-    request: tuple[Any, ...],
-) -> PossDupRequest:
-    """Build a PossDupRequest record, with the sequence index, MsgSeqNum and ClOrdID of `request`."""
-    _, sequence_index, msg_seq_num, cl_ord_id = request[:4]
-    return PossDupRequest(
-        Kind.POSS_DUP_REQUEST, sequence_index, msg_seq_num, cl_ord_id, account, symbol, orig_sending_time,
-        sending_time, stale_after, poss_resend, request,
-    )  # fmt: skip
+    request: NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace
 
 
 def order_stream(participant: str, session: str) -> str:

@@ -1,406 +1,313 @@
 """Records of the `tape` stream: the output of a symbol partition's matcher.
 
-Each record has a `cause` (the partition position of the input record) and an `ordinal` among that cause's reports;
-together they form the ExecID. `transact_time` is the cause's sequencing time. `order_position` is the position of the
-record that entered the order, and forms the OrderID. A response carries the request's session, sequence index and
-MsgSeqNum. A participant's records are forwarded to it unchanged, except for Trade.
+A Report is forwarded to its participant unchanged. A Trade becomes one Fill for each side.
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
+from enum import IntEnum
 
-from exchange.records.codec import Notional
+import msgspec
+
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
 from exchange.records.trading.reference_data import Units
+from exchange.records.trading.reject_reasons import RejectReason
 
 STREAM = "tape"
 
+Notional = int | str
+"""The sum of price times quantity over an order's fills, in ticks times lots. Read it with `int()`.
 
-class OrderAccepted(NamedTuple):
-    """An order was accepted. Any immediate fills, and the cancel of a remainder, follow in later records.
+MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal digits (docs/decisions/0033).
+"""
 
-    Carries the fields of the order's first ExecutionReport. `quantity` is in lots; `price` is in ticks, or None.
+
+def pack_notional(notional: int) -> Notional:
+    """Return the stored form of a notional."""
+    return notional if notional < 2**64 else str(notional)
+
+
+class TradingPhase(IntEnum):
+    """The trading state of an instrument. Values are persisted and never change meaning."""
+
+    CONTINUOUS = 1
+    """Orders match on arrival."""
+    HALTED = 2
+    """No order may enter the book. Resting orders may be reduced or canceled."""
+
+
+class TapeRecord(Payload, frozen=True):
+    """The base of all tape records.
+
+    `cause` is the partition position of the input record, and `ordinal` counts that cause's reports from 0. Together
+    they form the ExecID. `transact_time` is the cause's sequencing time, in nanoseconds UTC.
     """
 
-    kind: int
     cause: int
     ordinal: int
     transact_time: int
+
+
+class Report(TapeRecord, frozen=True):
+    """The base of the records that are addressed to one session of a participant."""
+
     participant: str
     session: str
+    route: Route
+
+
+class Response(Report, frozen=True):
+    """The base of the responses that are not an OrderReport. The session, route and these fields are the request's."""
+
     sequence_index: int
     msg_seq_num: int
+
+
+class OrderReport(Report, frozen=True):
+    """The base of the reports that carry an order's state after the reported event.
+
+    `order_position` is the position of the record that entered the order, and forms the OrderID. `cl_ord_id` is the
+    order's latest ClOrdID. `cum_qty` and `leaves_qty` are in lots; `leaves_qty` is 0 if the order is terminal.
+    """
+
     order_position: int
     cl_ord_id: str
-    account: str | None
-    symbol: str
+    attributes: OrderAttributes
     units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-
-
-class OrderRejected(NamedTuple):
-    """An order was rejected. It still has an OrderID, derived from `cause`.
-
-    `units` and the fields from `order_type` to `price` are None if the gateway could not convert the order or the
-    symbol is unknown to the partition.
-    """
-
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    sequence_index: int
-    msg_seq_num: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    units: Units | None
-    side: int
-    order_type: int | None
-    time_in_force: int | None
-    quantity: int | None
-    price: int | None
-    reject_reason: int
-    detail: str
-
-
-class TradeHalf(NamedTuple):
-    """One order's side of a trade, with the order's state after it.
-
-    `cumulative` and `leaves` in lots; `notional` is the sum of price times quantity over the order's fills, in ticks
-    times lots, so that AvgPx is exact.
-    """
-
-    participant: str
-    session: str
-    order_position: int
-    cl_ord_id: str
-    account: str | None
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    leaves: int
+    cum_qty: int
+    leaves_qty: int
     notional: Notional
 
 
-class Trade(NamedTuple):
+class Requester(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """Identifies the request that canceled or replaced an order. Any session of the participant may have sent it."""
+
+    session: str
+    sequence_index: int
+    msg_seq_num: int
+    cl_ord_id: str
+
+
+class OrderAccepted(OrderReport, frozen=True, tag=Kind.ORDER_ACCEPTED.value):
+    """An order was accepted. Any immediate fills, and the cancel of a remainder, follow in later records."""
+
+    sequence_index: int
+    msg_seq_num: int
+
+
+class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
+    """An order was rejected. It still has an OrderID, derived from `cause`.
+
+    `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol.
+    """
+
+    cl_ord_id: str
+    account: str | None
+    symbol: str
+    side: int
+    attributes: OrderAttributes | None
+    units: Units | None
+    reject_reason: RejectReason
+    detail: str
+
+
+class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """One order's side of a trade, with the order's state after it. See OrderReport for the fields."""
+
+    participant: str
+    session: str
+    route: Route
+    order_position: int
+    cl_ord_id: str
+    attributes: OrderAttributes
+    cum_qty: int
+    leaves_qty: int
+    notional: Notional
+
+
+class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
     """Two orders crossed: `maker` rested, `taker` is the cause. `number` counts the trades of this cause from 1.
 
     `ordinal` is the maker's report, `ordinal + 1` the taker's. `price` in ticks is the maker's, `quantity` in lots.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
     number: int
-    symbol: str
     units: Units
     price: int
     quantity: int
     maker: TradeHalf
     taker: TradeHalf
 
+    @property
+    def symbol(self) -> str:
+        """The instrument that traded."""
+        return self.maker.attributes.symbol
 
-class OrderCanceled(NamedTuple):
+
+class OrderCanceled(OrderReport, frozen=True, tag=Kind.ORDER_CANCELED.value):
     """An order was canceled before it was completely filled.
 
-    `session` entered the order. `requester`, `sequence_index`, `msg_seq_num` and `cl_ord_id` identify the cancel
-    request, and are all None for an unsolicited cancel (see `reason`). If the reason is MASS_CANCEL, the request may
-    cover more orders, and its response is a MassCanceled.
+    `session` entered the order. `requester` is None for an unsolicited cancel (see `reason`). If the reason is
+    MASS_CANCEL, the request may cover more orders, and its response is a MassCanceled.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    requester: str | None
-    sequence_index: int | None
-    msg_seq_num: int | None
-    cl_ord_id: str | None
-    order_position: int
-    order_cl_ord_id: str
-    account: str | None
-    symbol: str
-    units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    notional: Notional
-    reason: int
+    requester: Requester | None
+    reason: CancelReason
 
 
-class RequestRejected(NamedTuple):
+class RequestRejected(Response, frozen=True):
     """A cancel or replace was rejected.
 
-    `order_position`, `ord_status` (an OrdStatus) and `account` describe the order, and are None if it is unknown.
+    `order_position`, `ord_status` and `account` describe the order, and are None if it is unknown.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    sequence_index: int
-    msg_seq_num: int
     cl_ord_id: str
     orig_cl_ord_id: str
     order_position: int | None
-    ord_status: int | None
+    ord_status: OrdStatus | None
     account: str | None
-    reject_reason: int
+    reject_reason: RejectReason
     detail: str
 
 
-class CancelRejected(RequestRejected):
+class CancelRejected(RequestRejected, frozen=True, tag=Kind.CANCEL_REJECTED.value):
     """A cancel was rejected."""
 
-    __slots__ = ()
 
-
-class ReplaceRejected(RequestRejected):
+class ReplaceRejected(RequestRejected, frozen=True, tag=Kind.REPLACE_REJECTED.value):
     """A replace was rejected."""
 
-    __slots__ = ()
 
-
-class OrderReplaced(NamedTuple):
+class OrderReplaced(OrderReport, frozen=True, tag=Kind.ORDER_REPLACED.value):
     """An order was replaced. The fields hold its new attributes and ClOrdID; any resulting trades follow.
 
-    `session` entered the order. `requester`, `sequence_index` and `msg_seq_num` identify the request. `orig_cl_ord_id`
-    is the previous ClOrdID. `quantity` is the new total, or the cumulative quantity if that is greater, in which case
-    `leaves` is 0 and the order is filled. `keeps_priority` is whether the order kept its time priority.
+    `session` entered the order. `orig_cl_ord_id` is the previous ClOrdID. The quantity is the new total, or `cum_qty`
+    if that is greater, in which case the order is filled. `keeps_priority` is whether the order kept its time priority.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    requester: str
-    sequence_index: int
-    msg_seq_num: int
-    cl_ord_id: str
+    requester: Requester
     orig_cl_ord_id: str
-    order_position: int
-    account: str | None
-    symbol: str
-    units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    leaves: int
-    notional: Notional
     keeps_priority: bool
 
 
-class OrderExpired(NamedTuple):
+class OrderExpired(OrderReport, frozen=True, tag=Kind.ORDER_EXPIRED.value):
     """A Day order expired. The cause is the first clock tick at or after the end of the trading day."""
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    order_position: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    notional: Notional
 
-
-class OrderRestated(NamedTuple):
+class OrderRestated(OrderReport, frozen=True, tag=Kind.ORDER_RESTATED.value):
     """A GTC order carries over unchanged to the next trading day. The cause is the clock tick that ended the day.
 
     Restatements follow all of that day's expiries.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    order_position: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    leaves: int
-    notional: Notional
 
+class StatusReport(OrderReport, frozen=True):
+    """The base of the responses that report an unchanged order. `session` and `route` are those of the request."""
 
-class OrderStatus(NamedTuple):
-    """The response to a status request from `session`. The order is unchanged.
-
-    `ord_status` is an OrdStatus, `cl_ord_id` the order's latest ClOrdID, and `request_id` the request's
-    OrdStatusReqID(790).
-    """
-
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
     sequence_index: int
     msg_seq_num: int
     request_id: str | None
-    order_position: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    leaves: int
-    notional: Notional
-    ord_status: int
+    ord_status: OrdStatus
 
 
-class StatusUnknown(NamedTuple):
+class OrderStatus(StatusReport, frozen=True, tag=Kind.ORDER_STATUS.value):
+    """The response to a StatusRequest. `request_id` is the OrdStatusReqID(790)."""
+
+
+class StatusUnknown(Response, frozen=True, tag=Kind.STATUS_UNKNOWN.value):
     """A status request matched none of the participant's live or remembered orders. The fields echo the request."""
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    sequence_index: int
-    msg_seq_num: int
     request_id: str | None
     cl_ord_id: str
     symbol: str
     side: int
-    reject_reason: int
+    reject_reason: RejectReason
 
 
-class OrderListed(OrderStatus):
+class OrderListed(StatusReport, frozen=True, tag=Kind.ORDER_LISTED.value):
     """One live order that matches a MassStatusRequest. `request_id` is the MassStatusReqID(584)."""
 
-    __slots__ = ()
 
-
-class MassResponse(NamedTuple):
+class MassResponse(Response, frozen=True):
     """Ends this partition's response to a mass request. The per-order reports precede it.
 
     The fields from `sequence_index` to `targets` echo the request, so any one response identifies the request and the
     other partitions that will respond. `orders` is the number of orders that this partition canceled or listed.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    sequence_index: int
-    msg_seq_num: int
     request_id: str
     scope: int
     symbol: str | None
-    side: int | None
+    side: Side | None
     whole_participant: bool
     targets: tuple[str, ...]
     orders: int
-    reject_reason: int | None
+    reject_reason: RejectReason | None
     detail: str
 
 
-class MassCanceled(MassResponse):
+class MassCanceled(MassResponse, frozen=True, tag=Kind.MASS_CANCELED.value):
     """The response to a MassCancel."""
 
-    __slots__ = ()
 
-
-class MassStatusReported(MassResponse):
+class MassStatusReported(MassResponse, frozen=True, tag=Kind.MASS_STATUS_REPORTED.value):
     """The response to a MassStatusRequest."""
 
-    __slots__ = ()
 
-
-class ConnectionStateReported(NamedTuple):
+class ConnectionStateReported(Report, frozen=True, tag=Kind.CONNECTION_STATE_REPORTED.value):
     """This partition's view of a session's connection. Follows each connection record and cancel on disconnect.
 
     `fencing_token` identifies the session's latest known connection. `canceled_for` is the token of the latest
     connection for which cancel on disconnect ran here, or 0. `good_till_cancel` is whether that included GTC orders.
     """
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
     fencing_token: int
     canceled_for: int
     good_till_cancel: bool
 
 
-class InstrumentStateChanged(NamedTuple):
-    """An instrument was halted or resumed by the operator's command `cause`."""
+class InstrumentStateChanged(TapeRecord, frozen=True, tag=Kind.INSTRUMENT_STATE_CHANGED.value):
+    """An instrument entered a new trading phase."""
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
     symbol: str
-    halted: bool
+    phase: TradingPhase
 
 
-class CommandRejected(NamedTuple):
+class CommandRejected(TapeRecord, frozen=True, tag=Kind.COMMAND_REJECTED.value):
     """An operator command was rejected with `reject_reason`."""
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    reject_reason: int
+    reject_reason: RejectReason
     detail: str
 
 
-class InputRejected(NamedTuple):
+class InputRejected(TapeRecord, frozen=True, tag=Kind.INPUT_REJECTED.value):
     """An input record was malformed. This appears on the tape only; no member is notified."""
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
     stream: str
     detail: str
+
+
+ReportPayload = (
+    OrderAccepted
+    | OrderRejected
+    | OrderCanceled
+    | CancelRejected
+    | OrderReplaced
+    | ReplaceRejected
+    | OrderExpired
+    | OrderRestated
+    | OrderStatus
+    | StatusUnknown
+    | OrderListed
+    | MassCanceled
+    | MassStatusReported
+    | ConnectionStateReported
+)
+"""The records that appear both on the tape and in user streams."""
+
+TapePayload = ReportPayload | Trade | InstrumentStateChanged | CommandRejected | InputRejected
+
+decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayload).decode
+"""Decode and validate a tape record. Raises one of DECODE_ERRORS if it is malformed."""

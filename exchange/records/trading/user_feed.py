@@ -5,52 +5,37 @@ that the participant owns, without the counterparty. Records about the symbol pa
 `<symbol partition>/*`.
 """
 
-from typing import NamedTuple
+from collections.abc import Callable
+from enum import IntEnum
 
-from exchange.records.codec import Notional
+import msgspec
+
+from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
-from exchange.records.trading.reference_data import Units
+from exchange.records.platform.projection import NotProjected
+from exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
 
 ALL_PARTICIPANTS = "*"
 """Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""
 
 
-class Liquidity:
+class Liquidity(IntEnum):
     """FIX LastLiquidityInd(851): whether the order was the maker or the taker."""
 
     ADDED = 1
     REMOVED = 2
 
 
-class Fill(NamedTuple):
-    """One order's half of a trade, with the order's state after it; see TradeHalf for the units."""
+class Fill(OrderReport, frozen=True, tag=Kind.FILL.value):
+    """One order's half of a trade. `last_px` is in ticks and `last_qty` in lots."""
 
-    kind: int
-    cause: int
-    ordinal: int
-    transact_time: int
-    participant: str
-    session: str
-    order_position: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    units: Units
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    cumulative: int
-    leaves: int
-    notional: Notional
-    last_price: int
-    last_quantity: int
-    liquidity: int
+    last_px: int
+    last_qty: int
+    liquidity: Liquidity
     trade_number: int
 
 
-class FeedHeartbeat(NamedTuple):
+class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
     """A matcher heartbeat, seen downstream: everything below `symbol_position` has been delivered.
 
     `sequencing_time` is that of the clock tick which the matcher acknowledged.
@@ -59,30 +44,32 @@ class FeedHeartbeat(NamedTuple):
     does not grow with the number of members.
     """
 
-    kind: int
     tick: int
     symbol_position: int
     sequencing_time: int
 
 
-class NotDelivered(NamedTuple):
+class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     """The record at `symbol_position` was quarantined and not delivered.
 
     Every participant of the symbol partition receives this, because the recipient of an unread record is unknown.
     """
 
-    kind: int
     symbol_position: int
 
 
-def feed_heartbeat(tick: int, symbol_position: int, sequencing_time: int) -> FeedHeartbeat:
-    """Build a FeedHeartbeat record."""
-    return FeedHeartbeat(Kind.FEED_HEARTBEAT, tick, symbol_position, sequencing_time)
+UserFeedPayload = ReportPayload | Fill | FeedHeartbeat | NotDelivered | NotProjected
+"""A record of a user stream or of its scope projection. Only a projection contains NotProjected."""
+
+decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode
+"""Decode and validate a record of a user stream. Raises one of DECODE_ERRORS if it is malformed."""
 
 
-def not_delivered(symbol_position: int) -> NotDelivered:
-    """Build a NotDelivered record."""
-    return NotDelivered(Kind.NOT_DELIVERED, symbol_position)
+def cause_of(record: UserFeedPayload) -> int:
+    """Return the symbol partition position that caused a record, or 0 if the record does not show it."""
+    if isinstance(record, Report):
+        return record.cause
+    return 0 if isinstance(record, NotProjected) else record.symbol_position
 
 
 def user_stream(symbol_partition: str, participant: str) -> str:

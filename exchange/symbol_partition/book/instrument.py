@@ -3,6 +3,7 @@
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import Units
+from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.book.order_book import Book
 
 _BUY = int(Side.BUY)
@@ -16,8 +17,8 @@ class Instrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
-        "book", "halted", "highest_price", "largest_order", "last_price", "lowest_price",
-        "price_band", "sides", "symbol", "units",
+        "book", "highest_price", "largest_order", "last_price", "lowest_price",
+        "phase", "price_band", "sides", "symbol", "units",
     )  # fmt: skip
 
     def __init__(self, symbol: str, units: Units, largest_order: int, price_band: int | None) -> None:
@@ -33,11 +34,18 @@ class Instrument:
         self.highest_price: int
         """The lowest and the highest limit price that the band allows now, in ticks."""
         self.lift_band()
-        self.halted = False
-        self.book = book = Book(symbol)
+        self.phase = TradingPhase.CONTINUOUS
+        self.book = book = Book()
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
         """Maps an order's side to (the book side it rests on, the book side it matches against)."""
+
+    def enter_phase(self, phase: TradingPhase) -> None:
+        """Change the trading phase."""
+        self.phase = phase
+        if phase is TradingPhase.CONTINUOUS:
+            # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
+            self.lift_band()
 
     def move_band(self, price: int) -> None:
         """Center the price band on the last trade price."""

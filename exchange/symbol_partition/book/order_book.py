@@ -6,20 +6,15 @@ tracks its total lots, so a liquidity check visits levels rather than orders.
 
 The level is the sentinel node of its list, so the first and last orders need no special case. Orders and levels are
 unlinked when they leave the book, because the matcher's process does not collect reference cycles.
-
-    book = Book("ALFA")
-    order = Order(price=995, leaves=10)
-    book.bids.add(order)
-    for maker, lots in book.bids.match(990, 4): ...   # a sell of 4 at 990 or better
-    book.bids.remove(order)
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Iterator, Sequence
-from itertools import islice
-from typing import Any
+from itertools import chain, islice
+
+from exchange.records.trading.order_entry import OrderAttributes, Route
 
 MAX_RUN_LENGTH = 512
 """The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
@@ -29,26 +24,49 @@ FILL_OR_KILL_LEVELS = 1_000
 
 
 class Order:
-    """A resting order. The book updates `leaves` and `notional`; `attributes` and `owner` are opaque to it.
+    """An accepted order. `position` is the log position of the record that entered it, and forms the OrderID.
 
-    `price` is in ticks (0 for a market order, which never rests) and `leaves` in lots. `notional` is the sum of price
-    times quantity over its fills, in ticks times lots. `level` is its current or most recent price level.
+    `price` is the limit in ticks (0 for a market order, which never rests) and `leaves` the unfilled lots. `notional`
+    is the sum of price times quantity over its fills. While the order rests, only the book may change these.
     """
 
-    __slots__ = ("attributes", "leaves", "level", "next", "notional", "owner", "prev", "price")
+    __slots__ = (
+        "attributes", "cl_ord_id", "leaves", "level", "next", "notional", "participant", "position", "prev", "price",
+        "route", "session",
+    )  # fmt: skip
 
     prev: Order
     next: Order
     level: Level
 
     def __init__(
-        self, price: int, leaves: int, notional: int = 0, attributes: tuple[Any, ...] = (), owner: Any = None
+        self, participant: str, session: str, route: Route, position: int, cl_ord_id: str, attributes: OrderAttributes
     ) -> None:
-        self.price = price
-        self.leaves = leaves
-        self.notional = notional
+        self.participant = participant
+        self.session = session
+        self.route = route
+        self.position = position
+        self.cl_ord_id = cl_ord_id
         self.attributes = attributes
-        self.owner = owner
+        self.price = attributes.price or 0
+        self.leaves = attributes.quantity
+        self.notional = 0
+
+    @property
+    def cum_qty(self) -> int:
+        """The filled lots."""
+        return self.attributes.quantity - self.leaves
+
+    def keeps_priority(self, new: OrderAttributes) -> bool:
+        """Return False if a replace with these attributes leaves the order live at a new price or a higher quantity."""
+        return (new.price == self.price and new.quantity <= self.attributes.quantity) or new.quantity <= self.cum_qty
+
+
+MakerFill = tuple[Order, int, int, int, int]
+"""One fill of a resting order: (maker, price, lots, the maker's leaves after it, the maker's notional after it).
+
+The maker itself shows only its state after the whole match, so reports use the quantities in the fill.
+"""
 
 
 class Level(Order):
@@ -128,10 +146,9 @@ class BookSide:
     code serves both.
     """
 
-    __slots__ = ("_ladder", "_levels", "sign", "symbol")
+    __slots__ = ("_ladder", "_levels", "sign")
 
-    def __init__(self, symbol: str, sign: int) -> None:
-        self.symbol = symbol
+    def __init__(self, sign: int) -> None:
         self.sign = sign
         """1 for bids, -1 for asks."""
         self._levels: dict[int, Level] = {}
@@ -186,12 +203,11 @@ class BookSide:
                 return True
         return False
 
-    def match(self, limit: int | None, quantity: int) -> Sequence[tuple[Order, int]]:
+    def match(self, limit: int | None, quantity: int) -> Sequence[MakerFill]:
         """Match up to `quantity` lots against this side in price-time priority.
 
-        `limit` is the worst price the taker accepts, or None for any. Returns (maker, lots) pairs in execution order.
-        No maker appears twice, so each shows its state after its fill. A maker with `leaves` 0 has left the book; a
-        partially filled one keeps its time priority.
+        `limit` is the worst price the taker accepts, or None for any. Returns the fills in execution order. A
+        completely filled maker has left the book; a partially filled one keeps its time priority.
         """
         sign = self.sign
         levels = self._levels
@@ -199,7 +215,7 @@ class BookSide:
         best = ladder.last_run
         if not best or (limit is not None and best[-1] < sign * limit):
             return ()
-        fills: list[tuple[Order, int]] = []
+        fills: list[MakerFill] = []
         while True:
             price = sign * best[-1]
             level = levels[price]
@@ -211,7 +227,7 @@ class BookSide:
                     if quantity:
                         maker.leaves = lots - quantity
                         maker.notional += price * quantity
-                        fills.append((maker, quantity))
+                        fills.append((maker, price, quantity, maker.leaves, maker.notional))
                     level.next = maker  # unlinks the filled orders ahead of it
                     maker.prev = level
                     level.lots -= wanted
@@ -219,7 +235,7 @@ class BookSide:
                 quantity -= lots
                 maker.leaves = 0
                 maker.notional += price * lots
-                fills.append((maker, lots))
+                fills.append((maker, price, lots, 0, maker.notional))
                 following = maker.next
                 maker.prev = maker.next = _UNLINKED
                 maker = following
@@ -252,7 +268,7 @@ class BookSide:
             yield self._levels[self.sign * rank]
 
 
-_UNLINKED = Level(BookSide("", 0), 0)
+_UNLINKED = Level(BookSide(0), 0)
 """The link target of removed orders and levels, so that they keep no other object alive."""
 
 
@@ -261,6 +277,10 @@ class Book:
 
     __slots__ = ("asks", "bids")
 
-    def __init__(self, symbol: str) -> None:
-        self.bids = BookSide(symbol, 1)
-        self.asks = BookSide(symbol, -1)
+    def __init__(self) -> None:
+        self.bids = BookSide(1)
+        self.asks = BookSide(-1)
+
+    def orders(self) -> Iterator[Order]:
+        """Iterate over the bids and then the asks, each in price-time priority."""
+        return chain(self.bids.orders(), self.asks.orders())

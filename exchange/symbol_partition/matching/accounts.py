@@ -16,9 +16,7 @@ class Accounts:
         if self.owners.setdefault(account, participant) == participant:
             self._participants_with_accounts[participant] = None
 
-    def allows(self, participant: str, account: str | None) -> bool:
-        """Return whether the participant may use the account. An order with no account (None) is always allowed."""
-        if account is None:
-            return True
+    def allows(self, participant: str, account: str) -> bool:
+        """Return whether the participant may use the account."""
         owner = self.owners.get(account)
         return participant not in self._participants_with_accounts if owner is None else owner == participant

@@ -5,12 +5,13 @@ requests and IDs superseded by a replace. It lets the matcher detect duplicates 
 and report an order's final status to a late cancel.
 """
 
-from collections.abc import Iterator, Mapping, Reversible, Sequence
+from collections.abc import Iterator, Mapping, Reversible
 from itertools import compress, islice, repeat
-from typing import Any
+from typing import TypeVar
+
+import msgspec
 
 from exchange.decoding.snapshot import Part
-from exchange.records.codec import decode, encode
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.symbol_partition.book.order_book import Order
 
@@ -19,6 +20,24 @@ REMEMBERED_ORDERS = 100_000
 
 PAGE = 512
 """ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
+
+_Entry = TypeVar("_Entry")
+
+
+class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """Consecutive entries of a Generation, as parallel lists."""
+
+    cl_ord_ids: list[str]
+    positions: list[int]
+    terminal_records: list[bytes | None]
+
+
+class GenerationSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """A Generation without the content of its closed pages, which are separate snapshot parts."""
+
+    number: int
+    closed_pages: int
+    unpaged: Page
 
 
 class Generation:
@@ -45,7 +64,7 @@ class Generation:
         This is done eagerly, while they are in the CPU cache. The forked snapshot process would pay several times as
         much in cache misses and copy-on-write.
         """
-        self.pages.append(encode(self._unpaged_entries()))
+        self.pages.append(msgspec.msgpack.encode(self._unpaged_entries()))
         self._paged_count = len(self.positions)
 
     def parts(self, participant: str) -> Iterator[Part]:
@@ -53,33 +72,34 @@ class Generation:
         for page, data in enumerate(self.pages):
             yield Part(f"{participant}/{self.number}/{page}", True, data.__bytes__)
 
-    def state(self) -> tuple[Any, ...]:
+    def state(self) -> GenerationSnapshot:
         """Return the snapshot state that is not in a page."""
-        return self.number, len(self.pages), self._unpaged_entries()
+        return GenerationSnapshot(self.number, len(self.pages), self._unpaged_entries())
 
-    def restore(self, participant: str, state: tuple[Any, ...], parts: Mapping[str, bytes]) -> None:
+    def restore(self, participant: str, state: GenerationSnapshot, parts: Mapping[str, bytes]) -> None:
         """Restore from the results of `state` and `parts`."""
-        self.number, pages, unpaged = state
-        self.pages = [parts[f"{participant}/{self.number}/{page}"] for page in range(pages)]
+        self.number = state.number
+        self.pages = [parts[f"{participant}/{self.number}/{page}"] for page in range(state.closed_pages)]
         for page in self.pages:
-            self._add(*decode(page))
+            self._add(msgspec.msgpack.decode(page, type=Page))
         self._paged_count = len(self.positions)
-        self._add(*unpaged)
+        self._add(state.unpaged)
 
-    def _unpaged_entries(self) -> tuple[Sequence[Any], ...]:
+    def _unpaged_entries(self) -> Page:
         """Return the unpaged ClOrdIDs, their order positions and their terminal records."""
         count = len(self.positions) - self._paged_count
         positions = _last(self.positions.values(), count)
         # An order has one ID per replace and cancel. Store its record only with the first of them in the page.
         records = dict(zip(positions, map(self.terminal_records.get, positions), strict=True))
-        return _last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))]
+        return Page(_last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))])
 
-    def _add(self, ids: Sequence[str], positions: Sequence[int], records: Sequence[bytes | None]) -> None:
-        self.positions.update(zip(ids, positions, strict=True))
+    def _add(self, page: Page) -> None:
+        positions, records = page.positions, page.terminal_records
+        self.positions.update(zip(page.cl_ord_ids, positions, strict=True))
         self.terminal_records.update(zip(compress(positions, records), filter(None, records), strict=True))
 
 
-def _last(entries: Reversible[Any], count: int) -> list[Any]:
+def _last(entries: Reversible[_Entry], count: int) -> list[_Entry]:
     last = [*islice(reversed(entries), count)]
     last.reverse()
     return last
@@ -106,21 +126,15 @@ class ClOrdIds:
         """Return whether a live or remembered order or request has this ClOrdID."""
         return cl_ord_id in self.live or cl_ord_id in self.younger.positions or cl_ord_id in self.older.positions
 
-    def add_live(self, cl_ord_id: str, order_position: int, order: Order) -> None:
-        """Register a resting order under an unused ClOrdID."""
-        self.live[cl_ord_id] = self.live_positions[order_position] = order
+    def add_live(self, order: Order) -> None:
+        """Register a resting order. Its ClOrdID must be unused."""
+        self.live[order.cl_ord_id] = self.live_positions[order.position] = order
 
-    def supersede(self, cl_ord_id: str, replacement: str, order_position: int, order: Order, limit: int) -> None:
-        """Give a live order an unused ClOrdID and remember the previous one. See `remember` for `limit`."""
-        del self.live[cl_ord_id]
-        self.live[replacement] = order
-        self.remember(cl_ord_id, order_position, None, limit)
-
-    def retire(self, cl_ord_id: str, order_position: int, terminal_record: bytes, limit: int) -> None:
-        """Move an order that has become terminal to the history. See `remember` for `terminal_record` and `limit`."""
-        del self.live[cl_ord_id]
-        del self.live_positions[order_position]
-        self.remember(cl_ord_id, order_position, terminal_record, limit)
+    def retire(self, order: Order, terminal_record: bytes | None, limit: int) -> None:
+        """Unregister an order that is terminal or being replaced, and `remember` its ClOrdID."""
+        del self.live[order.cl_ord_id]
+        del self.live_positions[order.position]
+        self.remember(order.cl_ord_id, order.position, terminal_record, limit)
 
     def remember(self, cl_ord_id: str, order_position: int, terminal_record: bytes | None, limit: int) -> None:
         """Add a new ClOrdID to the history. `limit` is the generation size N.

@@ -10,8 +10,9 @@ every partition or in none.
 """
 
 from collections.abc import Sequence
-from itertools import chain
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+import msgspec
 
 from exchange.records.trading.connection_state import (
     GATEWAY_TIMEOUT_TICKS,
@@ -36,50 +37,25 @@ class Disconnect(NamedTuple):
     good_till_cancel: bool
 
 
-class ConnectionState:
+class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     """This partition's view of one session's connection.
 
     `disconnected_at` is the tick count at the disconnect, or None while connected. `connections` holds (fencing token,
     start position) for each connection since the last one whose orders were canceled.
     """
 
-    __slots__ = (
-        "canceled_for",
-        "canceled_good_till_cancel",
-        "cancels",
-        "connections",
-        "disconnected_at",
-        "evicted_token",
-        "fencing_token",
-        "gateway",
-        "good_till_cancel",
-        "grace_ticks",
-        "instance_id",
-    )  # fmt: skip
-
-    def __init__(self) -> None:
-        self.fencing_token = self.canceled_for = self.evicted_token = self.instance_id = self.grace_ticks = 0
-        self.gateway = ""
-        self.disconnected_at: int | None = None
-        self.cancels = self.good_till_cancel = self.canceled_good_till_cancel = False
-        self.connections: list[tuple[int, int]] = []
-
-    def state(self) -> tuple[Any, ...]:
-        """Return the state for a snapshot."""
-        return (
-            self.connections, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.evicted_token,
-            self.gateway, self.disconnected_at, self.good_till_cancel, self.grace_ticks, self.fencing_token,
-            self.instance_id,
-        )  # fmt: skip
-
-    def restore(self, state: tuple[Any, ...]) -> None:
-        """Restore from the result of `state`."""
-        (
-            self.connections, self.canceled_for, self.canceled_good_till_cancel, self.cancels, self.evicted_token,
-            self.gateway, self.disconnected_at, self.good_till_cancel, self.grace_ticks, self.fencing_token,
-            self.instance_id,
-        ) = state  # fmt: skip
-        self.connections = list(self.connections)
+    fencing_token: int = 0
+    gateway: str = ""
+    instance_id: int = 0
+    cancels: bool = False
+    grace_ticks: int = 0
+    good_till_cancel: bool = False
+    disconnected_at: int | None = None
+    connections: list[tuple[int, int]] = msgspec.field(default_factory=list)
+    evicted_token: int = 0
+    canceled_for: int = 0
+    canceled_good_till_cancel: bool = False
+    canceled_at: int = 0
 
     def on_connected(self, position: int, connected: SessionConnected) -> None:
         """Record a new connection, which voids a pending cancel on disconnect. Ignore a stale fencing token."""
@@ -120,73 +96,65 @@ class ConnectionState:
         return before
 
 
-class GatewayState:
+class GatewayState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     """A gateway's current instance, and the tick count at its last heartbeat."""
 
-    __slots__ = ("instance_id", "last_heartbeat")
-
-    def __init__(self, instance_id: int, last_heartbeat: int) -> None:
-        self.instance_id = instance_id
-        self.last_heartbeat = last_heartbeat
+    instance_id: int
+    last_heartbeat: int
 
 
-class ConnectionTracker:
-    """The connection state of all sessions and gateways of one partition."""
+class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """The connection state of all sessions and gateways of one partition. Snapshots store it by field name."""
 
-    def __init__(self) -> None:
-        self._ticks = 0
-        self._ticks_before_epoch = 0
-        self._gateways: dict[str, GatewayState] = {}
-        self._sessions: dict[SessionKey, ConnectionState] = {}
-        self._canceled_at: dict[SessionKey, int] = {}
+    ticks: int = 0
+    ticks_before_epoch: int = 0
+    gateways: dict[str, GatewayState] = msgspec.field(default_factory=dict)
+    sessions: dict[SessionKey, ConnectionState] = msgspec.field(default_factory=dict)
 
     def state_of(self, participant: str, session: str) -> ConnectionState:
         """Return a session's connection state, creating it if necessary."""
-        connection = self._sessions.get((participant, session))
+        connection = self.sessions.get((participant, session))
         if connection is None:
-            connection = self._sessions[participant, session] = ConnectionState()
+            connection = self.sessions[participant, session] = ConnectionState()
         return connection
 
     def canceled_at(self, participant: str, session: str) -> int:
         """Return the time of the session's last cancel on disconnect, or 0 if there was none."""
-        return self._canceled_at.get((participant, session), 0)
+        connection = self.sessions.get((participant, session))
+        return 0 if connection is None else connection.canceled_at
 
     def on_epoch_began(self) -> None:
         """Restart all grace periods and gateway timeouts."""
-        self._ticks_before_epoch = self._ticks
+        self.ticks_before_epoch = self.ticks
 
     def on_gateway_alive(self, name: str, instance_id: int) -> None:
         """Record a gateway heartbeat. Sessions on an earlier instance of the gateway become disconnected."""
-        gateway = self._gateways.get(name)
+        gateway = self.gateways.get(name)
         if gateway is None:
-            gateway = self._gateways[name] = GatewayState(instance_id, self._ticks)
+            gateway = self.gateways[name] = GatewayState(instance_id, self.ticks)
         elif instance_id >= gateway.instance_id:
-            gateway.last_heartbeat = self._ticks
+            gateway.last_heartbeat = self.ticks
             if instance_id > gateway.instance_id:
                 gateway.instance_id = instance_id
-                for connection in self._sessions.values():
+                for connection in self.sessions.values():
                     self._disconnect_if_gateway_restarted(connection)
 
-    def on_connected(
-        self, position: int, participant: str, session: str, connected: SessionConnected
-    ) -> ConnectionState:
+    def on_connected(self, position: int, participant: str, session: str, connected: SessionConnected) -> None:
         """Record a session's logon, which also counts as a heartbeat of its gateway."""
         self.on_gateway_alive(connected.gateway, connected.instance_id)
         connection = self.state_of(participant, session)
         connection.on_connected(position, connected)
         self._disconnect_if_gateway_restarted(connection)
-        return connection
 
     def _disconnect_if_gateway_restarted(self, connection: ConnectionState) -> None:
-        gateway = self._gateways.get(connection.gateway)
+        gateway = self.gateways.get(connection.gateway)
         if gateway is not None and connection.instance_id < gateway.instance_id and connection.disconnected_at is None:
-            connection.disconnected_at = self._ticks
+            connection.disconnected_at = self.ticks
 
-    def on_disconnected(self, participant: str, session: str, record: SessionDisconnected) -> ConnectionState:
+    def on_disconnected(self, participant: str, session: str, record: SessionDisconnected) -> None:
         """Record a session's disconnect."""
         connection = self.state_of(participant, session)
-        connection.on_disconnected(record, self._ticks)
-        return connection
+        connection.on_disconnected(record, self.ticks)
 
     def complete(
         self, participant: str, session: str, completed: DisconnectCompleted, requested_at: int
@@ -196,7 +164,7 @@ class ConnectionTracker:
         if completed.fencing_token <= connection.canceled_for:
             return None
         before = connection.mark_canceled(completed.fencing_token, completed.good_till_cancel)
-        self._canceled_at[participant, session] = requested_at
+        connection.canceled_at = requested_at
         return Disconnect(participant, session, before, completed.good_till_cancel)
 
     def tick(self, now: int) -> Sequence[Disconnect]:
@@ -204,12 +172,12 @@ class ConnectionTracker:
 
         Returns the disconnects whose grace period has expired, in the order in which the sessions were first seen.
         """
-        self._ticks += 1
+        self.ticks += 1
         timed_out = {
-            name: deadline for name, gateway in self._gateways.items() if (deadline := self._timed_out_at(gateway))
+            name: deadline for name, gateway in self.gateways.items() if (deadline := self._timed_out_at(gateway))
         }
         due = []
-        for (participant, session), connection in self._sessions.items():
+        for (participant, session), connection in self.sessions.items():
             if not connection.cancels:
                 continue
             disconnected_at = (
@@ -217,34 +185,14 @@ class ConnectionTracker:
             )
             if (
                 disconnected_at is not None
-                and self._ticks - max(disconnected_at, self._ticks_before_epoch) > connection.grace_ticks
+                and self.ticks - max(disconnected_at, self.ticks_before_epoch) > connection.grace_ticks
             ):
                 before = connection.mark_canceled(connection.fencing_token, connection.good_till_cancel)
-                self._canceled_at[participant, session] = now
+                connection.canceled_at = now
                 due.append(Disconnect(participant, session, before, connection.good_till_cancel))
         return due
 
     def _timed_out_at(self, gateway: GatewayState) -> int | None:
         """Return the tick count at which a gateway timed out, or None. A new heartbeat clears the timeout."""
-        deadline = max(gateway.last_heartbeat, self._ticks_before_epoch) + GATEWAY_TIMEOUT_TICKS
-        return deadline if self._ticks > deadline else None
-
-    def state(self) -> tuple[Any, ...]:
-        """Return the state for a snapshot."""
-        return (
-            self._ticks,
-            self._ticks_before_epoch,
-            [(name, gateway.instance_id, gateway.last_heartbeat) for name, gateway in self._gateways.items()],
-            [(*key, connection.state()) for key, connection in self._sessions.items()],
-            [(*key, canceled_at) for key, canceled_at in self._canceled_at.items()],
-        )
-
-    def restore(self, state: tuple[Any, ...]) -> None:
-        """Restore from the result of `state`. Also accepts the older format, which has no cancel times."""
-        self._ticks, self._ticks_before_epoch, gateways, sessions, *canceled = state
-        for name, instance_id, last_heartbeat in gateways:
-            self._gateways[name] = GatewayState(instance_id, last_heartbeat)
-        for participant, session, connection in sessions:
-            self.state_of(participant, session).restore(connection)
-        for participant, session, canceled_at in chain(*canceled):
-            self._canceled_at[participant, session] = canceled_at
+        deadline = max(gateway.last_heartbeat, self.ticks_before_epoch) + GATEWAY_TIMEOUT_TICKS
+        return deadline if self.ticks > deadline else None

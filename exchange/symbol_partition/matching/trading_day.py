@@ -1,19 +1,18 @@
 """Day orders expire at the first clock tick at or after the day's end (architecture, time and reference data)."""
 
+import msgspec
+
 _SECOND = 1_000_000_000
 DAY = 86_400 * _SECOND
 """Nanoseconds."""
 
 
-class TradingDay:
+class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
     """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None until reference data sets it."""
 
-    __slots__ = ("next_end", "time_of_day")
-
-    def __init__(self) -> None:
-        self.time_of_day: int | None = None
-        """Seconds after midnight UTC."""
-        self.next_end: int | None = None
+    time_of_day: int | None = None
+    """Seconds after midnight UTC."""
+    next_end: int | None = None
 
     def set(self, time_of_day: int, now: int) -> None:
         """Set the end of day to `time_of_day`, starting with its first occurrence after `now`.

@@ -5,14 +5,20 @@ from collections.abc import Sequence
 from typing import Any
 
 from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
-from exchange.records.codec import decode_fields, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.record import Draft, Record
-from exchange.records.trading import trade_tape
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
-from exchange.records.trading.order_entry import cancel_order, new_order, order_stream, replace_order, status_request
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    NewOrder,
+    OrderAttributes,
+    ReplaceOrder,
+    StatusRequest,
+    order_stream,
+)
 from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet, ParticipantAdded
-from exchange.records.trading.trade_tape import Trade, TradeHalf
+from exchange.records.trading.trade_tape import Trade, decode_tape
+from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.matcher import Matcher
 
 BUY, SELL = 1, 2
@@ -21,39 +27,10 @@ DAY, GTC, IOC, FOK = 0, 1, 3, 4
 UNITS = (1, 2, 1, 0)
 SEQ_INDEX = 7
 
-_CLASSES = {
-    Kind.ORDER_ACCEPTED: trade_tape.OrderAccepted,
-    Kind.ORDER_REJECTED: trade_tape.OrderRejected,
-    Kind.ORDER_CANCELED: trade_tape.OrderCanceled,
-    Kind.CANCEL_REJECTED: trade_tape.CancelRejected,
-    Kind.INPUT_REJECTED: trade_tape.InputRejected,
-    Kind.ORDER_REPLACED: trade_tape.OrderReplaced,
-    Kind.REPLACE_REJECTED: trade_tape.ReplaceRejected,
-    Kind.ORDER_EXPIRED: trade_tape.OrderExpired,
-    Kind.ORDER_STATUS: trade_tape.OrderStatus,
-    Kind.STATUS_UNKNOWN: trade_tape.StatusUnknown,
-    Kind.INSTRUMENT_STATE_CHANGED: trade_tape.InstrumentStateChanged,
-    Kind.COMMAND_REJECTED: trade_tape.CommandRejected,
-    Kind.MASS_CANCELED: trade_tape.MassCanceled,
-    Kind.MASS_STATUS_REPORTED: trade_tape.MassStatusReported,
-    Kind.CONNECTION_STATE_REPORTED: trade_tape.ConnectionStateReported,
-    Kind.ORDER_LISTED: trade_tape.OrderListed,
-    Kind.ORDER_RESTATED: trade_tape.OrderRestated,
-}
-
 
 def time_of(position: int) -> int:
     """Return the sequencing time that tests assign to a position."""
     return 1_750_000_000_000_000_000 + 1_000 * position
-
-
-def tape_record(payload: bytes) -> Any:
-    """Decode a tape payload into its record class."""
-    fields = decode_fields(payload)
-    if fields[0] == Kind.TRADE:
-        trade = Trade(*fields)
-        return trade._replace(maker=TradeHalf(*trade.maker), taker=TradeHalf(*trade.taker))
-    return _CLASSES[Kind(fields[0])](*fields)
 
 
 class EmptyPartition:
@@ -84,7 +61,7 @@ class EmptyPartition:
         """Sequence one record (None for a clock tick) and return its decoded tape records."""
         drafts = self.put_bytes(stream, b"" if request is None else encode(request))
         drafts = [draft for draft in drafts if draft.stream != "heartbeat"]
-        outputs = [tape_record(draft.payload) for draft in drafts]
+        outputs = [decode_tape(draft.payload) for draft in drafts]
         for draft, record in zip(drafts, outputs, strict=True):
             assert type(draft) is Draft
             assert draft == ("sym-1", "tape", encode(record))
@@ -126,8 +103,12 @@ class SymbolPartition(EmptyPartition):
         account: str | None = None,
     ) -> list[Any]:
         """Send a NewOrder from a session such as ACME-1; its MsgSeqNum is its position."""
-        request = new_order(
-            SEQ_INDEX, self.next_position, cl_ord_id, account, symbol, side, order_type, time_in_force, quantity, price
+        request = NewOrder(
+            SEQ_INDEX,
+            self.next_position,
+            b"",
+            cl_ord_id,
+            OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price),
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
@@ -142,7 +123,9 @@ class SymbolPartition(EmptyPartition):
         symbol: str = "ALFA",
     ) -> list[Any]:
         """Send a CancelOrder from a session such as ACME-1."""
-        request = cancel_order(SEQ_INDEX, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, symbol, side)
+        request = CancelOrder(
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, side
+        )
         return self.put(order_stream(session.split("-")[0], session), request)
 
     def replace(
@@ -161,15 +144,15 @@ class SymbolPartition(EmptyPartition):
         account: str | None = None,
     ) -> list[Any]:
         """Send a ReplaceOrder from a session such as ACME-1."""
-        request = replace_order(
-            SEQ_INDEX, self.next_position, cl_ord_id, orig_cl_ord_id, order_position, account, symbol, side, order_type,
-            time_in_force, quantity, price,
+        request = ReplaceOrder(
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, account, side,
+            order_type, time_in_force, quantity, price,
         )  # fmt: skip
         return self.put(order_stream(session.split("-")[0], session), request)
 
     def status(self, session: str, cl_ord_id: str, side: int, *, order_position: int | None = None) -> Any:
         """Send a StatusRequest from a session such as ACME-1 and return the response."""
-        request = status_request(SEQ_INDEX, self.next_position, "Q", cl_ord_id, order_position, "ALFA", side)
+        request = StatusRequest(SEQ_INDEX, self.next_position, b"", "Q", cl_ord_id, order_position, "ALFA", side)
         (response,) = self.put(order_stream(session.split("-")[0], session), request)
         return response
 
@@ -193,7 +176,7 @@ class SymbolPartition(EmptyPartition):
         """Return the bids and asks in priority order, as (ClOrdID, price, leaves)."""
         sides = self.matcher.instruments[symbol].book
         bids, asks = (
-            [(order.attributes[3], order.price, order.leaves) for order in side.orders()]
+            [(order.cl_ord_id, order.price, order.leaves) for order in side.orders()]
             for side in (sides.bids, sides.asks)
         )
         return bids, asks
@@ -211,3 +194,15 @@ def trades(records: Sequence[Any]) -> list[tuple[str, str, int, int]]:
 def outcomes(records: Sequence[Any]) -> list[str]:
     """Return the class name of each record."""
     return [type(record).__name__ for record in records]
+
+
+def reject_of(record: Any) -> tuple[int, str]:
+    """Return the reason and detail of a reject."""
+    return record.reject_reason, record.detail
+
+
+def make_order(cl_ord_id: str, price: int, quantity: int, position: int = 0) -> Order:
+    """Build an order for tests of the book and the ClOrdID history, which ignore its other attributes."""
+    return Order(
+        "ACME", "ACME-1", b"", position, cl_ord_id, OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, quantity, price)
+    )

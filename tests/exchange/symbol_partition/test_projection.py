@@ -3,37 +3,48 @@
 from collections import Counter
 
 import pytest
+from msgspec.structs import asdict
 
-from exchange.records.codec import decode, decode_fields, encode
+from exchange.records.codec import encode
 from exchange.records.kinds import Kind
 from exchange.records.platform.projection import Projected
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.records.trading.order_entry import cancel_order, new_order
-from exchange.records.trading.trade_tape import Trade, TradeHalf
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import CancelOrder, OrderAttributes, Side
+from exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
 from exchange.records.trading.user_feed import Fill
 from exchange.symbol_partition.projection import Projection, ProjectionEntry
 from tests.laws.programs import apply_all, program
+from tests.records import new_order
 
 UNITS = (1, 2, 1, 0)
 
 
 def half(participant: str, account: str | None) -> TradeHalf:
-    return TradeHalf(participant, f"{participant}-1", 5, "C1", account, 1, 2, 0, 100, 990, 100, 0, 99_000)
+    attributes = OrderAttributes(account, "ALFA", Side.BUY, 2, 0, 100, 990)
+    return TradeHalf(participant, f"{participant}-1", b"", 5, "C1", attributes, 100, 0, 99_000)
 
 
 def fill(participant: str, account: str | None) -> Fill:
     return Fill(
-        Kind.FILL, 9, 1, 7, participant, f"{participant}-1", 5, "C1", account, "ALFA", UNITS, 1, 2, 0, 100, 990, 100, 0,
-        99_000, 990, 100, 1, 3,
-    )  # fmt: skip
+        9,
+        1,
+        7,
+        **asdict(half(participant, account)),
+        units=UNITS,
+        last_px=990,
+        last_qty=100,
+        liquidity=1,
+        trade_number=3,
+    )
 
 
-TRADE = Trade(Kind.TRADE, 9, 1, 7, 3, "ALFA", UNITS, 990, 100, half("ACME", None), half("BOLT", "HOUSE"))
+TRADE = Trade(9, 1, 7, 3, UNITS, 990, 100, half("ACME", None), half("BOLT", "HOUSE"))
 RECORDS = {
     "order of ALFA": new_order(1, 2, "C1", "HOUSE", "ALFA", 1, 2, 0, 100, 990),
     "order of BETA": new_order(1, 3, "C2", None, "BETA", 1, 2, 0, 100, 990),
-    "cancel in BETA": cancel_order(1, 4, "C3", "C2", None, "BETA", 1),
+    "cancel in BETA": CancelOrder(1, 4, b"", "C3", "C2", None, "BETA", 1),
     "trade of ALFA": TRADE,
     "fill of ACME": fill("ACME", None),
     "fill of BOLT": fill("BOLT", "HOUSE"),
@@ -60,7 +71,7 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
         given = Record(Position(40 + index), "tape", StreamPosition(index), Nanoseconds(6), Nanoseconds(7), payload)
         for draft in projection.apply(given):
             assert (draft.partition, draft.stream) == ("user-1", "projection/sym-1/mine")
-            assert Projected(*decode(draft.payload)) == (Kind.PROJECTED, "sym-1", "tape", index, 7, payload)
+            assert decode_record(draft.payload) == Projected("sym-1", "tape", index, 7, payload)
             found.append(name)
     assert found == expected
 
@@ -69,9 +80,9 @@ def test_instrument_projection_has_every_trade() -> None:
     records = program(3, 600)
     projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
     drafts = [draft for drafts in apply_all(projection, records) for draft in drafts]
-    kinds = Counter(Kind(decode_fields(decode(draft.payload)[5])[0]) for draft in drafts)
-    trades = [decode_fields(record.payload) for record in records if record.stream == "tape"]
-    assert kinds[Kind.TRADE] == sum(fields[0] == Kind.TRADE and fields[5] == "ALFA" for fields in trades) > 10
+    kinds = Counter(decode_record(decode_record(draft.payload).record).kind for draft in drafts)
+    trades = [decode_tape(record.payload) for record in records if record.stream == "tape"]
+    assert kinds[Kind.TRADE] == sum(isinstance(trade, Trade) and trade.symbol == "ALFA" for trade in trades) > 10
 
 
 def test_version_depends_on_the_filter() -> None:

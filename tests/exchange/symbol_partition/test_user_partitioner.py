@@ -5,16 +5,17 @@ from typing import Any
 
 import pytest
 
-from exchange.records.codec import decode_fields, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.record import Draft, Record
-from exchange.records.trading.order_entry import invalid_order
+from exchange.records.trading.heartbeat import MatcherHeartbeat
+from exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from exchange.records.trading.reference_data import ParticipantAdded
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity
-from exchange.symbol_partition import user_partitioner
+from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.exchange.symbol_partition.tape import BUY, DAY, GTC, LIMIT, SELL, UNITS, SymbolPartition, time_of
+from tests.exchange.symbol_partition.test_projection import TRADE
+from tests.records import amend
 
 
 class PartitionerHarness:
@@ -39,7 +40,7 @@ class PartitionerHarness:
 def test_non_trade_records_are_forwarded_unchanged() -> None:
     harness = PartitionerHarness()
     symbols = harness.symbols
-    invalid = invalid_order(1, 2, "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ")
+    invalid = InvalidOrder(1, 2, b"", "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ")
     records = [
         *symbols.order("ACME-1", "A1", BUY, 10, 990),
         *symbols.put("orders/BOLT/BOLT-1", invalid),
@@ -58,14 +59,10 @@ def test_trade_becomes_maker_then_taker_fill_without_counterparty() -> None:
     harness = PartitionerHarness()
     harness.symbols.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
     _, trade = harness.symbols.order("BOLT-2", "B1", BUY, 10, 1005, time_in_force=GTC)
-    maker = Fill(
-        Kind.FILL, 6, 1, time_of(6), "ACME", "ACME-1", 5, "A1", "HOUSE", "ALFA", UNITS, SELL, LIMIT, DAY, 4, 1000, 4, 0,
-        4000, 1000, 4, Liquidity.ADDED, 1,
-    )  # fmt: skip
-    taker = Fill(
-        Kind.FILL, 6, 2, time_of(6), "BOLT", "BOLT-2", 6, "B1", None, "ALFA", UNITS, BUY, LIMIT, GTC, 10, 1005, 4, 6,
-        4000, 1000, 4, Liquidity.REMOVED, 1,
-    )  # fmt: skip
+    sell = ("ACME", "ACME-1", b"", 5, "A1", OrderAttributes("HOUSE", "ALFA", SELL, LIMIT, DAY, 4, 1000), UNITS)
+    buy = ("BOLT", "BOLT-2", b"", 6, "B1", OrderAttributes(None, "ALFA", BUY, LIMIT, GTC, 10, 1005), UNITS)
+    maker = Fill(6, 1, time_of(6), *sell, 4, 0, 4000, 1000, 4, Liquidity.ADDED, 1)
+    taker = Fill(6, 2, time_of(6), *buy, 4, 6, 4000, 1000, 4, Liquidity.REMOVED, 1)
     assert harness.tape([trade]) == [
         Draft("user-1", "sym-1/ACME", encode(maker)),
         Draft("user-2", "sym-1/BOLT", encode(taker)),
@@ -78,13 +75,13 @@ def test_self_trade_yields_two_fills() -> None:
     _, trade = harness.symbols.order("ACME-2", "A2", BUY, 4, 1000)
     drafts = harness.tape([trade])
     assert [draft.stream for draft in drafts] == ["sym-1/ACME"] * 2
-    assert [Fill(*decode_fields(draft.payload)).cl_ord_id for draft in drafts] == ["A1", "A2"]
+    assert [decode_user_feed(draft.payload).cl_ord_id for draft in drafts] == ["A1", "A2"]
 
 
 def test_one_feed_heartbeat_is_sent_per_user_partition() -> None:
     harness = PartitionerHarness()
-    payload = encode(FeedHeartbeat(Kind.FEED_HEARTBEAT, 12, 3, 999))
-    assert harness.put("heartbeat", encode((Kind.MATCHER_HEARTBEAT, 12, 999))) == [
+    payload = encode(FeedHeartbeat(12, 3, 999))
+    assert harness.put("heartbeat", encode(MatcherHeartbeat(12, 999))) == [
         Draft("user-1", "sym-1/*", payload),
         Draft("user-2", "sym-1/*", payload),
     ]
@@ -98,10 +95,10 @@ def test_unknown_participant_is_skipped_but_its_counterparty_gets_a_fill() -> No
     harness.symbols.order("ACME-1", "A1", SELL, 4, 1000)
     _, trade = harness.symbols.order("BOLT-1", "B1", BUY, 4, 1000)
     for half, expected in (("maker", ["sym-1/BOLT"]), ("taker", ["sym-1/ACME"])):
-        with_unknown = trade._replace(**{half: getattr(trade, half)._replace(participant="NOBODY")})
+        with_unknown = amend(trade, **{half: amend(getattr(trade, half), participant="NOBODY")})
         drafts = harness.tape([with_unknown])
         assert [draft.stream for draft in drafts] == expected
-        assert Fill(*decode_fields(drafts[0].payload)).ordinal == (2 if half == "maker" else 1)
+        assert decode_user_feed(drafts[0].payload).ordinal == (2 if half == "maker" else 1)
 
 
 def test_input_rejected_is_not_forwarded() -> None:
@@ -126,36 +123,27 @@ def test_a_participants_user_partition_never_changes() -> None:
         encode((40, 1, 2, 3, None)),
         encode((40, 1, 2, 3, {"a": 1})),
         encode((42, 1)),
-        encode((42, 1, 1, 1, 1, "ALFA", UNITS, 1, 1, (1,), (1,))),
-        encode((42, 1, "1", 1, 1, "ALFA", UNITS, 1, 1, ("ACME",) * 13, ("ACME",) * 13)),
-        encode((42, 1, 1, 1, 1, "ALFA", UNITS, 1, 1, ({},) * 13, ("ACME",) * 13)),
+        encode(amend(TRADE, maker=(1,))),
+        encode(amend(TRADE, ordinal="1")),
+        encode(amend(TRADE, maker=amend(TRADE.maker, participant={}))),
     ],
 )
 def test_malformed_tape_record_is_dropped(payload: bytes) -> None:
     assert list(PartitionerHarness().put("tape", payload)) == []
 
 
-@pytest.mark.parametrize("error", [ValueError, OverflowError])
-def test_trade_that_cannot_be_reencoded_is_dropped(error: type[Exception], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Inject the error, because the values that trigger it (such as deep nesting) vary by msgpack release."""
-
-    def reject(record: Sequence[Any]) -> bytes:
-        raise error
-
+def test_trade_that_cannot_be_reencoded_is_dropped() -> None:
     harness = PartitionerHarness()
-    payload = encode((42, 1, 1, 1, 1, "ALFA", UNITS, 1, 1, ("ACME",) * 13, ("ACME",) * 13))
-    assert len(harness.put("tape", payload)) == 2
-    monkeypatch.setattr(user_partitioner, "encode", reject)
-    assert list(harness.put("tape", payload)) == []
+    assert len(harness.tape([amend(TRADE, ordinal=2**64 - 2)])) == 2
+    assert harness.tape([amend(TRADE, ordinal=2**64 - 1)]) == []
 
 
 @pytest.mark.parametrize("depth", [1, 510, 511, 512, 1019, 1020, 1021, 1022, 1023, 1024, 1025, 5000])
 def test_deep_nesting_does_not_raise(depth: int) -> None:
-    half = ("ACME",) * 13
-    for marker in ("DEEP", "ACME"):
-        payload = encode((42, 1, 1, 1, 1, "DEEP", UNITS, 1, 1, half, half))
+    payload = encode(TRADE)
+    for marker in ("ALFA", "ACME"):
         drafts = PartitionerHarness().put("tape", payload.replace(encode(marker), b"\x91" * depth + b"\x01", 1))
-        assert len(drafts) in (0, 2)
+        assert len(drafts) == 0
 
 
 def test_partitioner_reads_tape_heartbeats_and_reference_data() -> None:
@@ -163,6 +151,6 @@ def test_partitioner_reads_tape_heartbeats_and_reference_data() -> None:
     assert [stream for stream in streams if UserPartitioner("sym-1").reads(stream)] == ["refdata", "heartbeat", "tape"]
 
 
-def test_unsupported_snapshot_format_is_rejected() -> None:
-    with pytest.raises(ValueError, match="format 99"):
+def test_malformed_snapshot_is_rejected() -> None:
+    with pytest.raises(ValueError, match="Expected `array`"):
         UserPartitioner("sym-1").restore({"state": b"\x91\x63"})

@@ -29,13 +29,15 @@ from tests.gateway.drop_copy.test_encoder import (
     SESSION_2,
     WHOLE,
     ExtendedDictionaries,
+    copy_at,
     validate_extended,
 )
 from tests.gateway.drop_copy.test_trade_replay import STREAMS
 from tests.gateway.fix.wire import soh, text
 from tests.gateway.messages.test_execution_report import CANCEL_REJECTED, FILL, REJECTED, TIME
+from tests.records import amend
 
-THROTTLED = REJECTED._replace(reject_reason=RejectReason.THROTTLED)
+THROTTLED = amend(REJECTED, reject_reason=RejectReason.THROTTLED)
 """Rejected at admission, so it never became an order."""
 Streams = Mapping[str, Sequence[bytes]]
 
@@ -263,14 +265,17 @@ def test_history_removed_during_a_replay_ends_it() -> None:
 
 
 _RECORDS = st.sampled_from(
-    [*COPIED, *NOT_COPIED, THROTTLED, CANCEL_REJECTED._replace(reject_reason=RejectReason.GATE_CLOSED)]
+    [*COPIED, *NOT_COPIED, THROTTLED, amend(CANCEL_REJECTED, reject_reason=RejectReason.GATE_CLOSED)]
 )
 
 
 @given(st.lists(_RECORDS, min_size=1, max_size=250), st.sampled_from([WHOLE, SESSION_2]))
 def test_replay_matches_the_original_drop_copies_and_its_announced_count(records: list[object], scope: Scope) -> None:
     stream = DropCopyEncoder("sym-1/ACME", Dialect.EXTENDED)
-    copies = [(position, stream.copy(position, record, scope, {})) for position, record in enumerate(records)]
+    copies = [
+        (position, copy_at(position, record, scope, stream.name, Dialect.EXTENDED))
+        for position, record in enumerate(records)
+    ]
     sent = run_replay("1347=0|", scope, {"sym-1/ACME": [encode(record) for record in records]})
     assert [
         (position, (msg_type, body.replace(b"97=Y\x01", b"", 1).replace(b"\x011352=Y", b"", 1)))

@@ -2,17 +2,22 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 import quickfix
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.codec import decode_fields, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import OrderAttributes
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from exchange.records.trading.routes import split_route
-from exchange.records.trading.trade_tape import MassCanceled
-from exchange.records.trading.user_feed import feed_heartbeat, not_delivered
+from exchange.records.trading.trade_tape import MassCanceled, OrderReport
+from exchange.records.trading.user_feed import (
+    FeedHeartbeat,
+    NotDelivered,
+    UserFeedPayload,
+    decode_user_feed,
+)
 from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, Scope
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.drop_copy.encoder import (
@@ -22,13 +27,15 @@ from gateway.drop_copy.encoder import (
     build_business_reject,
     resolve_participant,
 )
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.messages.execution_report import RENDERERS, render
+from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.reports.recipients import recipients
+from gateway.reports.recipients import ControlReport, recipients
 from gateway.sessions.mass_requests import MAX_STATE_BYTES
 from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import (
@@ -49,6 +56,7 @@ from tests.gateway.messages.test_execution_report import (
     TIME,
 )
 from tests.laws.programs import program
+from tests.records import amend
 
 WHOLE = Scope(frozenset({"ACME"}))
 ACCOUNT = Scope(frozenset(), accounts=frozenset({("acc", "ACME")}))
@@ -60,15 +68,29 @@ COPIED = [
     CANCEL_REJECTED, REPLACE_REJECTED,
 ]  # fmt: skip
 """All belong to participant ACME and session CL1."""
-NOT_COPIED = [STATUS, STATUS_UNKNOWN, feed_heartbeat(1, 2, 3), not_delivered(4)]
+NOT_COPIED = [STATUS, STATUS_UNKNOWN, FeedHeartbeat(1, 2, 3), NotDelivered(4)]
 STREAM = DropCopyEncoder("sym-1/ACME")
 ORDER = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
 AT = "60=20260105-09:00:00.123456|"
 
 
-def copy(record: tuple[Any, ...], scope: Scope = WHOLE, reports: dict[str, Message] | None = None) -> str | None:
+def copy_at(
+    position: int,
+    record: Any,
+    scope: Scope,
+    stream: str = STREAM.name,
+    dialect: str = Dialect.STRICT,
+    reports: list[Message | None] | None = None,
+) -> Message | None:
+    """Return the drop copy that a session with this scope gets for a record, if any. News is not a drop copy."""
+    feed_state = DropCopyFeedState("DC", ScopeHistory([(0, scope)]), False, b"", dialect)
+    batch, *_ = feed_state.on_records(stream, position, [record], reports or [None], position)
+    return next((message for message in batch.messages if message[0] != b"B"), None)
+
+
+def copy(record: UserFeedPayload, scope: Scope = WHOLE, reports: list[Message | None] | None = None) -> str | None:
     """Round-trip a record through the codec and return its drop copy at stream position 6 as text."""
-    copied = STREAM.copy(6, decode_fields(encode(record)), scope, {} if reports is None else reports)
+    copied = copy_at(6, decode_user_feed(encode(record)), scope, reports=reports)
     return None if copied is None else f"35={copied[0].decode()}|{text(copied[1])}"
 
 
@@ -86,7 +108,7 @@ def copy(record: tuple[Any, ...], scope: Scope = WHOLE, reports: dict[str, Messa
          f"{ORDER}151=0|14=4|6=9.8925|{AT}378=99|58=REQUESTED: canceled by session CL2|797=Y|"),
     ],
 )  # fmt: skip
-def test_drop_copy_wraps_the_report(record: tuple[Any, ...], expected: str) -> None:
+def test_drop_copy_wraps_the_report(record: UserFeedPayload, expected: str) -> None:
     assert copy(record) == expected
 
 
@@ -101,7 +123,9 @@ def test_requester_report_is_copied_if_the_owning_session_is_out_of_scope() -> N
 def test_scope_matches_by_participant_session_or_account(record: Any) -> None:
     assert WHOLE.in_scope(record)
     assert SESSION_1.in_scope(record)
-    assert ACCOUNT.in_scope(record) == (record.account == "acc")
+    assert ACCOUNT.in_scope(record) == (
+        (record.attributes if isinstance(record, OrderReport) else record).account == "acc"
+    )
     assert SESSION_2.in_scope(record) == (record is BY_ANOTHER)
     assert not OTHERS.in_scope(record)
 
@@ -113,14 +137,14 @@ def test_status_responses_and_ticks_are_not_copied(record: Any) -> None:
 
 @pytest.mark.parametrize("reject_reason", sorted(ADMISSION_REJECTS))
 def test_admission_rejects_are_not_copied(reject_reason: RejectReason) -> None:
-    assert copy(REJECTED._replace(reject_reason=reject_reason)) is None
-    assert copy(CANCEL_REJECTED._replace(reject_reason=reject_reason)) is None
+    assert copy(amend(REJECTED, reject_reason=reject_reason)) is None
+    assert copy(amend(CANCEL_REJECTED, reject_reason=reject_reason)) is None
 
 
 def mass_canceled(orders: int) -> MassCanceled:
     """Return one partition's response to a mass cancel that CL1 sent to two partitions."""
     request = (7, 9, "M1", 7, None, None, False, ("sym-1", "sym-2"))
-    return MassCanceled(Kind.MASS_CANCELED, 70, orders, TIME, "ACME", "CL1", *request, orders, None, "")
+    return MassCanceled(70, orders, TIME, "ACME", "CL1", b"", *request, orders, None, "")
 
 
 def test_mass_cancel_report_is_copied_after_the_last_partition_responds(
@@ -130,9 +154,8 @@ def test_mass_cancel_report_is_copied_after_the_last_partition_responds(
     for scope in (WHOLE, SESSION_1):
         copies = MassCancelCopies()
         assert copies.on_record(other, 3, mass_canceled(2), scope) is None
-        assert copies.on_record(STREAM, 5, FILL, scope) is None
         restored = MassCancelCopies()
-        restored.restore(decode_fields(encode((1, copies.state())))[1])
+        restored.restore(copies.state())
         report = restored.on_record(STREAM, 6, mass_canceled(1), scope)
         assert report is not None
         validate_stock(dictionary, *report)
@@ -140,7 +163,7 @@ def test_mass_cancel_report_is_copied_after_the_last_partition_responds(
             b"r",
             f"115=CL1|627=1|628=sym-1/ACME|630=7|37=sym-1-70|11=M1|530=7|531=7|533=3|{AT}",
         )
-        assert restored.state() == ()
+        assert restored.state() == {}
     for scope in (OTHERS, ACCOUNT, SESSION_2):
         copies = MassCancelCopies()
         assert copies.on_record(other, 3, mass_canceled(2), scope) is None
@@ -159,7 +182,7 @@ _OWNED = st.frozensets(st.tuples(_NAMES, _NAMES))
 
 @given(st.builds(Scope, st.frozensets(_NAMES), _OWNED, _OWNED))
 def test_scope_round_trips(scope: Scope) -> None:
-    assert Scope.of(*decode_fields(encode((1, *scope.encoded())))[1:]) == scope
+    assert Scope.of(*msgspec.msgpack.decode(encode(scope.encoded()))) == scope
 
 
 _CHANGED = st.fixed_dictionaries(
@@ -171,31 +194,30 @@ _CHANGED = st.fixed_dictionaries(
         "cl_ord_id": st.text("abc\xe9", min_size=1, max_size=8),
         "side": st.integers(1, 2),
         "price": st.integers(1, 10**9),
-        "last_price": st.integers(1, 10**9),
-        "last_quantity": st.integers(1, 10**9),
+        "last_px": st.integers(1, 10**9),
+        "last_qty": st.integers(1, 10**9),
         "liquidity": st.integers(1, 2),
     },
 )
 
 
-@given(st.sampled_from(COPIED), _CHANGED, st.integers(0, 2**63 - 1), st.booleans())
+@given(st.sampled_from(COPIED), _CHANGED, st.integers(0, 2**63 - 1), st.booleans(), st.sampled_from([WHOLE, SESSION_1]))
 def test_drop_copy_matches_the_order_entry_report(
-    record: Any, changes: dict[str, Any], position: int, rendered: bool
+    record: Any, changes: dict[str, Any], position: int, rendered: bool, scope: Scope
 ) -> None:
-    record = record._replace(**{name: value for name, value in changes.items() if name in record._fields})
-    msg_type, report = render(record, b"sym-1", "CL1")
-    reports = {"CL1": (msg_type, report)} if rendered else {}
-    copied = STREAM.copy(position, record, WHOLE, reports)
-    assert reports == {"CL1": (msg_type, report)}
+    names = record.__struct_fields__ + (OrderAttributes.__struct_fields__ if isinstance(record, OrderReport) else ())
+    record = amend(record, **{name: value for name, value in changes.items() if name in names})
+    msg_type, report = render(record, "sym-1", "CL1")
+    reports = [(msg_type, report) if rendered else None]
+    copied = copy_at(position, record, scope, reports=reports)
+    assert reports == [(msg_type, report)]
     header = b"115=CL1\x01627=1\x01628=sym-1/ACME\x01630=%d\x01" % (position + 1)
     assert copied == (msg_type, header + report + (b"797=Y\x01" if msg_type == b"8" else b""))
 
 
 def test_order_entry_and_drop_copies_share_one_rendering() -> None:
     reported = b"37=whatever order entry has sent\x01"
-    assert copy(FILL, reports={"CL1": (b"8", reported)}) == (
-        f"35=8|115=CL1|627=1|628=sym-1/ACME|630=7|{text(reported)}797=Y|"
-    )
+    assert copy(FILL, reports=[(b"8", reported)]) == (f"35=8|115=CL1|627=1|628=sym-1/ACME|630=7|{text(reported)}797=Y|")
 
 
 @pytest.mark.parametrize(
@@ -203,7 +225,7 @@ def test_order_entry_and_drop_copies_share_one_rendering() -> None:
     [
         *COPIED,
         *(
-            REJECTED._replace(reject_reason=reject_reason)
+            amend(REJECTED, reject_reason=reject_reason)
             for reject_reason in RejectReason
             if reject_reason not in ADMISSION_REJECTS
         ),
@@ -212,13 +234,13 @@ def test_order_entry_and_drop_copies_share_one_rendering() -> None:
 def test_drop_copies_are_valid_in_the_stock_quickfix_dictionary(
     dictionary: quickfix.DataDictionary, record: Any
 ) -> None:
-    message = STREAM.copy(6, record, WHOLE, {})
+    message = copy_at(6, record, WHOLE)
     assert message is not None
     validate_stock(dictionary, *message)
 
 
 def test_quickfix_parses_the_source_session_and_sequence_fields(dictionary: quickfix.DataDictionary) -> None:
-    msg_type, body = STREAM.copy(6, FILL, WHOLE, {}) or (b"", b"")
+    msg_type, body = copy_at(6, FILL, WHOLE) or (b"", b"")
     frames = FrameEncoder(b"FIX.4.4", b"XCHG", b"ACME-DC")
     resent = frames.encode_resend(msg_type, 2, TIME, POSS_RESEND + body, TIME).decode("latin-1")
     with_dictionary, without = quickfix.Message(resent, dictionary, True), quickfix.Message(resent, False)
@@ -264,9 +286,9 @@ def validate_extended(dictionaries: ExtendedDictionaries, msg_type: bytes, body:
     ],
 )  # fmt: skip
 def test_extended_dialect_uses_appl_id_and_appl_seq_num(
-    record: tuple[Any, ...], expected: str, later_dictionaries: ExtendedDictionaries
+    record: UserFeedPayload, expected: str, later_dictionaries: ExtendedDictionaries
 ) -> None:
-    copied = DropCopyEncoder("sym-1/ACME", Dialect.EXTENDED).copy(6, record, WHOLE, {})
+    copied = copy_at(6, record, WHOLE, dialect=Dialect.EXTENDED)
     assert copied is not None
     assert f"35={copied[0].decode()}|{text(copied[1])}" == expected
     if copied[0] == b"8":
@@ -315,11 +337,11 @@ def test_disallowed_request_is_rejected_as_not_authorized(
     assert (response, text(body)) == (b"j", f"45=7|372={msg_type}|380=6|58={expected_text}|")
 
 
-def order_entry_reports(name: str, fields: tuple[Any, ...]) -> set[tuple[str, str, Message]]:
+def order_entry_reports(name: str, event: UserFeedPayload) -> set[tuple[str, str, Message]]:
     """Return (stream, session, report) for each order-entry report of an event. Status responses are not events."""
-    if fields[0] not in RENDERERS:
+    if isinstance(event, ControlReport):
         return set()
-    reports = {(name, session, render(fields, b"sym-1", session)) for session, _ in recipients(fields)}
+    reports = {(name, session, render(event, "sym-1", session, routed=False)) for session, _ in recipients(event)}
     return {report for report in reports if report[2][0] in b"89" and b"\x01150=I\x01" not in report[2][1]}
 
 
@@ -336,15 +358,15 @@ def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
     reported, copied, copied_by_session = set(), [], set()
     for record in program(seed, 1_500):
         for (_, name), payload in partitioner.outputs(*record) if partitioner.reads(record.stream) else ():
-            stream, (fields, _) = DropCopyEncoder(name), split_route(decode_fields(payload))
+            event = decode_user_feed(payload)
             participant = name.partition("/")[2]
-            reports = order_entry_reports(name, fields)
-            copy = stream.copy(6, fields, Scope(frozenset({participant})), {})
+            reports = order_entry_reports(name, event)
+            copy = copy_at(6, event, Scope(frozenset({participant})), name)
             assert (copy is not None) == bool(reports)
             copied += [] if copy is None else [original(name, copy)]
             reported |= reports
             for _, session, _ in reports:
-                copy = stream.copy(6, fields, Scope(frozenset(), sessions=frozenset({(session, participant)})), {})
+                copy = copy_at(6, event, Scope(frozenset(), sessions=frozenset({(session, participant)})), name)
                 assert copy is not None
                 copied_by_session.add(original(name, copy))
     assert len(copied) == len(set(copied)) > 500, "a participant's drop copy has each event once"
@@ -353,15 +375,15 @@ def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
 
 
 def test_a_rejected_mass_cancel_is_copied_only_if_fix_4_4_defines_its_scope() -> None:
-    rejected = mass_canceled(0)._replace(targets=("sym-1",), reject_reason=RejectReason.UNSUPPORTED_SCOPE)
-    assert MassCancelCopies().on_record(STREAM, 6, rejected._replace(scope=6), WHOLE) is not None
-    assert MassCancelCopies().on_record(STREAM, 6, rejected._replace(scope=8), WHOLE) is None
+    rejected = amend(mass_canceled(0), targets=("sym-1",), reject_reason=RejectReason.UNSUPPORTED_SCOPE)
+    assert MassCancelCopies().on_record(STREAM, 6, amend(rejected, scope=6), WHOLE) is not None
+    assert MassCancelCopies().on_record(STREAM, 6, amend(rejected, scope=8), WHOLE) is None
 
 
 def test_pending_mass_cancel_state_fits_in_one_record() -> None:
     copies = MassCancelCopies()
     for number in range(5_000):
-        response = mass_canceled(2)._replace(session=f"CL{number % 20}", msg_seq_num=number)
+        response = amend(mass_canceled(2), session=f"CL{number % 20}", msg_seq_num=number)
         assert copies.on_record(STREAM, number, response, WHOLE) is None
     states = dict(copies.state())
     assert len(states) == 20

@@ -2,23 +2,23 @@
 
 import random
 from collections import defaultdict
-from typing import Any
 
+import msgspec
 import pytest
 
-from exchange.records.codec import decode
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.symbol_partition.drop_copy_scope import COPIED_KINDS, Scope
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.dialect import Dialect
 from gateway.messages.news import RunningTotals
-from gateway.reports.recipients import REJECTED_AT
+from gateway.reports.recipients import RejectReport
 from tests.laws.programs import user_program
+from tests.records import amend
 
-TIME = 3
 SINCE = 400
 """The stream position at which the second scope takes effect."""
 SECOND = [
@@ -27,19 +27,18 @@ SECOND = [
 ]
 
 
-def streams(seed: int) -> dict[str, list[tuple[Any, ...]]]:
+def streams(seed: int) -> dict[str, list[UserFeedPayload]]:
     """Generate user streams of order events, including admission rejects. Even seeds add other record kinds.
 
     Batches containing only events are common in production but rare in generated programs, hence the odd seeds.
     """
     found = defaultdict(list)
     for record in user_program(seed, 3_000):
-        fields = decode(record.payload)
-        if fields[0] in REJECTED_AT and len(found[record.stream]) % 50 == 0:
-            at = REJECTED_AT[fields[0]]
-            fields = (*fields[:at], int(RejectReason.THROTTLED), *fields[at + 1 :])
-        if not record.stream.endswith("*") and (seed % 2 == 0 or fields[0] in COPIED_KINDS):
-            found[record.stream].append(fields)
+        report = decode_user_feed(record.payload)
+        if isinstance(report, RejectReport) and len(found[record.stream]) % 50 == 0:
+            report = amend(report, reject_reason=RejectReason.THROTTLED)
+        if not record.stream.endswith("*") and (seed % 2 == 0 or isinstance(report, OrderEvent)):
+            found[record.stream].append(report)
     return found
 
 
@@ -48,15 +47,15 @@ def streams(seed: int) -> dict[str, list[tuple[Any, ...]]]:
 def test_scope_and_totals_do_not_depend_on_batching(seed: int, second: Scope) -> None:
     rng, copied = random.Random(seed), 0
     for name, records in streams(seed).items():
-        since = records[min(SINCE, len(records) // 2)][TIME]
+        since = records[min(SINCE, len(records) // 2)].transact_time
         scopes = ScopeHistory([(0, Scope(frozenset({"ACME", "BOLT"}))), (since, second)])
-        feed_state = DropCopyFeedState("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT)
+        feed_state = DropCopyFeedState("DC", scopes, counts=True, state=b"", dialect=Dialect.STRICT)
         stream, totals, expected = DropCopyEncoder(name), RunningTotals(name), dict[int, Message]()
-        for position, fields in enumerate(records):
-            session = scopes.on(name).reporting_session(fields)
-            totals.add(fields, session is not None)
+        for position, report in enumerate(records):
+            session = scopes.on(name).reporting_session(report) if isinstance(report, OrderEvent) else None
+            totals.add(None if session is None else report)
             if session is not None:
-                expected[position] = stream.wrap(position, session, stream.report(fields, session))
+                expected[position] = stream.wrap(position, session, stream.report(report, session))
         end = 0
         while end < len(records):
             first = max(0, end - rng.choice((0, 0, 0, 7)))
@@ -68,5 +67,5 @@ def test_scope_and_totals_do_not_depend_on_batching(seed: int, second: Scope) ->
                     sent += zip(output.positions, output.messages, strict=True)
             assert sent == [(at, expected[at]) for at in range(unsent, end) if at in expected]
             copied += len(sent)
-        assert feed_state.state()[0] == ((name, tuple(totals.state())),)
+        assert msgspec.msgpack.decode(feed_state.state())[0] == {name: list(totals.state())}
     assert copied > 300

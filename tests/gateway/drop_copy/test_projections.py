@@ -6,13 +6,14 @@ from typing import Any
 
 import pytest
 
-from exchange.records.codec import decode, encode
-from exchange.records.platform.projection import not_projected
+from exchange.records.codec import encode
+from exchange.records.platform.projection import NotProjected
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions
-from exchange.records.trading.user_feed import not_delivered
+from exchange.records.trading.trade_tape import MassCanceled
+from exchange.records.trading.user_feed import NotDelivered, decode_user_feed
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, ScopeProjection
 from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
@@ -44,11 +45,13 @@ def projected(scope: Scope) -> Scope:
 
 def deliver(records: list[Record], scopes: ScopeHistory) -> Sent:
     """Feed a user partition to a drop-copy session one record at a time and return its messages."""
-    feed_state, sent = DropCopyFeedState("DC", scopes, counts=True, state=(), dialect=Dialect.STRICT), []
+    feed_state, sent = DropCopyFeedState("DC", scopes, counts=True, state=b"", dialect=Dialect.STRICT), []
     for record in records:
         if scopes.reads(record.stream):
             position = record.stream_position
-            for output in feed_state.on_records(record.stream, position, [decode(record.payload)], [None], position):
+            for output in feed_state.on_records(
+                record.stream, position, [decode_user_feed(record.payload)], [None], position
+            ):
                 messages = output.messages if isinstance(output, DropCopyBatch) else [output]
                 sent += [(record.stream, int(position), message) for message in messages]
     return sent
@@ -100,9 +103,11 @@ def test_projection_matches_the_scope_without_gaps(seed: int, scope: Scope) -> N
 
 
 def test_projection_gets_partial_mass_cancel_reports() -> None:
-    requested = ("ACME", "CL1", 7, 9, "M1", 7, None, None, False, ("sym-1", "sym-2"))
+    requested = ("ACME", "CL1", b"", 7, 9, "M1", 7, None, None, False, ("sym-1", "sym-2"))
     records = [
-        record(f"{partition}/ACME", 0, (53, cause, orders, 1_767_603_600_123_456_000, *requested, orders, None, ""))
+        record(
+            f"{partition}/ACME", 0, MassCanceled(cause, orders, 1_767_603_600_123_456_000, *requested, orders, None, "")
+        )
         for partition, cause, orders in (("sym-2", 30, 1), ("sym-1", 70, 2))
     ]
     scope = Scope(frozenset(), sessions=frozenset({("CL1", "ACME")}))
@@ -125,9 +130,9 @@ def record(stream: str, position: int, fields: Any) -> Record:
 @pytest.mark.parametrize(
     ("stream", "fields"),
     [
-        ("sym-1/ACME", not_delivered(40)),
-        ("sym-1/ACME/desk", not_delivered(40)),
-        ("sym-1/ACME/desk", not_projected("user-1", "sym-1/ACME", 56)),
+        ("sym-1/ACME", NotDelivered(40)),
+        ("sym-1/ACME/desk", NotDelivered(40)),
+        ("sym-1/ACME/desk", NotProjected("user-1", "sym-1/ACME", 56)),
     ],
 )
 def test_quarantined_record_is_reported_as_not_delivered(stream: str, fields: Any) -> None:
@@ -136,8 +141,8 @@ def test_quarantined_record_is_reported_as_not_delivered(stream: str, fields: An
     ((_, _, (msg_type, body)),) = deliver([record(stream, 6, fields)], scopes)
     expected_text = "a quarantined record was skipped: an event may be missing"
     assert (msg_type, text(body)) == (b"B", f"627=1|628={stream}|630=7|148=NOT_DELIVERED|33=1|58={expected_text}|")
-    assert DropCopyFeedState("DC", scopes, False, (), Dialect.STRICT).render_resend(
-        stream, 6, decode(encode(fields)), Dialect.STRICT, False
+    assert DropCopyFeedState("DC", scopes, False, b"", Dialect.STRICT).render_resend(
+        stream, 6, decode_user_feed(encode(fields)), Dialect.STRICT, False
     ) == (msg_type, body)
 
 

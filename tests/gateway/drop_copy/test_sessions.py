@@ -7,7 +7,7 @@ from zlib import crc32
 from exchange.records.codec import encode
 from exchange.records.partitions import SESSION
 from exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
-from exchange.records.trading.order_entry import mass_status_request
+from exchange.records.trading.order_entry import MassStatusRequest
 from exchange.records.trading.reference_data import (
     CONFIG,
     DropCopyScopeSet,
@@ -244,9 +244,9 @@ def test_mass_status_counts_as_one_completed_request() -> None:
     partition = MassRequestPartition()
     for name in ("A1", "A2", "A3"):
         partition.order("ACME-1", name, BUY, 10, 980)
-    records = partition.send(mass_status_request, "ACME-DC", "M1", whole_participant=True)
+    records = partition.send(MassStatusRequest, "ACME-DC", "M1", whole_participant=True)
     scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    feed_state = DropCopyFeedState("ACME-DC", scopes, counts=False, state=(), dialect=Dialect.STRICT)
+    feed_state = DropCopyFeedState("ACME-DC", scopes, counts=False, state=b"", dialect=Dialect.STRICT)
     feed_state.on_records("sym-1/ACME", 0, records, [None] * len(records), 0)
     assert feed_state.completed_requests == 0, "another partition has yet to answer"
     feed_state.on_records("sym-2/ACME", 0, records[-1:], [None], 0)

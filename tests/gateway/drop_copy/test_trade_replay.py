@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import not_delivered
+from exchange.records.trading.user_feed import Liquidity, NotDelivered
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.trade_replay import RECORDS_PER_READ, TradeReplay, create_trade_replay
 from gateway.fix.codec.fields import Fields, FieldViolation, split_fields
@@ -24,14 +24,15 @@ from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, vali
 from tests.gateway.fix.codec.test_translation import check, translate
 from tests.gateway.fix.wire import soh, text
 from tests.gateway.messages.test_execution_report import ACCEPTED, FILL, LAST_FILL, TIME
+from tests.records import amend
 
 SECOND = 1_000_000_000
-OTHER_SIDE = LAST_FILL._replace(
-    cause=57, ordinal=2, liquidity=2, side=2, order_position=57, session="CL2", account=None
+OTHER_SIDE = amend(
+    LAST_FILL, cause=57, ordinal=2, liquidity=Liquidity.REMOVED, side=2, order_position=57, session="CL2", account=None
 )
-NEXT = FILL._replace(cause=99, ordinal=1, transact_time=TIME + 60 * SECOND, trade_number=1, symbol="XYZ")
-NEXT_DAY = FILL._replace(cause=200, ordinal=3, transact_time=TIME + 86_400 * SECOND, trade_number=1)
-FEED = [not_delivered(40), ACCEPTED, FILL, OTHER_SIDE, not_delivered(90), NEXT, NEXT_DAY]
+NEXT = amend(FILL, cause=99, ordinal=1, transact_time=TIME + 60 * SECOND, trade_number=1, symbol="XYZ")
+NEXT_DAY = amend(FILL, cause=200, ordinal=3, transact_time=TIME + 86_400 * SECOND, trade_number=1)
+FEED = [NotDelivered(40), ACCEPTED, FILL, OTHER_SIDE, NotDelivered(90), NEXT, NEXT_DAY]
 """A user stream of ACME with fills at positions 2, 3, 5 and 6."""
 Streams = Mapping[str, Sequence[bytes]]
 STREAMS = {"sym-1/ACME": list(map(encode, FEED)), "sym-2/ACME": [encode(FILL)], "sym-1/BETA": [encode(FILL)]}
@@ -203,9 +204,9 @@ def test_replay_finds_all_fills_in_range_despite_quarantined_records(
     for elapsed, is_delivered in steps:
         now += elapsed
         if not is_delivered:
-            feed.append(not_delivered(now))
+            feed.append(NotDelivered(now))
             continue
-        feed.append(FILL._replace(cause=now, transact_time=TIME + now * SECOND))
+        feed.append(amend(FILL, cause=now, transact_time=TIME + now * SECOND))
         if since <= now <= since + length and len(feed) > removed:
             expected.append(len(feed))
     begin, end = (f"20260105-09:{seconds // 60:02d}:{seconds % 60:02d}" for seconds in (since, since + length))
@@ -216,7 +217,7 @@ def test_replay_finds_all_fills_in_range_despite_quarantined_records(
 
 
 def test_trade_is_found_by_binary_search() -> None:
-    fills = [encode(FILL._replace(cause=cause, transact_time=TIME + cause)) for cause in range(100_000)]
+    fills = [encode(amend(FILL, cause=cause, transact_time=TIME + cause)) for cause in range(100_000)]
     messages, reads = run_replay("569=1|17=sym-1-77777-1|", streams={"sym-1/ACME": fills})
     assert [msg_type for msg_type, _ in messages] == [b"AQ", b"AE"]
     assert reads == 19

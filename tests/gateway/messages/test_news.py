@@ -4,12 +4,13 @@ from pathlib import Path
 from typing import Any
 from zlib import crc32
 
+import msgspec
 import quickfix
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.codec import decode, encode
-from exchange.records.trading.user_feed import not_delivered
+from exchange.records.codec import encode
+from exchange.records.trading.user_feed import NotDelivered
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.messages.news import (
     LostRange,
@@ -25,11 +26,13 @@ from tests.gateway.drop_copy.test_encoder import (
     STREAM,
     WHOLE,
     ExtendedDictionaries,
+    copy_at,
     validate_extended,
     validate_stock,
 )
 from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import ACCEPTED, CANCEL_REJECTED, FILL, STATUS, TIME
+from tests.records import amend
 
 HOUR = 3_600_000_000_000
 EMPTY = RunningTotals("sym-2/ACME")
@@ -61,7 +64,7 @@ def heartbeat_text(totals: RunningTotals, now: int = TIME) -> str:
 
 
 @given(
-    st.lists(st.tuples(st.sampled_from([*COPIED, STATUS, not_delivered(2)]), st.integers(0, 9)), max_size=30),
+    st.lists(st.tuples(st.sampled_from([*COPIED, STATUS, NotDelivered(2)]), st.integers(0, 9)), max_size=30),
     st.sampled_from([WHOLE, SESSION_2]),
     st.integers(0, 30),
 )
@@ -71,13 +74,13 @@ def test_feed_heartbeat_matches_consumer_totals_across_failover(
     consumer, totals, now = Consumer(), RunningTotals(STREAM.name), TIME
     for position, (template, hours) in enumerate(steps):
         now += hours * HOUR
-        record = template._replace(cause=position, transact_time=now) if hasattr(template, "cause") else template
-        copy = STREAM.copy(position, record, scope, {})
+        record = amend(template, cause=position, transact_time=now) if hasattr(template, "cause") else template
+        copy = copy_at(position, record, scope)
         if copy is not None:
             consumer.receive(*copy)
-        totals.add(record, copy is not None)
+        totals.add(record if copy is not None else None)
         if position == takeover:
-            totals = RunningTotals(STREAM.name, TotalsState(*decode(encode(totals.state()))))
+            totals = RunningTotals(STREAM.name, msgspec.msgpack.decode(encode(totals.state()), type=TotalsState))
         words = heartbeat_text(totals).split()
         reported = dict(zip(words[1::2], words[2::2], strict=True))
         assert int(reported["position"]) == position + 1
@@ -93,8 +96,8 @@ def test_feed_heartbeat_matches_consumer_totals_across_failover(
 
 def test_feed_heartbeat_lists_all_streams_in_one_text() -> None:
     totals = RunningTotals("sym-1/ACME")
-    for record in (ACCEPTED, FILL, CANCEL_REJECTED, not_delivered(70)):
-        totals.add(record, record in (ACCEPTED, FILL))
+    for record in (ACCEPTED, FILL, CANCEL_REJECTED, NotDelivered(70)):
+        totals.add(record if record in (ACCEPTED, FILL) else None)
     last_ticks = {"sym-1/ACME": TIME}
     msg_type, body = build_feed_heartbeat_news(
         {"sym-1/ACME": totals, "sym-2/ACME": EMPTY}, last_ticks, TIME + 412_999_999
@@ -115,8 +118,8 @@ def test_feed_heartbeat_without_streams_has_text() -> None:
 
 def test_extended_feed_heartbeat_is_application_message_report(later_dictionaries: ExtendedDictionaries) -> None:
     totals = RunningTotals("sym-1/ACME")
-    for record in (ACCEPTED, not_delivered(70)):
-        totals.add(record, record is ACCEPTED)
+    for record in (ACCEPTED, NotDelivered(70)):
+        totals.add(record if record is ACCEPTED else None)
     msg_type, body = build_feed_heartbeat_report(
         {"sym-1/ACME": totals, "sym-2/ACME": EMPTY}, {"sym-1/ACME": TIME}, TIME
     )
@@ -139,8 +142,8 @@ def test_documented_feed_heartbeat_matches_output() -> None:
 
 def test_counting_may_begin_in_the_middle_of_a_stream() -> None:
     totals = RunningTotals(STREAM.name, TotalsState(end=70))
-    totals.add(not_delivered(70), False)
-    totals.add(FILL, True)
+    totals.add(None)
+    totals.add(FILL)
     assert heartbeat_text(totals) == (
         f"sym-1/ACME position 72 day 20260105 from 72 reports 1 fills 1 digest {crc32(b'sym-1-57-1'):08x} tick_age_ms 0"
     )

@@ -24,7 +24,7 @@ from tests.gateway.test_rejects import LOGONS, LOGOUTS, REJECTS, small_venue
 def run_session_lifecycle() -> list[str]:
     """Return a session's output from Logon to Logout, including a resent report and an inbound gap."""
     venue = Venue()
-    report = render(ACCEPTED, b"sym-1", "CL1")
+    report = render(ACCEPTED, "sym-1", "CL1")
     venue.connect(from_client("A", 1, "98=0|108=30|141=Y|"))
     venue.session.send_application(*report, 0, 0, at(1))
     venue.feed(from_client("1", 2, "112=T1|", 1), 1)

@@ -1,8 +1,7 @@
 """A request that fails admission keeps its possible-duplicate flags."""
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
+from exchange.records.trading.order_entry import InvalidOrder, PossDupRequest
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import SlowPathRequest
 from gateway.fix.limits import Limits
@@ -23,7 +22,10 @@ def test_throttled_order_keeps_its_poss_resend_flag() -> None:
     for _ in range(2):
         record, must_log_out = admit(entry, session, order, 0, 0, True)
         assert not isinstance(record, SessionReject)
-        results.append((record[0], decode_fields(record[1]), must_log_out))
-    head = (Kind.POSS_DUP_REQUEST, 7, 5, "A1", None, "ALFA", None, NINE_O_CLOCK, 30 * SECOND, True)
-    rejected = (Kind.INVALID_ORDER, 7, 5, "A1", None, "ALFA", 1, RejectReason.THROTTLED, "")
-    assert results == [(("sym-1",), (*head, ENTERED), False), (("sym-1",), (*head, rejected), False)]
+        results.append((*record, must_log_out))
+    head = (None, NINE_O_CLOCK, 30 * SECOND, True)
+    rejected = InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.THROTTLED, "")
+    assert results == [
+        (("sym-1",), PossDupRequest(*head, ENTERED), False),
+        (("sym-1",), PossDupRequest(*head, rejected), False),
+    ]

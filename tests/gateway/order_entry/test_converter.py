@@ -6,12 +6,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.codec import decode_fields
+from exchange.records.codec import encode
 from exchange.records.kinds import Kind
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
+    PossDupRequest,
+    ReplaceOrder,
+    Request,
+    StatusRequest,
+)
+from exchange.records.trading.order_stream import OrderStreamPayload, decode_order_stream
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.order_entry.converter import OrderEntry, SessionReject, order_position
+from tests.records import new_order
 
 Units = tuple[int, int, int, int]
 
@@ -34,13 +46,13 @@ FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
 
 def convert(
     msg_type: str, fields: dict[str, str], entry: OrderEntry = ENTRY
-) -> tuple[str, tuple[Any, ...]] | SessionReject:
+) -> tuple[str, OrderStreamPayload] | SessionReject:
     parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
     outcome = entry.convert("sym-9", ApplicationMessage(5, msg_type.encode(), parsed, 7))
     if isinstance(outcome, SessionReject):
         return outcome
-    partition, payload = outcome
-    return partition, decode_fields(payload)
+    partition, request = outcome
+    return partition, decode_order_stream(encode(request))
 
 
 def without(tag: str) -> dict[str, str]:
@@ -66,7 +78,7 @@ def without(tag: str) -> dict[str, str]:
 def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
-    assert convert("D", ORDER | changes) == (partition, (Kind.NEW_ORDER, 7, 5, *record))
+    assert convert("D", ORDER | changes) == (partition, new_order(7, 5, *record))
 
 
 @pytest.mark.parametrize(
@@ -99,7 +111,7 @@ def test_invalid_order_goes_to_the_home_partition(
 ) -> None:
     assert convert("D", fields | {"1": "acc"}) == (
         "sym-9",
-        (Kind.INVALID_ORDER, 7, 5, "A1", "acc", fields["55"], 1, reject_reason, detail),
+        InvalidOrder(7, 5, b"", "A1", "acc", fields["55"], 1, reject_reason, detail),
     )
 
 
@@ -123,7 +135,7 @@ def test_cancel_is_routed_by_order_id_and_otherwise_by_symbol(
     fields = CANCEL | changes
     assert convert("F", fields) == (
         partition,
-        (Kind.CANCEL_ORDER, 7, 5, "C1", "A1", position, fields["55"], 2),
+        CancelOrder(7, 5, b"", "C1", "A1", position, fields["55"], 2),
     )
 
 
@@ -135,24 +147,24 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
     ):
         assert convert("F", CANCEL | {"55": "\xd6MEGA", "37": order_id}) == (
             partition,
-            (Kind.INVALID_CANCEL, 7, 5, "C1", "A1", position, "\xd6MEGA", 2, RejectReason.UNKNOWN_SYMBOL, "\xd6MEGA"),
+            InvalidCancel(7, 5, b"", "C1", "A1", position, "\xd6MEGA", 2, RejectReason.UNKNOWN_SYMBOL, "\xd6MEGA"),
         )
 
 
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", ("C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
-        ({"1": "acc", "59": "0", "37": "sym-1-41"}, "sym-1", ("C1", "A1", 41, "acc", "ALFA", 1, 2, 0, 10, 990)),
-        ({"55": "GAMA", "44": "7", "38": "30", "59": "1"}, "sym-2", ("C1", "A1", None, None, "GAMA", 1, 2, 1, 3, 7)),
-        ({"37": "sym-2-41"}, "sym-2", ("C1", "A1", 41, None, "ALFA", 1, 2, None, 10, 990)),
-        ({"37": "sym-7-41"}, "sym-1", ("C1", "A1", -1, None, "ALFA", 1, 2, None, 10, 990)),
+        ({}, "sym-1", ("C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990)),
+        ({"1": "acc", "59": "0", "37": "sym-1-41"}, "sym-1", ("C1", "A1", 41, "ALFA", "acc", 1, 2, 0, 10, 990)),
+        ({"55": "GAMA", "44": "7", "38": "30", "59": "1"}, "sym-2", ("C1", "A1", None, "GAMA", None, 1, 2, 1, 3, 7)),
+        ({"37": "sym-2-41"}, "sym-2", ("C1", "A1", 41, "ALFA", None, 1, 2, None, 10, 990)),
+        ({"37": "sym-7-41"}, "sym-1", ("C1", "A1", -1, "ALFA", None, 1, 2, None, 10, 990)),
     ],
 )
 def test_replace_is_routed_like_a_cancel_and_leaves_omitted_fields_unset(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
-    assert convert("G", REPLACE | changes) == (partition, (Kind.REPLACE_ORDER, 7, 5, *record))
+    assert convert("G", REPLACE | changes) == (partition, ReplaceOrder(7, 5, b"", *record))
 
 
 @pytest.mark.parametrize(
@@ -171,7 +183,7 @@ def test_invalid_replace_goes_to_the_partition_of_its_order(
 ) -> None:
     fields = REPLACE | changes
     for order_id, where, position in (({}, partition, None), ({"37": "sym-1-41"}, "sym-1", 41)):
-        record = (Kind.INVALID_REPLACE, 7, 5, "C1", "A1", position, fields["55"], 1, reject_reason, detail)
+        record = InvalidReplace(7, 5, b"", "C1", "A1", position, fields["55"], 1, reject_reason, detail)
         assert convert("G", fields | order_id) == (where, record)
 
 
@@ -189,7 +201,7 @@ def test_invalid_replace_goes_to_the_partition_of_its_order(
 def test_status_request_is_routed_like_a_cancel(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
-    assert convert("H", STATUS | changes) == (partition, (Kind.STATUS_REQUEST, 7, 5, *record))
+    assert convert("H", STATUS | changes) == (partition, StatusRequest(7, 5, b"", *record))
 
 
 @pytest.mark.parametrize("msg_type", ["F", "G"])
@@ -198,7 +210,8 @@ def test_request_needs_orig_cl_ord_id_or_order_id(msg_type: str) -> None:
     assert convert(msg_type, fields) == SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
     outcome = convert(msg_type, fields | {"37": "sym-1-41"})
     assert not isinstance(outcome, SessionReject)
-    assert outcome[1][3:6] == ("C1", "", 41)
+    _, request = outcome
+    assert (request.cl_ord_id, request.orig_cl_ord_id, request.order_position) == ("C1", "", 41)
 
 
 @pytest.mark.parametrize("side", ["0", "Z", "11", "01"])
@@ -250,13 +263,13 @@ def test_new_instrument_is_found_and_unknown_symbols_are_not_cached() -> None:
 
 AGAIN = {"43": "Y", "122": "20260105-08:59:58.500", "52": "20260105-09:00:00"}
 NINE_O_CLOCK, SECOND = 1_767_603_600_000_000_000, 1_000_000_000
-ENTERED = (Kind.NEW_ORDER, 7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
+ENTERED = new_order(7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
 
 
-def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple[Any, ...]] | SessionReject:
+def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, OrderStreamPayload] | SessionReject:
     parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
     outcome = ENTRY.convert_slow_path("sym-9", SlowPathRequest(5, msg_type.encode(), parsed, 7), 30)
-    return outcome if isinstance(outcome, SessionReject) else (outcome[0], decode_fields(outcome[1]))
+    return outcome if isinstance(outcome, SessionReject) else (outcome[0], decode_order_stream(encode(outcome[1])))
 
 
 @pytest.mark.parametrize(
@@ -266,16 +279,16 @@ def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, tuple
         ("D", {"97": "Y", "52": "20260105-09:00:00"}, "sym-1", (None, NINE_O_CLOCK, 30 * SECOND, True), ENTERED),
         ("D", AGAIN | {"97": "Y", "44": "9.901"}, "sym-9",
          (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
-         (Kind.INVALID_ORDER, 7, 5, "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01")),
+         InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01")),
         ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
-         (Kind.REPLACE_ORDER, 7, 5, "C1", "A1", None, None, "ALFA", 1, 2, None, 10, 990)),
+         ReplaceOrder(7, 5, b"", "C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990)),
     ],
 )  # fmt: skip
 def test_resent_request_is_routed_normally_and_carries_its_sending_times(
-    msg_type: str, changes: dict[str, str], partition: str, times: tuple[Any, ...], request_: tuple[Any, ...]
+    msg_type: str, changes: dict[str, str], partition: str, times: tuple[Any, ...], request_: Request
 ) -> None:
     fields = FIELDS[msg_type] | changes
-    record = (Kind.POSS_DUP_REQUEST, 7, 5, request_[3], None, "ALFA", *times, request_)
+    record = PossDupRequest(*times, request_)
     assert convert_slow_path(msg_type, fields) == (partition, record)
 
 
@@ -295,7 +308,7 @@ def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
 ) -> None:
     assert convert("D", ORDER) == convert_slow_path("D", ORDER), "this also populates the caches"
     fields = ORDER | {"99": "9.50"} | changes
-    record = (Kind.INVALID_ORDER, 7, 5, "A1", None, fields["55"], 1, reject_reason, detail)
+    record = InvalidOrder(7, 5, b"", "A1", None, fields["55"], 1, reject_reason, detail)
     assert convert_slow_path("D", fields) == ("sym-9", record)
 
 
@@ -304,7 +317,7 @@ def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
     order = ORDER | {"55": "EUR/USD"}
     assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
     reject = RejectReason.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
-    record = (Kind.INVALID_ORDER, 7, 5, "A1", None, "EUR/USD", 1, *reject)
+    record = InvalidOrder(7, 5, b"", "A1", None, "EUR/USD", 1, *reject)
     assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
 
@@ -322,9 +335,9 @@ def test_any_values_give_a_record_or_a_reject(changes: dict[str, str], msg_type:
     outcome = convert(msg_type, FIELDS[msg_type] | changes)
     if not isinstance(outcome, SessionReject):
         partition, record = outcome
-        assert record[:3] in ((kind, 7, 5) for kind in KINDS[msg_type])
+        assert (record.kind, record.sequence_index, record.msg_seq_num) in ((kind, 7, 5) for kind in KINDS[msg_type])
         known = (changes.get("55") or "ALFA") in ("ALFA", "BETA", "GAMA")
-        assert (partition == "sym-9") == (not known or record[0] in (Kind.INVALID_ORDER, Kind.INVALID_CANCEL))
+        assert (partition == "sym-9") == (not known or record.kind in (Kind.INVALID_ORDER, Kind.INVALID_CANCEL))
 
 
 KINDS = {

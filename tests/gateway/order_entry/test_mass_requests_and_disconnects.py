@@ -3,11 +3,12 @@
 import re
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import mass_cancel
+from exchange.records.trading.order_entry import MassCancel
 from exchange.records.trading.reference_data import SessionOptions
 from gateway.sessions.throttle import Throttle
 from tests.gateway.fix_client import FixClient, utc_now, values
@@ -87,7 +88,7 @@ async def test_partial_response_is_not_repeated_after_failover() -> None:
         await client.frames(1)
         owned = running.session().owned
         assert owned is not None
-        assert len(owned.mass_requests.state()) == 1
+        assert len(msgspec.msgpack.decode(owned.mass_requests.state())) == 1
         assert owned.mass_requests.next_deadline() is None
 
 
@@ -113,7 +114,7 @@ async def test_answered_mass_request_is_not_reopened_after_failover() -> None:
         assert (owned.journal.state.settled_inbound_seq_num, owned.sequenced, owned.mass_requests.state()) == (
             2,
             {3},
-            (),
+            b"",
         )
 
 
@@ -298,7 +299,9 @@ async def test_partial_mass_cancel_is_completed_before_the_logon_reply() -> None
         client = await running.logged_on()
         owned = running.session().owned
         assert owned is not None
-        request = mass_cancel(owned.fix.sequence_index, client.number, "M1", 7, None, None, False, SYMBOL_PARTITIONS)
+        request = MassCancel(
+            owned.fix.sequence_index, client.number, b"", "M1", 7, None, None, False, SYMBOL_PARTITIONS
+        )
         writer = owned.orders["sym-1"]
         writer.stage([encode(request)])
         await writer.wait_settled()

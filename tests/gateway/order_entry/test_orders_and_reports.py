@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
+from exchange.records.trading.order_entry import NewOrder
+from exchange.records.trading.order_stream import decode_order_stream
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -138,8 +138,8 @@ async def test_order_read_together_with_a_reset_keeps_the_old_sequence_index() -
         assert [text[:5] for text in await client.frames(2)] == ["35=A|", "35=8|"]
         assert (running.fix().sequence_index, running.session().in_flight) == (3, 0)
         (record,) = [found for found in running.settled("sym-1") if found.stream == "orders/ACME/ACME-1"]
-        kind, sequence_index, msg_seq_num, cl_ord_id = decode_fields(record.payload)[:4]
-        assert (kind, sequence_index, msg_seq_num, cl_ord_id) == (Kind.NEW_ORDER, 2, 2, "A1")
+        request = decode_order_stream(record.payload)
+        assert (type(request), request.sequence_index, request.msg_seq_num, request.cl_ord_id) == (NewOrder, 2, 2, "A1")
 
 
 async def sell(running: Venue, bolt: FixClient, first: int, last: int) -> None:

@@ -1,9 +1,7 @@
 """PossResend(97)=Y on reports after a failover or a sequence reset."""
 
 from exchange.hosting.process_config import SessionEntry
-from exchange.records.kinds import Kind
 from exchange.records.positions import StreamPosition
-from exchange.records.trading.order_entry import mass_cancel
 from exchange.records.trading.trade_tape import MassCanceled
 from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.drop_copy.dispatcher import DropCopyDispatcher
@@ -70,8 +68,8 @@ def test_poss_resend_on_a_mass_cancel_drop_copy_depends_on_the_cause() -> None:
 
 def mass_canceled(cause: int) -> MassCanceled:
     """Return the response record of a mass cancel that has one target."""
-    asked = mass_cancel(1, cause, f"M{cause}", 7, None, None, False, ("sym-1",))
-    return MassCanceled(int(Kind.MASS_CANCELED), cause, 0, 5, "ACME", "ACME-1", *asked[1:9], 0, None, "")
+    request = (b"", 1, cause, f"M{cause}", 7, None, None, False, ("sym-1",))
+    return MassCanceled(cause, 0, 5, "ACME", "ACME-1", *request, 0, None, "")
 
 
 def stored_messages(session: SessionContext) -> list[list[bytes]]:

@@ -2,7 +2,6 @@
 
 import re
 
-from exchange.records.codec import decode, encode
 from gateway.sessions.mass_requests import MassRequests
 from gateway.sessions.throttle import Throttle
 from tests.gateway.drop_copy.test_sessions import HEADER, HOP
@@ -60,11 +59,11 @@ async def test_mass_cancel_routing_fields_survive_failover() -> None:
         client = await running.logged_on()
         running.hold_disk("sym-2")
         await client.send(client.frame("q", f"{HUB}11=M1|530=7|60={utc_now()}|"))
-        await until(lambda: len(running.session().owned.mass_requests.state()) == 1)
+        await until(lambda: running.session().owned.mass_requests.state() != b"")
         state = running.session().owned.mass_requests.state()
         requests = MassRequests("ACME-1")
-        requests.restore(decode(encode(state)), 0)
-        assert requests.state() == decode(encode(state))
+        requests.restore(state, 0)
+        assert requests.state() == state
         ((msg_type, body),) = requests.overdue(10**18)
         assert (msg_type, body.startswith(REPLY_ROUTING.replace("|", "\x01").encode())) == (b"r", True)
 

@@ -5,28 +5,27 @@ from collections.abc import Iterator
 
 import pytest
 
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.kinds import Kind
+from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import (
-    disconnect_completed,
-    gateway_alive,
-    session_connected,
-    session_disconnected,
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
 )
-from exchange.records.trading.order_entry import new_order
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
-from exchange.records.trading.trade_tape import ConnectionStateReported
+from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
 from exchange.symbol_partition.matching import connection_tracker
 from exchange.symbol_partition.matching.matcher import Matcher
 from gateway.sessions.connection_state import ConnectionEnd, DisconnectSettings, SessionConnectionState
+from tests.records import new_order
 
 ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)
 
 
 def report(fencing_token: int, canceled_for: int, good_till_cancel: bool = False) -> tuple[object, ...]:
-    return ConnectionStateReported(
-        Kind.CONNECTION_STATE_REPORTED, 9, 0, 1, "ACME", "CL1", fencing_token, canceled_for, good_till_cancel
-    )
+    return ConnectionStateReported(9, 0, 1, "ACME", "CL1", b"", fencing_token, canceled_for, good_till_cancel)
 
 
 def test_logon_overrides_the_cancel_on_disconnect_setting() -> None:
@@ -35,7 +34,7 @@ def test_logon_overrides_the_cancel_on_disconnect_setting() -> None:
     assert [ENABLED.at_logon(fields).cancels for fields in logons] == [True, False, True]
     connection_state = SessionConnectionState(("sym-1",), settings.at_logon({b"8013": b"Y"}), 5)
     assert connection_state.begin("gateway-1", 4, 2, 17) == encode(
-        session_connected(2, 17, 5, "gateway-1", 4, True, 7, False)
+        SessionConnected(2, 17, 5, "gateway-1", 4, True, 7, False)
     )
 
 
@@ -46,9 +45,7 @@ def test_only_a_lost_connection_cancels_unless_always_is_set(end: ConnectionEnd)
         (DisconnectSettings(cancels=True, always=True), True),
         (DisconnectSettings(always=True), False),
     ):
-        assert SessionConnectionState((), settings, 5).end(end, 2, 17) == encode(
-            session_disconnected(2, 17, 5, cancels)
-        )
+        assert SessionConnectionState((), settings, 5).end(end, 2, 17) == encode(SessionDisconnected(2, 17, 5, cancels))
 
 
 def test_cancel_is_completed_once_in_each_lagging_partition() -> None:
@@ -58,7 +55,7 @@ def test_cancel_is_completed_once_in_each_lagging_partition() -> None:
     connection_state.on_report("sym-1", report(5, 0))
     assert connection_state.completions(2, 17) == []
     connection_state.on_report("sym-2", report(5, 4, good_till_cancel=True))
-    payload = encode(disconnect_completed(2, 17, 4, True))
+    payload = encode(DisconnectCompleted(2, 17, 4, True))
     assert connection_state.completions(2, 17) == [("sym-1", payload)]
     assert connection_state.completions(2, 17) == []
     assert connection_state.completions(2, 17, timed_out=True) == [("sym-3", payload)]
@@ -102,14 +99,14 @@ class Network:
         position = self.positions[partition]
         self.positions[partition] += 1
         for _, caused in self.matchers[partition].outputs(position, stream, 0, 0, position, payload):
-            fields = decode(caused)
-            if fields[0] == Kind.ORDER_ACCEPTED:
-                self.orders[partition, int(fields[9])] = "lives"
-            elif fields[0] == Kind.ORDER_CANCELED:
-                assert self.orders[partition, int(fields[11])] == "lives"
-                self.orders[partition, int(fields[11])] = "canceled"
-            elif fields[0] == Kind.CONNECTION_STATE_REPORTED and self.connection_state is not None:
-                self.connection_state.on_report(partition, fields)
+            output = decode_record(caused)
+            if isinstance(output, OrderAccepted):
+                self.orders[partition, int(output.cl_ord_id)] = "lives"
+            elif isinstance(output, OrderCanceled):
+                assert self.orders[partition, int(output.cl_ord_id)] == "lives"
+                self.orders[partition, int(output.cl_ord_id)] = "canceled"
+            elif isinstance(output, ConnectionStateReported) and self.connection_state is not None:
+                self.connection_state.on_report(partition, output)
 
     def write(self, partition: str, stream: str, payload: bytes) -> None:
         if partition in self.down:
@@ -169,7 +166,7 @@ class Network:
             if partition not in self.down:
                 self.sequence(partition, "clock", b"")
         elif draw < 78:
-            self.write(partition, "gateways/gateway-1", encode(gateway_alive(self.instance_id)))
+            self.write(partition, "gateways/gateway-1", encode(GatewayAlive(self.instance_id)))
         elif draw < 80:
             self.stop_partition(partition)
         elif draw < 85 and partition in self.down:

@@ -2,35 +2,40 @@
 
 from typing import Any
 
+import msgspec
 import pytest
+from msgspec.structs import asdict
 
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import MassRequest, MassScope, is_request, mass_cancel, mass_status_request
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import MassCancel, MassRequest, MassScope, MassStatusRequest
+from exchange.records.trading.order_stream import decode_order_stream, is_request
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
+from exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
 from gateway.sessions.mass_requests import MAX_STATE_BYTES, MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, text
 from tests.gateway.sans_io_venue import SansIoVenue
+from tests.records import amend
 
 SECOND = 1_000_000_000
 TIME = "60=20260105-09:00:00|"
 AT = "60=20260105-09:00:00.000000|"
 TARGETS = ("sym-1", "sym-2")
-CANCEL = mass_cancel(1, 9, "MC1", 7, None, None, False, TARGETS)
-STATUS = mass_status_request(1, 9, "MS1", 1, "ABC", 2, False, TARGETS)
+CANCEL = MassCancel(1, 9, b"", "MC1", 7, None, None, False, TARGETS)
+STATUS = MassStatusRequest(1, 9, b"", "MS1", 1, "ABC", 2, False, TARGETS)
 
 
-def canceled(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
-    """Return a partition's decoded response to CANCEL."""
-    head = (int(Kind.MASS_CANCELED), cause, orders, NINE_O_CLOCK + cause, "ACME", "CL1")
-    return decode(encode(MassCanceled(*head, *CANCEL[1:9], orders, None, "")._replace(**others)))
+def canceled(cause: int, orders: int, **others: Any) -> MassCanceled:
+    """Return a partition's response to CANCEL."""
+    return MassCanceled(cause, orders, NINE_O_CLOCK + cause, "ACME", "CL1", orders=orders, **asdict(CANCEL) | others)
 
 
-def status_reported(cause: int, orders: int, **others: Any) -> tuple[Any, ...]:
-    """Return a partition's decoded response to STATUS."""
-    head = (int(Kind.MASS_STATUS_REPORTED), cause, orders, NINE_O_CLOCK, "ACME", "CL1")
-    return decode(encode(MassStatusReported(*head, *STATUS[1:9], orders, None, "")._replace(**others)))
+def status_reported(cause: int, orders: int, **others: Any) -> MassStatusReported:
+    """Return a partition's response to STATUS."""
+    return MassStatusReported(cause, orders, NINE_O_CLOCK, "ACME", "CL1", orders=orders, **asdict(STATUS) | others)
+
+
+def saved_requests(requests: MassRequests) -> list[MassRequest]:
+    return [decode_order_stream(encode(request)) for request, _, _ in msgspec.msgpack.decode(requests.state())]
 
 
 def decoded(message: tuple[bytes, bytes] | None) -> tuple[str, str]:
@@ -59,15 +64,15 @@ ANSWERS = [ALL, PART, NOTHING_YET, REJECTED_IN_ONE, REJECTED, FULL_STATUS, PARTI
 
 def test_final_response_sums_all_partitions() -> None:
     requests = MassRequests("CL1")
-    requests.track(encode(CANCEL), 0)
+    requests.track(CANCEL, 0)
     assert requests.on_record("sym-2", canceled(50, 2), 1) is None
     assert decoded(requests.on_record("sym-1", canceled(40, 1), 1)) == ALL
-    assert (requests.state(), requests.next_deadline()) == ((), None)
+    assert (requests.state(), requests.next_deadline()) == (b"", None)
 
 
 def test_late_partition_causes_a_partial_and_then_a_final_response() -> None:
     requests = MassRequests("CL1", answer_s=5)
-    requests.track(encode(CANCEL), 10 * SECOND)
+    requests.track(CANCEL, 10 * SECOND)
     assert requests.on_record("sym-2", canceled(50, 2), 11 * SECOND) is None
     assert requests.next_deadline() == 15 * SECOND
     assert requests.overdue(15 * SECOND - 1) == []
@@ -78,13 +83,13 @@ def test_late_partition_causes_a_partial_and_then_a_final_response() -> None:
 
 def test_timeout_without_any_response_does_not_report_success() -> None:
     requests = MassRequests("CL1")
-    requests.track(encode(CANCEL), 0)
+    requests.track(CANCEL, 0)
     assert list(map(decoded, requests.overdue(5 * SECOND))) == [NOTHING_YET]
 
 
 def test_reject_in_one_partition_is_reported_with_the_count_of_the_others() -> None:
     requests = MassRequests("CL1")
-    requests.track(encode(CANCEL), 0)
+    requests.track(CANCEL, 0)
     requests.on_record("sym-2", canceled(50, 2), 1)
     rejected = canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID)
     assert decoded(requests.on_record("sym-1", rejected, 1)) == REJECTED_IN_ONE
@@ -104,9 +109,9 @@ def test_mass_status_ends_with_a_separate_report() -> None:
 
 def test_open_request_is_restored_after_failover() -> None:
     first, second = MassRequests("CL1"), MassRequests("CL1")
-    first.track(encode(CANCEL), 0)
+    first.track(CANCEL, 0)
     first.on_record("sym-2", canceled(50, 2), 1)
-    second.restore(decode(encode(first.state())), 100 * SECOND)
+    second.restore(first.state(), 100 * SECOND)
     assert second.state() == first.state()
     assert second.next_deadline() == 105 * SECOND
     assert decoded(second.on_record("sym-1", canceled(40, 1), 101 * SECOND)) == ALL
@@ -115,10 +120,10 @@ def test_open_request_is_restored_after_failover() -> None:
 def test_state_keeps_the_oldest_requests_that_fit() -> None:
     requests = MassRequests("CL1")
     for number in range(5_000):
-        requests.track(encode(CANCEL._replace(msg_seq_num=number)), 0)
-    numbers = [fields[2] for fields, _, _ in requests.state()]
+        requests.track(amend(CANCEL, msg_seq_num=number), 0)
+    numbers = [request.msg_seq_num for request in saved_requests(requests)]
     assert numbers == list(range(len(numbers)))
-    assert 0.9 * MAX_STATE_BYTES < len(encode(requests.state())) <= MAX_STATE_BYTES + 10
+    assert 0.9 * MAX_STATE_BYTES < len(requests.state()) <= MAX_STATE_BYTES + 10
 
 
 @pytest.mark.parametrize(
@@ -127,35 +132,34 @@ def test_state_keeps_the_oldest_requests_that_fit() -> None:
         (canceled(50, 2), CANCEL),
         (status_reported(40, 0), STATUS),
         (canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID), CANCEL),
-        (canceled(40, 0, reject_reason=RejectReason.THROTTLED), CANCEL._replace(reject_reason=RejectReason.THROTTLED)),
+        (canceled(40, 0, reject_reason=RejectReason.THROTTLED), amend(CANCEL, reject_reason=RejectReason.THROTTLED)),
     ],
 )
-def test_request_is_reconstructed_from_its_first_response(answer: tuple[Any, ...], request_: MassRequest) -> None:
+def test_request_is_reconstructed_from_its_first_response(answer: MassResponse, request_: MassRequest) -> None:
     requests = MassRequests("CL1")
     requests.on_record("sym-1", answer, 1)
-    ((known, _, _),) = requests.state()
-    assert known == request_
+    assert saved_requests(requests) == [request_]
 
 
 def test_response_for_another_session_is_ignored() -> None:
     requests = MassRequests("CL2")
     assert requests.on_record("sym-1", canceled(40, 1), 1) is None
-    assert requests.state() == ()
+    assert requests.state() == b""
 
 
-AT_LOGON = mass_status_request(1, 9, "LOGON-2", MassScope.AT_LOGON, None, None, False, TARGETS)
+AT_LOGON = MassStatusRequest(1, 9, b"", "LOGON-2", MassScope.AT_LOGON, None, None, False, TARGETS)
 SINCE_LOGON = "37=NONE|17=0|150=I|39=8|584=LOGON-2|911=3|912=Y|55=[N/A]|54=7|151=0|14=0|6=0|"
 
 
 def test_order_list_of_an_earlier_logon_is_ignored() -> None:
-    request = dict(zip(MassStatusReported._fields[6:14], AT_LOGON[1:9], strict=True))
+    request = asdict(AT_LOGON)
     requests = MassRequests("CL1")
-    requests.track_logon_request(AT_LOGON._replace(request_id="LOGON-1"), 0)
+    requests.track_logon_request(amend(AT_LOGON, request_id="LOGON-1"), 0)
     requests.track_logon_request(AT_LOGON, 0)
     assert requests.on_record("sym-1", status_reported(40, 7, **request | {"request_id": "LOGON-1"}), 1) is None
     assert (requests.awaits_orders, requests.has_listed("sym-1")) == (True, False)
     assert requests.on_record("sym-1", status_reported(41, 1, **request), 1) is None
-    assert (requests.awaits_orders, requests.has_listed("sym-1"), requests.state()) == (True, True, ())
+    assert (requests.awaits_orders, requests.has_listed("sym-1"), requests.state()) == (True, True, b"")
     assert decoded(requests.on_record("sym-2", status_reported(50, 2, **request), 1)) == (
         "8",
         f"{SINCE_LOGON}{AT}58=LISTED: live orders of the session: 3|",

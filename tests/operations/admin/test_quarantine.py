@@ -28,7 +28,7 @@ MATCHER, PARTITIONER = "exchange/symbol_partition/matching/matcher.py", "exchang
 def faulty(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a checkout whose matchers crash on the ClOrdID MATCHERS, and whose partitioners on PARTITIONERS."""
     entering = "        participant, session, ids = source\n"
-    delivering = "        kind = fields[0]\n        if type(kind) is not int:\n"
+    delivering = "        if type(record) is Trade:\n"
     return checkout(
         tmp_path_factory.mktemp("faulty"),
         (MATCHER, entering, f"{entering}        assert cl_ord_id != 'MATCHERS', 'fault'\n"),

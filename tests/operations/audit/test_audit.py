@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from exchange.decoding.rederive import rederive
-from exchange.records.codec import decode_fields, encode
+from exchange.records.codec import encode
 from exchange.records.platform.decoder_commands import DecoderActivated
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.trade_tape import decode_tape
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.storage.retention import REMOVE
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -23,6 +24,7 @@ from tests.exchange.streams.local.storage.test_retention import SEALED, retain, 
 from tests.operations.running_demo import ordinal
 from tests.operations.venues import DEMO, demo_venue
 from tests.operations.written_log import Writes, write_log
+from tests.records import amend, new_order
 
 
 def order(number: int, side: Side, quantity: int) -> bytes:
@@ -114,7 +116,7 @@ async def test_one_partition_can_be_audited_alone(tmp_path: Path) -> None:
 
 async def test_altered_record_is_the_first_difference(tmp_path: Path) -> None:
     tape = await sequence_input(tmp_path)
-    forged = encode((*decode_fields(tape[1])[:5], "C9", *decode_fields(tape[1])[6:]))
+    forged = encode(amend(decode_tape(tape[1]), session="C9"))
     await write_log(tmp_path, [("sym-1", "tape", "a", [tape[0], forged, tape[2]])])
     assert difference(tmp_path) == [
         "sym-1 position 18: tape[1] differs from sym-1",

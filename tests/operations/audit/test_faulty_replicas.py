@@ -17,14 +17,14 @@ from exchange.decoding.snapshot import encode_snapshot
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import Role
-from exchange.records.codec import decode_fields, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import decode_checkpoint
 from exchange.records.positions import End, Position
 from exchange.records.record import Outputs
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
-from exchange.records.trading.trade_tape import Trade
+from exchange.records.trading.trade_tape import Trade, decode_tape
 from exchange.streams.api import History
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -35,6 +35,7 @@ from operations.monitoring.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.exchange.streams.local.harness import until
 from tests.operations.venues import demo_venue
+from tests.records import amend, new_order
 
 REFDATA = [
     encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000)),
@@ -69,11 +70,10 @@ class ClockReadingMatcher(CorrectMatcher):
 
 
 def _stamped(payload: bytes) -> bytes:
-    fields = decode_fields(payload)
-    if fields[0] != Kind.TRADE:
+    trade = decode_record(payload)
+    if not isinstance(trade, Trade):
         return payload
-    trade = Trade(*fields)
-    return encode(trade._replace(transact_time=trade.transact_time + 1))
+    return encode(amend(trade, transact_time=trade.transact_time + 1))
 
 
 @asynccontextmanager
@@ -173,7 +173,7 @@ async def test_clock_reading_replica_passes_state_comparison_but_fails_replay(tm
         assert await run_trades(venue, ClockReadingMatcher, ClockReadingMatcher) == []
     records = list(open_history(tmp_path).records("sym-1"))
     cause, wrote = records[23], records[25]
-    right = Trade(*decode_fields(wrote.payload))._replace(transact_time=cause.sequencing_time)
+    right = amend(decode_tape(wrote.payload), transact_time=cause.sequencing_time)
     assert first_difference(tmp_path).lines == (
         "sym-1 position 25: tape[10] differs from sym-1",
         f"  written: {payload_text(wrote.payload)}",

@@ -7,14 +7,15 @@ from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.history import open_history
 from exchange.records.codec import encode
 from exchange.records.platform.decoder_commands import PositionQuarantined
-from exchange.records.platform.projection import not_projected
+from exchange.records.platform.projection import NotProjected
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, make_projection
 from operations.audit.replay import published_input_end
 from tests.operations.derived_log import write_derived_log
 from tests.operations.written_log import write_log
+from tests.records import new_order
 
 ENTRY = ProjectionEntry("user-1", "user-1", SCOPE, Scope.of(("ACME",), (), ()).encoded())
 SPECS = decoder_specs({"desk": ENTRY, "other": ENTRY})
@@ -58,7 +59,7 @@ async def test_scope_projection_output_maps_to_its_source_records(tmp_path: Path
     for count, end in ((1, 2), (2, 3), (3, 5)):
         await write_log(tmp_path, derived[:count])
         assert published_input_end(open_history(tmp_path), SPECS["projection.desk"], "user-1") == end
-    unread = encode(not_projected("user-1", "sym-1/ACME", 1))
+    unread = encode(NotProjected("user-1", "sym-1/ACME", 1))
     quarantined = encode(PositionQuarantined("projection.other", "user-1", 2, "ana", ""))
     await write_log(tmp_path, [("command", "operator", None, [quarantined])])
     await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [*derived[0][3], unread])])

@@ -9,12 +9,13 @@ from rich.console import Console
 from exchange.records.codec import encode
 from exchange.records.positions import End
 from exchange.records.trading.operator_commands import InstrumentHalted
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, new_order
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from operations.errors import UnreachableError, UsageError
 from operations.inspection.book import BookView, PriceLevel, print_book, view_book
 from tests.operations.derived_log import REFDATA
 from tests.operations.venues import demo_venue
 from tests.operations.written_log import write_log
+from tests.records import new_order
 
 ORDERS = "orders/ACME/ACME-1"
 

@@ -6,19 +6,19 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.positions import End
 from exchange.records.trading.operator_commands import CancelOnBehalf
 from exchange.records.trading.order_entry import (
+    CancelOrder,
     OrderType,
+    PossDupRequest,
+    ReplaceOrder,
     Side,
+    StatusRequest,
     TimeInForce,
-    cancel_order,
-    new_order,
-    poss_dup_request,
-    replace_order,
-    status_request,
 )
+from exchange.records.trading.order_stream import decode_order_stream
 from exchange.records.trading.reference_data import InstrumentAdded, LimitSet, ParticipantAdded
 from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.local.history import LocalHistory
@@ -27,6 +27,7 @@ from operations.inspection.trace import TraceEntry, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
 from tests.operations.venues import demo_venue
 from tests.operations.written_log import Writes
+from tests.records import new_order
 
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL
@@ -40,8 +41,8 @@ def order(seq_num: int, cl_ord_id: str, side: Side, quantity: int, symbol: str =
 
 def replace(seq_num: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
     return encode(
-        replace_order(
-            1, seq_num, cl_ord_id, orig_cl_ord_id, None, None, "ALFA", SELL, OrderType.LIMIT, None, quantity, 1050
+        ReplaceOrder(
+            1, seq_num, b"", cl_ord_id, orig_cl_ord_id, None, "ALFA", None, SELL, OrderType.LIMIT, None, quantity, 1050
         )
     )
 
@@ -50,12 +51,12 @@ ORDERS: Writes = [
     ("sym-1", ACME, None, [order(1, "A1", SELL, 100), order(2, "A2", SELL, 100)]),  # 6, 7
     ("sym-1", BOLT, None, [order(1, "A1", BUY, 40)]),  # 9, after the binding of its stream
     ("sym-1", ACME, None, [replace(3, "A3", "A1", 90)]),  # 10
-    ("sym-1", ACME, None, [encode(cancel_order(1, 4, "A4", "A1", None, "ALFA", SELL))]),  # 11: by an old ClOrdID
-    ("sym-1", ACME, None, [encode(status_request(1, 5, "S1", "A3", None, "ALFA", SELL))]),  # 12
-    ("sym-1", ACME, None, [encode(status_request(1, 6, "S2", "A3", None, "ALFA", BUY))]),  # 13: the wrong side
-    ("sym-1", BOLT, None, [encode(cancel_order(1, 2, "B2", "A1", None, "ALFA", BUY))]),  # 14: BOLT's own A1
+    ("sym-1", ACME, None, [encode(CancelOrder(1, 4, b"", "A4", "A1", None, "ALFA", SELL))]),  # 11: by an old ClOrdID
+    ("sym-1", ACME, None, [encode(StatusRequest(1, 5, b"", "S1", "A3", None, "ALFA", SELL))]),  # 12
+    ("sym-1", ACME, None, [encode(StatusRequest(1, 6, b"", "S2", "A3", None, "ALFA", BUY))]),  # 13: the wrong side
+    ("sym-1", BOLT, None, [encode(CancelOrder(1, 2, b"", "B2", "A1", None, "ALFA", BUY))]),  # 14: BOLT's own A1
     ("sym-1", "operator", None, [encode(CancelOnBehalf(6, "ops", "asked"))]),  # 16
-    ("sym-1", ACME, None, [encode(cancel_order(1, 7, "A7", "NONE", 6, "ALFA", SELL))]),  # 17: too late
+    ("sym-1", ACME, None, [encode(CancelOrder(1, 7, b"", "A7", "NONE", 6, "ALFA", SELL))]),  # 17: too late
 ]
 
 
@@ -109,12 +110,12 @@ async def test_taker_trace_has_only_its_own_side_and_requests(tmp_path: Path) ->
         "user-2 sym-1/BOLT fill sym-1-9-2 -",
         "user-2 sym-1/BOLT cancel_rejected - BOLT-1 1 2",
     ]
-    trade = traced[3].fields
-    assert (trade["participant"], trade["last_quantity"], trade["leaves"]) == ("BOLT", 40, 0)
+    trade = traced[3].subject
+    assert (trade.participant, trade.last_qty, trade.leaves_qty) == ("BOLT", 40, 0)
 
 
 def resent(request: bytes, poss_resend: bool = False) -> bytes:
-    return encode(poss_dup_request(None, "ALFA", 1, 2, 0, poss_resend, decode(request)))
+    return encode(PossDupRequest(1, 2, 0, poss_resend, decode_order_stream(request)))
 
 
 async def test_resent_order_is_traced(tmp_path: Path) -> None:
@@ -170,7 +171,7 @@ async def test_reused_cl_ord_id_belongs_to_the_new_order(tmp_path: Path) -> None
         encode(new_order(1, n, f"A{n}", None, "ALFA", BUY, OrderType.MARKET, TimeInForce.DAY, 5, None))
         for n in range(1, 5)
     ]
-    reused = [order(5, "A1", SELL, 9), encode(cancel_order(1, 6, "A6", "A1", None, "ALFA", SELL))]
+    reused = [order(5, "A1", SELL, 9), encode(CancelOrder(1, 6, b"", "A6", "A1", None, "ALFA", SELL))]
     await write_derived_log(tmp_path, [("sym-1", "refdata", None, [forget]), ("sym-1", ACME, None, [*ended, *reused])])
     assert outline(trace(tmp_path, "sym-1-7")) == [
         f"sym-1 {ACME} new_order - ACME-1 1 1",
@@ -202,7 +203,7 @@ async def test_table_shows_decimal_prices_and_json_the_raw_record(tmp_path: Path
         "partition": "sym-1", "position": 7, "exec_id": None,
         "request": {"session": "ACME-1", "sequence_index": 1, "msg_seq_num": 2},
     }  # fmt: skip
-    assert first["payload"]["price"] == 1050
+    assert first["payload"]["attributes"]["price"] == 1050
 
 
 async def test_narrow_terminal_drops_columns(tmp_path: Path) -> None:

@@ -3,54 +3,20 @@
 `SlowMatcher` processes the inputs in log order. Its tape must equal the written tape, and its resting orders must equal
 those of every running matcher.
 
-Malformed input is not covered: the load has none. Reply routing fields are left to the reports checker.
+Malformed input is not covered: the load has none.
 """
 
-from typing import Any
-
-from exchange.records.codec import decode_fields, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.platform.epochs import STREAM as EPOCHS
+from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import (
     GATEWAY_STREAMS,
-    DisconnectCompleted,
-    GatewayAlive,
-    SessionConnected,
-    SessionDisconnected,
-)
-from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidOrder,
-    InvalidReplace,
-    MassCancel,
-    MassStatusRequest,
-    NewOrder,
-    PossDupRequest,
-    ReplaceOrder,
-    StatusRequest,
 )
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import decode_reference_data
-from exchange.records.trading.routes import split_route
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
-
-_CLASSES: dict[int, Any] = {
-    Kind.POSS_DUP_REQUEST: PossDupRequest,
-    Kind.NEW_ORDER: NewOrder,
-    Kind.CANCEL_ORDER: CancelOrder,
-    Kind.REPLACE_ORDER: ReplaceOrder,
-    Kind.STATUS_REQUEST: StatusRequest,
-    Kind.INVALID_ORDER: InvalidOrder,
-    Kind.INVALID_REPLACE: InvalidReplace,
-    Kind.MASS_CANCEL: MassCancel,
-    Kind.MASS_STATUS_REQUEST: MassStatusRequest,
-    Kind.SESSION_CONNECTED: SessionConnected,
-    Kind.SESSION_DISCONNECTED: SessionDisconnected,
-    Kind.GATEWAY_ALIVE: GatewayAlive,
-    Kind.DISCONNECT_COMPLETED: DisconnectCompleted,
-}
 
 
 def check(evidence: Evidence) -> None:
@@ -64,25 +30,17 @@ def check(evidence: Evidence) -> None:
             elif record.stream in ("clock", EPOCHS):
                 request = None
             elif record.stream.startswith(("orders/", GATEWAY_STREAMS)):
-                fields, _ = split_route(decode_fields(record.payload))
-                request = _CLASSES[fields[0]](*fields)
+                request = decode_record(record.payload)
             else:
                 continue
             times = record.event_time, record.sequencing_time
             caused = slow.apply(record.position, *times, record.stream, request)
             expected += map(encode, caused)
-        written = [encode(_without_routes(fields)) for _, fields in evidence.tape(partition)]
+        written = [record.payload for record, _ in evidence.tape(partition)]
         for position, (one, other) in enumerate(zip(expected, written, strict=False)):
             assert one == other, f"{partition} tape {position}: written {other!r}, expected {one!r}"
         assert len(expected) == len(written), f"{partition}: tape of {len(written)}, expected {len(expected)}"
         _compare_books(evidence, partition, slow)
-
-
-def _without_routes(fields: tuple[Any, ...]) -> tuple[Any, ...]:
-    fields, _ = split_route(fields)
-    if fields[0] != Kind.TRADE:
-        return fields
-    return (*fields[:-2], *(split_route(half)[0] for half in fields[-2:]))
 
 
 def _compare_books(evidence: Evidence, partition: str, slow: SlowMatcher) -> None:
@@ -90,6 +48,6 @@ def _compare_books(evidence: Evidence, partition: str, slow: SlowMatcher) -> Non
         if name == partition and isinstance(decoder, Matcher):
             for symbol, instrument in decoder.instruments.items():
                 for side, resting in ((1, instrument.book.bids), (2, instrument.book.asks)):
-                    found = [(order.attributes[2], order.leaves) for order in resting.orders()]
+                    found = [(order.position, order.leaves) for order in resting.orders()]
                     queue = [(order.position, order.leaves) for order in slow.queue(symbol, side)]
                     assert found == queue, f"{symbol} side {side}: {found}, expected {queue}"

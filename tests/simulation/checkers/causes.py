@@ -8,7 +8,7 @@ def check(evidence: Evidence) -> None:
     """Raise AssertionError for the first tape record without a valid cause."""
     for partition in evidence.symbol_partitions():
         records = evidence.records[partition]
-        for record, fields in evidence.tape(partition):
-            cause = fields[1]
+        for record, output in evidence.tape(partition):
+            cause = output.cause
             assert cause < record.position, f"{partition} {record.position}: caused by later position {cause}"
             assert records[cause].stream != TAPE, f"{partition} {record.position}: caused by the tape, at {cause}"

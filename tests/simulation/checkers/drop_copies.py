@@ -9,19 +9,16 @@ No order is defined between different streams.
 
 from collections.abc import Iterator
 
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import DropCopyScopeSet, decode_reference_data
-from exchange.records.trading.routes import split_route
-from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.trade_tape import MassCanceled
+from exchange.records.trading.user_feed import decode_user_feed
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import CONTROL_KINDS, recipients
+from gateway.reports.recipients import ControlReport, recipients
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.drop_copy_clients import is_mass_cancel_report
 from tests.simulation.fix_client import ReportBody, body_of
 
-_TIME, _SESSION = 3, 5
 _STATUS = b"150=I\x01"
 
 
@@ -61,16 +58,16 @@ def _expected_drop_copies(evidence: Evidence, since: int, scope: DropCopyScopeSe
     for partition in evidence.user_partitions():
         for record in evidence.records[partition]:
             source, slash, participant = record.stream.partition("/")
-            fields, _ = split_route(decode_fields(record.payload)) if slash else ((0,), b"")
-            sessions = [name for name, _ in recipients(fields)] if slash and fields[0] not in CONTROL_KINDS else []
-            if not sessions or fields[_TIME] < since:
+            event = decode_user_feed(record.payload) if slash else None
+            sessions = [name for name, _ in recipients(event)] if slash and not isinstance(event, ControlReport) else []
+            if not sessions or event.transact_time < since:
                 continue
-            for session in sorted(sessions, key=fields[_SESSION].__ne__):
-                msg_type, body = render(fields, source.encode(), session)
+            for session in sorted(sessions, key=event.session.__ne__):
+                msg_type, body = render(event, source, session, routed=False)
                 if msg_type == b"j" or _STATUS in body:
                     break
                 tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
-                is_owner = session == fields[_SESSION]
+                is_owner = session == event.session
                 if (
                     (session, participant) in scope.sessions
                     or (is_owner and participant in scope.participants)
@@ -85,12 +82,12 @@ def _expected_drop_copies(evidence: Evidence, since: int, scope: DropCopyScopeSe
 def _mass_cancels(evidence: Evidence, since: int, scope: DropCopyScopeSet) -> Iterator[ReportBody]:
     """Yield the drop copies of the final mass cancel reports that members received."""
     answers: dict[tuple[str, bytes], int] = {}
-    for _, participant, fields in evidence.user_records:
-        if fields[0] == Kind.MASS_CANCELED:
-            answer = MassResponse(*fields)
-            if participant in scope.participants or (answer.session, participant) in scope.sessions:
-                key = answer.session, answer.request_id.encode()
-                answers[key] = min(answer.transact_time, answers.get(key, answer.transact_time))
+    for _, participant, answer in evidence.user_records:
+        if isinstance(answer, MassCanceled) and (
+            participant in scope.participants or (answer.session, participant) in scope.sessions
+        ):
+            key = answer.session, answer.request_id.encode()
+            answers[key] = min(answer.transact_time, answers.get(key, answer.transact_time))
     for member in evidence.members:
         for report in filter(is_mass_cancel_report, member.received_reports):
             tags = dict(report)

@@ -6,14 +6,14 @@ from functools import cached_property
 from typing import Any
 
 from exchange.decoding.decoder import Decoder
-from exchange.records.codec import decode_fields
 from exchange.records.record import Record
-from exchange.records.trading.routes import split_route
 from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import TapePayload, decode_tape
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from exchange.streams.local.storage.log_reader import LogReader
 from exchange.streams.local.storage.segment import read_blocks
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import CONTROL_KINDS, recipients
+from gateway.reports.recipients import ControlReport, recipients
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import ReportBody, body_of
 from tests.simulation.members import Member
@@ -46,32 +46,28 @@ class Evidence:
         """Return the names of the user partitions."""
         return [name for name in self.records if name.startswith("user-")]
 
-    def tape(self, partition: str) -> list[tuple[Record, tuple[Any, ...]]]:
-        """Return the trade tape's records with their decoded fields."""
-        return [(record, decode_fields(record.payload)) for record in self.records[partition] if record.stream == TAPE]
+    def tape(self, partition: str) -> list[tuple[Record, TapePayload]]:
+        """Return the trade tape's records with their decoded payloads."""
+        return [(record, decode_tape(record.payload)) for record in self.records[partition] if record.stream == TAPE]
 
     @cached_property
-    def user_records(self) -> list[tuple[str, str, tuple[Any, ...]]]:
-        """Every record of the user partitions as (symbol partition, participant, fields), without its route."""
-        return [(source, participant, split_route(fields)[0]) for source, participant, fields in self._routed]
-
-    @cached_property
-    def _routed(self) -> list[tuple[str, str, tuple[Any, ...]]]:
+    def user_records(self) -> list[tuple[str, str, UserFeedPayload]]:
+        """Every record of the user partitions as (symbol partition, participant, payload)."""
         found = []
         for partition in self.user_partitions():
             for record in self.records[partition]:
                 source, slash, participant = record.stream.partition("/")
                 if slash:
-                    found.append((source, participant, decode_fields(record.payload)))
+                    found.append((source, participant, decode_user_feed(record.payload)))
         return found
 
     @cached_property
     def reports(self) -> dict[str, set[ReportBody]]:
         """Every report that the log has for each session, as a member reads it."""
         reports: dict[str, set[ReportBody]] = {}
-        for source, _, fields in self._routed:
-            for session, _ in () if fields[0] in CONTROL_KINDS else recipients(fields):
-                _, body = render(fields, source.encode(), session)
+        for source, _, report in self.user_records:
+            for session, _ in () if isinstance(report, ControlReport) else recipients(report):
+                _, body = render(report, source, session)
                 tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
                 reports.setdefault(session, set()).add(body_of(tags))
         return reports

@@ -9,10 +9,10 @@ about to close.
 The reports checker covers the reports on individual orders.
 """
 
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
+from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import SessionConnected
-from exchange.records.trading.order_entry import MassScope, is_request
+from exchange.records.trading.order_entry import MassScope
+from exchange.records.trading.order_stream import is_request, unwrap
 from exchange.records.trading.trade_tape import STREAM as TAPE
 from exchange.records.trading.trade_tape import ConnectionStateReported, MassResponse
 from tests.simulation.checkers.evidence import Evidence
@@ -23,18 +23,16 @@ def check(evidence: Evidence) -> None:
     orders: dict[tuple[str, bytes], int] = {}
     at_logon: dict[str, dict[bytes, int]] = {}
     canceled_for: dict[str, dict[str, int]] = {}
-    for source, _, fields in evidence.user_records:
-        if fields[0] in (Kind.MASS_CANCELED, Kind.MASS_STATUS_REPORTED):
-            answer = MassResponse(*fields)
-            if answer.scope == MassScope.AT_LOGON:
-                logon_lists = at_logon.setdefault(answer.session, {})
-                logon_lists[answer.request_id.encode()] = logon_lists.get(answer.request_id.encode(), 0) + answer.orders
+    for source, _, entry in evidence.user_records:
+        if isinstance(entry, MassResponse):
+            if entry.scope == MassScope.AT_LOGON:
+                logon_lists = at_logon.setdefault(entry.session, {})
+                logon_lists[entry.request_id.encode()] = logon_lists.get(entry.request_id.encode(), 0) + entry.orders
                 continue
-            key = answer.session, answer.request_id.encode()
-            orders[key] = orders.get(key, 0) + answer.orders
-        elif fields[0] == Kind.CONNECTION_STATE_REPORTED:
-            state = ConnectionStateReported(*fields)
-            canceled_for.setdefault(state.session, {})[source] = state.canceled_for
+            key = entry.session, entry.request_id.encode()
+            orders[key] = orders.get(key, 0) + entry.orders
+        elif isinstance(entry, ConnectionStateReported):
+            canceled_for.setdefault(entry.session, {})[source] = entry.canceled_for
     for member in evidence.members:
         expected = {(request, total) for (session, request), total in orders.items() if session == member.name}
         answers = member.mass_summaries
@@ -57,15 +55,14 @@ def _check_reconnects(evidence: Evidence) -> None:
         canceled_for: dict[str, int] = {}
         for record in evidence.records[partition]:
             is_order_stream = record.stream.startswith("orders/")
-            fields = decode_fields(record.payload) if is_order_stream or record.stream == TAPE else (0,)
-            if fields[0] == Kind.CONNECTION_STATE_REPORTED:
-                state = ConnectionStateReported(*fields)
-                canceled_for[state.session] = state.canceled_for
+            entry = decode_record(record.payload) if is_order_stream or record.stream == TAPE else None
+            if isinstance(entry, ConnectionStateReported):
+                canceled_for[entry.session] = entry.canceled_for
             elif is_order_stream:
                 session = record.stream.split("/")[2]
-                if fields[0] == Kind.SESSION_CONNECTED:
-                    connected[session] = SessionConnected(*fields).fencing_token
-                elif is_request(fields) and canceled_for.get(session, 0) < connected.get(session, 0):
+                if isinstance(entry, SessionConnected):
+                    connected[session] = entry.fencing_token
+                elif is_request(unwrap(entry)) and canceled_for.get(session, 0) < connected.get(session, 0):
                     by_partition = found.setdefault((session, connected[session]), {})
                     by_partition.setdefault(partition, canceled_for.get(session, 0))
     for (session, fencing_token), partitions in found.items():

@@ -4,13 +4,9 @@ A mass request appears once in each target partition. Every request in the membe
 member resends it on demand. Requests sent before the store was lost, or answered with a Reject, appear at most once.
 """
 
-from exchange.records.codec import decode_fields
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import MassRequest, is_request
-from exchange.records.trading.routes import split_route
+from exchange.records.trading.order_entry import MassRequest, StatusRequest
+from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
 from tests.simulation.checkers.evidence import Evidence
-
-_REQUEST_ID = 3
 
 
 def check(evidence: Evidence) -> None:
@@ -19,13 +15,11 @@ def check(evidence: Evidence) -> None:
     expected: dict[tuple[str, bytes], list[str]] = {}
     for partition in evidence.symbol_partitions():
         for record in evidence.records[partition]:
-            is_order_stream = record.stream.startswith("orders/")
-            fields, _ = split_route(decode_fields(record.payload)) if is_order_stream else ((0,), b"")
-            if is_request(fields):
-                session, request = record.stream.split("/")[2], fields[_REQUEST_ID].encode()
+            if record.stream.startswith("orders/") and is_request(entry := unwrap(decode_order_stream(record.payload))):
+                request_id = entry.request_id if isinstance(entry, MassRequest | StatusRequest) else entry.cl_ord_id
+                session, request = record.stream.split("/")[2], request_id.encode()
                 found[session].setdefault(request, []).append(partition)
-                is_mass = fields[0] in (Kind.MASS_CANCEL, Kind.MASS_STATUS_REQUEST)
-                expected[session, request] = list(MassRequest(*fields).targets) if is_mass else [partition]
+                expected[session, request] = list(entry.targets) if isinstance(entry, MassRequest) else [partition]
     for member in evidence.members:
         requests = found[member.name]
         for request, partitions in requests.items():

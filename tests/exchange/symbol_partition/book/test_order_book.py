@@ -8,24 +8,25 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from exchange.symbol_partition.book.order_book import MAX_RUN_LENGTH, Book, BookSide, Order, PriceLadder
+from tests.exchange.symbol_partition.tape import make_order
 
 
 def rest(side: BookSide, name: str, price: int, quantity: int) -> Order:
-    order = Order(price, quantity, owner=name)
+    order = make_order(name, price, quantity)
     side.add(order)
     return order
 
 
 def resting(side: BookSide) -> list[tuple[str, int, int]]:
-    return [(order.owner, order.price, order.leaves) for order in side.orders()]
+    return [(order.cl_ord_id, order.price, order.leaves) for order in side.orders()]
 
 
 def match_orders(side: BookSide, limit: int | None, quantity: int) -> list[tuple[str, int]]:
-    return [(order.owner, lots) for order, lots in side.match(limit, quantity)]
+    return [(order.cl_ord_id, lots) for order, _, lots, _, _ in side.match(limit, quantity)]
 
 
 def test_better_price_first_then_earlier_arrival() -> None:
-    book = Book("ALFA")
+    book = Book()
     for name, price in (("a", 10), ("b", 12), ("c", 11), ("d", 12)):
         rest(book.bids, name, price, 1)
         rest(book.asks, name, price, 1)
@@ -34,7 +35,7 @@ def test_better_price_first_then_earlier_arrival() -> None:
 
 
 def test_no_trade_beyond_the_limit() -> None:
-    book = Book("ALFA")
+    book = Book()
     for price in (10, 11, 12):
         rest(book.bids, f"b{price}", price, 5)
         rest(book.asks, f"s{price + 10}", price + 10, 5)
@@ -47,7 +48,7 @@ def test_no_trade_beyond_the_limit() -> None:
 
 def test_exact_fill_leaves_other_orders_untouched() -> None:
     """Matching stops when the taker is filled."""
-    book = Book("ALFA")
+    book = Book()
     rest(book.asks, "first", 10, 5)
     second = rest(book.asks, "second", 10, 5)
     assert match_orders(book.asks, 12, 5) == [("first", 5)]
@@ -58,7 +59,7 @@ def test_exact_fill_leaves_other_orders_untouched() -> None:
 
 
 def test_partial_fill_keeps_time_priority() -> None:
-    book = Book("ALFA")
+    book = Book()
     rest(book.bids, "first", 5, 10)
     rest(book.bids, "second", 5, 10)
     assert match_orders(book.bids, 5, 4) == [("first", 4)]
@@ -68,17 +69,17 @@ def test_partial_fill_keeps_time_priority() -> None:
 
 
 def test_notional_is_the_sum_over_fills() -> None:
-    book = Book("ALFA")
+    book = Book()
     order = rest(book.asks, "order", 7, 10)
-    book.asks.match(7, 3)
+    assert book.asks.match(7, 3) == [(order, 7, 3, 7, 21)]
     assert (order.leaves, order.notional) == (7, 21)
-    book.asks.match(9, 99)
+    assert book.asks.match(9, 99) == [(order, 7, 7, 0, 70)]
     assert (order.leaves, order.notional) == (0, 70)
 
 
 def test_removal_preserves_queue_order() -> None:
     for removed in range(3):
-        book = Book("ALFA")
+        book = Book()
         orders = [rest(book.bids, f"o{number}", 5, 1) for number in range(3)]
         orders[removed].level.side.remove(orders[removed])
         names = [f"o{number}" for number in range(3) if number != removed]
@@ -88,7 +89,7 @@ def test_removal_preserves_queue_order() -> None:
 
 
 def test_empty_level_is_removed_and_can_be_recreated() -> None:
-    book = Book("ALFA")
+    book = Book()
     order = rest(book.asks, "a", 5, 1)
     rest(book.asks, "b", 6, 1)
     book.asks.remove(order)
@@ -111,12 +112,12 @@ def test_empty_level_is_removed_and_can_be_recreated() -> None:
 )
 @settings(max_examples=200, deadline=None)
 def test_book_side_matches_a_sorted_list_model(program: list[tuple[str, int, int]], sign: int) -> None:
-    side = BookSide("ALFA", sign)
+    side = BookSide(sign)
     model: list[list[int]] = []  # [-rank, arrival, leaves]
     orders: dict[int, Order] = {}
     for arrival, (verb, number, quantity) in enumerate(program):
         if verb == "rest":
-            orders[arrival] = Order(number, quantity, owner=arrival)
+            orders[arrival] = make_order("", number, quantity, arrival)
             side.add(orders[arrival])
             insort(model, [-sign * number, arrival, quantity])
         elif verb == "remove" and model:
@@ -138,8 +139,8 @@ def test_book_side_matches_a_sorted_list_model(program: list[tuple[str, int, int
                 if not model[0][2]:
                     del model[0]
             assert side.can_fill(number, quantity) is (left == 0)
-            assert [(order.owner, lots) for order, lots in side.match(number, quantity)] == expected
-        assert [(order.owner, order.leaves) for order in side.orders()] == [(row[1], row[2]) for row in model]
+            assert [(order.position, lots) for order, _, lots, _, _ in side.match(number, quantity)] == expected
+        assert [(order.position, order.leaves) for order in side.orders()] == [(row[1], row[2]) for row in model]
         assert side.best() == (-sign * model[0][0] if model else None)
         assert sum(level.lots for level in side.levels()) == sum(row[2] for row in model)
 
@@ -148,7 +149,7 @@ def test_removed_orders_leave_no_reference_cycle() -> None:
     gc.collect()
     gc.disable()
     try:
-        book = Book("ALFA")
+        book = Book()
         for number in range(1_000):
             order = rest(book.bids, "removed", number % 90 + 1, 5)
             rest(book.bids, "matched", number % 70 + 1, 5)
@@ -165,7 +166,7 @@ def test_removed_orders_leave_no_reference_cycle() -> None:
 
 
 def test_removed_order_references_no_other_order() -> None:
-    book = Book("ALFA")
+    book = Book()
     orders = [rest(book.bids, "x", 5, 1) for _ in range(5)]
     book.bids.remove(orders[2])
     book.bids.match(None, 1)
@@ -203,7 +204,7 @@ def test_a_ladder_is_a_sorted_set_whose_runs_are_bounded() -> None:
 
 @pytest.mark.parametrize("sign", [1, -1])
 def test_thousands_of_prices_stay_in_order_and_in_bounded_runs(sign: int) -> None:
-    side = BookSide("ALFA", sign)
+    side = BookSide(sign)
     prices = [number * 7_919 % 10_007 + 1 for number in range(6_000)]
     for price in prices:
         rest(side, "x", price, 1)
@@ -213,15 +214,15 @@ def test_thousands_of_prices_stay_in_order_and_in_bounded_runs(sign: int) -> Non
         prices.insert(0 if sign == 1 else len(prices), price)
     assert [order.price for order in side.orders()] == prices
     assert max(map(len, side._ladder.runs)) <= MAX_RUN_LENGTH
-    assert [order.price for order, _ in side.match(None, 5_000)] == prices[:5_000]
+    assert [order.price for order, *_ in side.match(None, 5_000)] == prices[:5_000]
     assert side.best() == prices[5_000]
     assert [order.price for order in side.orders()] == prices[5_000:]
 
 
 def test_best_prices_can_be_popped_through_many_runs() -> None:
-    side = BookSide("ALFA", 1)
+    side = BookSide(1)
     for price in range(1, 3 * MAX_RUN_LENGTH):
         rest(side, "x", price, 1)
-    assert [order.price for order, _ in side.match(None, 10**6)] == list(range(3 * MAX_RUN_LENGTH - 1, 0, -1))
+    assert [order.price for order, *_ in side.match(None, 10**6)] == list(range(3 * MAX_RUN_LENGTH - 1, 0, -1))
     rest(side, "again", 7, 1)
     assert resting(side) == [("again", 7, 1)]

@@ -13,14 +13,14 @@ from exchange.records.trading.trade_tape import (
     OrderExpired,
     OrderReplaced,
     OrderRestated,
-    OrderStatus,
     ReplaceRejected,
+    StatusReport,
     Trade,
     TradeHalf,
 )
 from exchange.symbol_partition.matching.matcher import Matcher
 
-ATTRIBUTES = ("cl_ord_id", "account", "side", "order_type", "time_in_force", "quantity", "price")
+ATTRIBUTES = ("account", "side", "order_type", "time_in_force", "quantity", "price")
 FILLED, CANCELED, EXPIRED = 2, 4, 12
 
 
@@ -63,8 +63,8 @@ class ReportChecker:
             match record:
                 case OrderAccepted():
                     assert record.order_position == record.cause not in self.orders
-                    assert record.quantity > 0
-                    self.orders[record.order_position] = ReportedOrder(record.symbol, attributes_of(record))
+                    assert record.attributes.quantity > 0
+                    self.orders[record.order_position] = ReportedOrder(record.attributes.symbol, attributes_of(record))
                 case Trade():
                     self.apply_trade(record)
                 case OrderReplaced():
@@ -74,16 +74,16 @@ class ReportChecker:
                 case OrderRestated():
                     reported = self.live(record)
                     assert attributes_of(record) == reported.attributes
-                    assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
-                    assert record.leaves == reported.leaves
-                case OrderStatus():
+                    assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+                    assert record.leaves_qty == reported.leaves
+                case StatusReport():
                     reported = self.orders[record.order_position]
                     assert attributes_of(record) in (
                         reported.attributes,
                         (reported.cancel_id, *reported.attributes[1:]),
                     )
-                    assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
-                    assert (record.leaves, record.ord_status) == (reported.leaves, reported.state)
+                    assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+                    assert (record.leaves_qty, record.ord_status) == (reported.leaves, reported.state)
                 case MassCanceled() | MassStatusReported():
                     assert record is tape[-1]
                     assert record.orders == len(tape) - 1
@@ -96,40 +96,45 @@ class ReportChecker:
     def apply_trade(self, trade: Trade) -> None:
         """Check that both halves agree with earlier reports and trade the same quantity at the maker's price."""
         assert trade.quantity > 0
-        assert (trade.maker.side == 1) != (trade.taker.side == 1)
-        assert trade.price == trade.maker.price
-        if trade.taker.price is not None:
-            assert (trade.price <= trade.taker.price) if trade.taker.side == 1 else (trade.price >= trade.taker.price)
+        assert (trade.maker.attributes.side == 1) != (trade.taker.attributes.side == 1)
+        assert trade.price == trade.maker.attributes.price
+        if trade.taker.attributes.price is not None:
+            assert (
+                (trade.price <= trade.taker.attributes.price)
+                if trade.taker.attributes.side == 1
+                else (trade.price >= trade.taker.attributes.price)
+            )
         for half in (trade.maker, trade.taker):
             reported = self.live(half)
             assert reported.symbol == trade.symbol
             reported.traded += trade.quantity
             reported.notional += trade.price * trade.quantity
             assert attributes_of(half) == reported.attributes
-            assert (half.cumulative, int(half.notional)) == (reported.traded, reported.notional)
-            assert half.leaves == half.quantity - half.cumulative >= 0
-            if not half.leaves:
+            assert (half.cum_qty, int(half.notional)) == (reported.traded, reported.notional)
+            assert half.leaves_qty == half.attributes.quantity - half.cum_qty >= 0
+            if not half.leaves_qty:
                 reported.terminal_status = FILLED
 
     def apply_replace(self, record: OrderReplaced) -> None:
         """Apply a replace, the only report that changes ClOrdID and attributes. Fills must be preserved."""
         reported = self.live(record)
         assert record.orig_cl_ord_id == reported.attributes[0] != record.cl_ord_id
-        assert record.account == reported.attributes[1]
-        assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
-        assert record.quantity == record.cumulative + record.leaves > 0
+        assert record.attributes.account == reported.attributes[1]
+        assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+        assert record.attributes.quantity == record.cum_qty + record.leaves_qty > 0
         reported.attributes = attributes_of(record)
-        if not record.leaves:
+        if not record.leaves_qty:
             reported.terminal_status = FILLED
 
     def apply_terminal(self, record: OrderCanceled | OrderExpired) -> None:
         """Check that a canceled or expired order had open quantity and reports its fills correctly."""
         reported = self.live(record)
-        id_of_the_order = record.order_cl_ord_id if isinstance(record, OrderCanceled) else record.cl_ord_id
-        assert (id_of_the_order, *attributes_of(record)[1:]) == reported.attributes
-        assert (record.cumulative, int(record.notional)) == (reported.traded, reported.notional)
-        assert record.cumulative < record.quantity
-        reported.cancel_id = record.cl_ord_id
+        assert record.leaves_qty == 0
+        assert attributes_of(record) == reported.attributes
+        assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+        assert record.cum_qty < record.attributes.quantity
+        if isinstance(record, OrderCanceled) and record.requester is not None:
+            reported.cancel_id = record.requester.cl_ord_id
         reported.terminal_status = CANCELED if isinstance(record, OrderCanceled) else EXPIRED
 
     def live(self, record: OrderReplaced | OrderCanceled | OrderExpired | OrderRestated | TradeHalf) -> ReportedOrder:
@@ -141,7 +146,7 @@ class ReportChecker:
 
 def attributes_of(record: Any) -> tuple[Any, ...]:
     """Return the order attributes in a report, ClOrdID first."""
-    return tuple(getattr(record, name) for name in ATTRIBUTES)
+    return record.cl_ord_id, *(getattr(record.attributes, name) for name in ATTRIBUTES)
 
 
 def check_book(matcher: Matcher, reports: ReportChecker) -> None:
@@ -157,7 +162,7 @@ def check_book(matcher: Matcher, reports: ReportChecker) -> None:
             assert prices == sorted(set(prices), reverse=True)
             for order in side.orders():
                 assert order.leaves > 0
-                resting[order.attributes[2]] = (symbol, order.attributes[3:], order.leaves, order.notional, order.price)
+                resting[order.position] = (symbol, attributes_of(order), order.leaves, order.notional, order.price)
         bid, ask = instrument.book.bids.best(), instrument.book.asks.best()
         assert bid is None or ask is None or bid < ask
     assert resting == {

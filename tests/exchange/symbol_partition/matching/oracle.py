@@ -9,24 +9,26 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 
-from exchange.records.codec import decode
-from exchange.records.kinds import Kind
+from msgspec import structs
+
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     CancelOrder,
+    ChangeRequest,
     InvalidCancel,
     InvalidOrder,
     InvalidReplace,
     MassCancel,
     MassStatusRequest,
     NewOrder,
+    OrderAttributes,
+    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
     StatusRequest,
-    status_request,
 )
 from exchange.records.trading.reference_data import (
     AccountAdded,
@@ -53,9 +55,11 @@ from exchange.records.trading.trade_tape import (
     OrderRestated,
     OrderStatus,
     ReplaceRejected,
+    Requester,
     StatusUnknown,
     Trade,
     TradeHalf,
+    TradingPhase,
 )
 
 BUY, SELL = 1, 2
@@ -63,21 +67,11 @@ MARKET, LIMIT = 1, 2
 DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = 0, 1, 3, 4
 NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
 SECOND = 1_000_000_000
-UNSOLICITED = (None, None, None, None)
+UNSOLICITED = None
 FILL_OR_KILL_LEVELS = 1_000
 GATEWAY_TIMEOUT_TICKS = 30
 MAX_TRACKED_CONNECTIONS = 16
 ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
-
-REQUESTS: dict[int, Any] = {
-    Kind.NEW_ORDER: NewOrder,
-    Kind.INVALID_ORDER: InvalidOrder,
-    Kind.REPLACE_ORDER: ReplaceOrder,
-    Kind.INVALID_REPLACE: InvalidReplace,
-}
-"""The request classes that a PossDupRequest may wrap."""
-
-Request = CancelOrder | ReplaceOrder | InvalidCancel | InvalidReplace
 
 
 @dataclass
@@ -101,6 +95,7 @@ class SlowOrder:
 
     participant: str
     session: str
+    route: bytes
     position: int
     cl_ord_id: str
     account: str | None
@@ -110,13 +105,14 @@ class SlowOrder:
     time_in_force: int
     quantity: int
     price: int | None
+    options: OrderOptions | None
     priority: int
     fills: list[tuple[int, int]] = field(default_factory=list)
     terminal_status: int | None = None
     cancel_id: str | None = None
 
     @property
-    def cumulative(self) -> int:
+    def cum_qty(self) -> int:
         return sum(lots for _, lots in self.fills)
 
     @property
@@ -126,7 +122,7 @@ class SlowOrder:
 
     @property
     def leaves(self) -> int:
-        return self.quantity - self.cumulative if self.terminal_status is None else 0
+        return self.quantity - self.cum_qty if self.terminal_status is None else 0
 
     @property
     def state(self) -> int:
@@ -142,11 +138,13 @@ class SlowOrder:
             return True
         return price <= self.price if self.side == BUY else price >= self.price
 
+    def identity(self) -> tuple[Any, ...]:
+        """Return the fields from participant to attributes, which all reports on an order share."""
+        attributes = OrderAttributes(*(getattr(self, name) for name in OrderAttributes.__struct_fields__))
+        return self.participant, self.session, self.route, self.position, self.cl_ord_id, attributes
+
     def half(self) -> TradeHalf:
-        return TradeHalf(
-            self.participant, self.session, self.position, self.cl_ord_id, self.account, self.side, self.order_type,
-            self.time_in_force, self.quantity, self.price, self.cumulative, self.leaves, self.notional,
-        )  # fmt: skip
+        return TradeHalf(*self.identity(), self.cum_qty, self.leaves, self.notional)
 
 
 @dataclass
@@ -250,9 +248,14 @@ class SlowMatcher:
         is_new = participant in self.used and not self.is_duplicate(participant, request.cl_ord_id)
         return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
 
-    def head(self, kind: Kind) -> tuple[Kind, int, int, int]:
+    def head(self) -> tuple[int, int, int]:
         """Return the leading fields of a tape record. `assign_ordinals` sets the ordinal later."""
-        return kind, self.position, 0, self.now
+        return self.position, 0, self.now
+
+    def report(self, order: SlowOrder) -> tuple[Any, ...]:
+        """Return the leading fields of an OrderReport."""
+        units = self.instruments[order.symbol].units
+        return *self.head(), *order.identity(), units, order.cum_qty, order.leaves, order.notional
 
     # Reference data, ticks, the operator
 
@@ -293,25 +296,11 @@ class SlowMatcher:
                     if order.time_in_force == DAY:
                         order.terminal_status = EXPIRED
                         self.use(order.participant, order.cl_ord_id, order.position)
-                        tape.append(
-                            OrderExpired(
-                                *self.head(Kind.ORDER_EXPIRED), order.participant, order.session, order.position,
-                                order.cl_ord_id, order.account, symbol, self.instruments[symbol].units, order.side,
-                                order.order_type, order.time_in_force, order.quantity, order.price, order.cumulative,
-                                order.notional,
-                            )
-                        )  # fmt: skip
+                        tape.append(OrderExpired(*self.report(order)))
         carried_over = [
             order for symbol in self.instruments for side in (BUY, SELL) for order in self.queue(symbol, side)
         ]
-        return tape + [self.restated(order) for order in carried_over]
-
-    def restated(self, order: SlowOrder) -> OrderRestated:
-        return OrderRestated(
-            *self.head(Kind.ORDER_RESTATED), order.participant, order.session, order.position, order.cl_ord_id,
-            order.account, order.symbol, self.instruments[order.symbol].units, order.side, order.order_type,
-            order.time_in_force, order.quantity, order.price, order.cumulative, order.leaves, order.notional,
-        )  # fmt: skip
+        return tape + [OrderRestated(*self.report(order)) for order in carried_over]
 
     def apply_command(self, command: Any) -> list[Any]:
         match command:
@@ -326,8 +315,12 @@ class SlowMatcher:
                 instrument.halted = halted
                 if not halted:
                     instrument.last_price = None
-                head = self.head(Kind.INSTRUMENT_STATE_CHANGED)
-                return [InstrumentStateChanged(*head, command.symbol, halted)]
+                head = self.head()
+                return [
+                    InstrumentStateChanged(
+                        *head, command.symbol, TradingPhase.HALTED if halted else TradingPhase.CONTINUOUS
+                    )
+                ]
             case CancelOnBehalf():
                 matches = [order for order in self.orders if order.position == command.order_position]
                 if not matches or not self.is_remembered(matches[0]):
@@ -338,7 +331,7 @@ class SlowMatcher:
         return []  # SessionReset is handled by gateways
 
     def reject_command(self, reject_reason: RejectReason, detail: str) -> CommandRejected:
-        return CommandRejected(*self.head(Kind.COMMAND_REJECTED), reject_reason, detail)
+        return CommandRejected(*self.head(), reject_reason, detail)
 
     # ClOrdIDs and order lookup
 
@@ -383,16 +376,13 @@ class SlowMatcher:
                     participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
                 )
             ]
-        price = None if request.order_type == MARKET else request.price
-        order = SlowOrder(participant, session, self.position, *request[3:10], price, priority=self.position)
-        instrument = self.instruments[order.symbol]
-        tape: list[Any] = [
-            OrderAccepted(
-                *self.head(Kind.ORDER_ACCEPTED), participant, session, request.sequence_index, request.msg_seq_num,
-                order.position, order.cl_ord_id, order.account, order.symbol, instrument.units, order.side,
-                order.order_type, order.time_in_force, order.quantity, order.price,
-            )
-        ]  # fmt: skip
+        attributes = structs.asdict(request.attributes)
+        order = SlowOrder(
+            participant, session, request.route, self.position, request.cl_ord_id, **attributes, priority=self.position
+        )
+        if order.order_type == MARKET:
+            order.price = None
+        tape: list[Any] = [OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)]
         makers = self.queue(order.symbol, SELL if order.side == BUY else BUY)
         near = list(dict.fromkeys(maker.price for maker in makers))[:FILL_OR_KILL_LEVELS]
         available = sum(
@@ -429,21 +419,16 @@ class SlowMatcher:
                 self.use(maker.participant, maker.cl_ord_id, maker.position)
             tape.append(
                 Trade(
-                    *self.head(Kind.TRADE), len(tape) + 1, taker.symbol, instrument.units, price, lots, maker.half(),
+                    *self.head(), len(tape) + 1, instrument.units, price, lots, maker.half(),
                     taker.half(),
                 )
             )  # fmt: skip
         return tape
 
-    def mark_canceled(self, order: SlowOrder, requester: tuple[Any, ...], reason: CancelReason) -> OrderCanceled:
+    def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
         order.terminal_status = CANCELED
         self.use(order.participant, order.cl_ord_id, order.position)
-        return OrderCanceled(
-            *self.head(Kind.ORDER_CANCELED), order.participant, order.session, *requester, order.position,
-            order.cl_ord_id, order.account, order.symbol, self.instruments[order.symbol].units, order.side,
-            order.order_type, order.time_in_force, order.quantity, order.price, order.cumulative, order.notional,
-            reason,
-        )  # fmt: skip
+        return OrderCanceled(*self.report(order), requester, reason)
 
     # Cancel, replace and status requests
 
@@ -458,8 +443,10 @@ class SlowMatcher:
         order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         assert order is not None
         self.use(participant, request.cl_ord_id, order.position)
+        if session == order.session:
+            order.route = request.route
         order.cancel_id = request.cl_ord_id
-        requester = (session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
+        requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
         return [self.mark_canceled(order, requester, CancelReason.REQUESTED)]
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
@@ -467,7 +454,7 @@ class SlowMatcher:
         as_sent = request
         if order is not None and order.leaves and order.symbol == request.symbol:
             omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
-            request = request._replace(**{name: getattr(order, name) for name in omitted})
+            request = structs.replace(request, **{name: getattr(order, name) for name in omitted})
         reject_reason = next(self.validate_request(participant, request), None)
         if reject_reason is not None:
             return [
@@ -480,19 +467,16 @@ class SlowMatcher:
         former_id = order.cl_ord_id
         self.use(participant, former_id, order.position)
         order.cl_ord_id = request.cl_ord_id
-        order.quantity = max(request.quantity, order.cumulative)
+        order.quantity = max(request.quantity, order.cum_qty)
         order.price = request.price
         order.side = request.side
+        order.options = request.options or order.options
+        if session == order.session:
+            order.route = request.route
+        requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
         if request.time_in_force is not None:
             order.time_in_force = request.time_in_force
-        tape: list[Any] = [
-            OrderReplaced(
-                *self.head(Kind.ORDER_REPLACED), participant, order.session, session, request.sequence_index,
-                request.msg_seq_num, order.cl_ord_id, former_id, order.position, order.account, order.symbol,
-                self.instruments[order.symbol].units, order.side, order.order_type, order.time_in_force, order.quantity,
-                order.price, order.cumulative, order.leaves, order.notional, not loses_priority,
-            )
-        ]  # fmt: skip
+        tape: list[Any] = [OrderReplaced(*self.report(order), requester, former_id, not loses_priority)]
         if loses_priority:
             order.priority = self.position
             tape += self.trade(order)
@@ -501,7 +485,7 @@ class SlowMatcher:
         return tape
 
     def loses_priority(self, order: SlowOrder, request: ReplaceOrder) -> bool:
-        if request.quantity <= order.cumulative:
+        if request.quantity <= order.cum_qty:
             return False
         return request.price != order.price or request.quantity > order.quantity
 
@@ -517,18 +501,17 @@ class SlowMatcher:
         elif book_of(order) != book_of(request) and not by_order_id:
             reject_reason = RejectReason.ORDER_MISMATCH
         else:
-            requester = (session, request.sequence_index, request.msg_seq_num, request.request_id)
-            status = self.status_of(order, participant, requester)
-            return status._replace(cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
+            status = self.status_of(order, session, request)
+            return (
+                structs.replace(status, cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
+            )
         return StatusUnknown(
-            *self.head(Kind.STATUS_UNKNOWN), participant, session, request.sequence_index, request.msg_seq_num,
+            *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
             request.request_id, request.cl_ord_id, request.symbol, request.side, reject_reason,
         )  # fmt: skip
 
     def on_scoped_request(self, participant: str, stream: str, request: ScopedStatusRequest) -> list[Any]:
         """Process a status request with the participant's out-of-scope orders hidden."""
-        fields = decode(request.request_payload)
-        inner = (StatusRequest if fields[0] == Kind.STATUS_REQUEST else MassStatusRequest)(*fields)
         all_orders = self.orders
         self.orders = [
             order
@@ -537,19 +520,20 @@ class SlowMatcher:
             or order.session in request.sessions
             or order.account in request.accounts
         ]
-        response = self.apply(self.position, self.event_time, self.now, stream, inner)
+        response = self.apply(self.position, self.event_time, self.now, stream, request.request)
         self.orders = all_orders
         return response
 
     # Possible duplicates
 
     def on_poss_dup(self, participant: str, session: str, stream: str, poss_dup: PossDupRequest) -> list[Any]:
-        request = REQUESTS[poss_dup.request[0]](*poss_dup.request)
+        request = poss_dup.request
         is_order = isinstance(request, NewOrder | InvalidOrder)
         is_known = participant in self.used and self.is_duplicate(participant, request.cl_ord_id)
         if is_order and poss_dup.poss_resend and self.find_order(participant, request.cl_ord_id, None) is not None:
-            lookup = (request.cl_ord_id, None, request.symbol, request.side)
-            query = status_request(request.sequence_index, request.msg_seq_num, None, *lookup)
+            order = getattr(request, "attributes", request)
+            lookup = (request.cl_ord_id, None, order.symbol, order.side)
+            query = StatusRequest(request.sequence_index, request.msg_seq_num, request.route, None, *lookup)
             return [self.report_status(participant, session, query)]
         is_admission_reject = getattr(request, "reject_reason", None) in ADMISSION_REJECTS
         if is_admission_reject or participant not in self.used or is_known or self.is_late(participant, request):
@@ -568,12 +552,11 @@ class SlowMatcher:
         canceled = [at for *of, at in self.canceled_at if of == [participant, session]]
         return 0 < poss_dup.stale_after < age or any(by_our_clock <= at for at in canceled[-1:])
 
-    def status_of(self, order: SlowOrder, participant: str, requester: tuple[Any, ...]) -> OrderStatus:
-        return OrderStatus(
-            *self.head(Kind.ORDER_STATUS), participant, *requester, order.position, order.cl_ord_id, order.account,
-            order.symbol, self.instruments[order.symbol].units, order.side, order.order_type, order.time_in_force,
-            order.quantity, order.price, order.cumulative, order.leaves, order.notional, order.state,
-        )  # fmt: skip
+    def status_of(self, order: SlowOrder, session: str, request: StatusRequest | MassStatusRequest) -> OrderStatus:
+        status = OrderStatus(
+            *self.report(order), request.sequence_index, request.msg_seq_num, request.request_id, order.state
+        )
+        return structs.replace(status, session=session, route=request.route)
 
     # Mass requests
 
@@ -593,7 +576,7 @@ class SlowMatcher:
         cancels = isinstance(request, MassCancel)
         if cancels:
             self.use_for_rejected(participant, request.request_id, reject_reason)
-        requester = (session, request.sequence_index, request.msg_seq_num, request.request_id)
+        requester = Requester(session, request.sequence_index, request.msg_seq_num, request.request_id)
         tape: list[Any] = []
         for order in self.live_in_order() if reject_reason is None else []:
             if (
@@ -605,12 +588,16 @@ class SlowMatcher:
                 if cancels:
                     tape.append(self.mark_canceled(order, requester, CancelReason.MASS_CANCEL))
                 else:
-                    status = self.status_of(order, participant, requester)
-                    tape.append(OrderListed(*status)._replace(kind=Kind.ORDER_LISTED))
-        response = (participant, session, *request[1:9], len(tape), reject_reason, detail)
+                    status = self.status_of(order, session, request)
+                    tape.append(OrderListed(*structs.astuple(status)))
+        response = (
+            participant, session, request.route, request.sequence_index, request.msg_seq_num, request.request_id,
+            request.scope, request.symbol, request.side, request.whole_participant, request.targets, len(tape),
+            reject_reason, detail,
+        )  # fmt: skip
         if cancels:
-            return [*tape, MassCanceled(*self.head(Kind.MASS_CANCELED), *response)]
-        return [*tape, MassStatusReported(*self.head(Kind.MASS_STATUS_REPORTED), *response)]
+            return [*tape, MassCanceled(*self.head(), *response)]
+        return [*tape, MassStatusReported(*self.head(), *response)]
 
     def validate_mass_request(
         self, participant: str, request: MassCancel | MassStatusRequest
@@ -686,7 +673,7 @@ class SlowMatcher:
             connection = self.latest(participant, session)
             if connection is None:
                 continue
-            _, _, _, fencing_token, _, _, cancels, grace, good_till_cancel = connection.record
+            _, _, fencing_token, _, _, cancels, grace, good_till_cancel = structs.astuple(connection.record)
             since = self.disconnected_since(connection)
             if not cancels or connection.is_over or since is None:
                 continue
@@ -724,7 +711,7 @@ class SlowMatcher:
     def report_connection_state(self, participant: str, session: str) -> ConnectionStateReported:
         latest = self.latest(participant, session)
         return ConnectionStateReported(
-            *self.head(Kind.CONNECTION_STATE_REPORTED), participant, session,
+            *self.head(), participant, session, b"",
             latest.record.fencing_token if latest else 0, *self.canceled_for.get((participant, session), (0, False)),
         )  # fmt: skip
 
@@ -746,8 +733,9 @@ class SlowMatcher:
         if quantity is not None and quantity > instrument.largest_order:
             yield RejectReason.QUANTITY_TOO_LARGE
 
-    def validate_order(self, participant: str, order: NewOrder) -> Iterator[RejectReason]:
-        yield from self.validate_ids(participant, order.cl_ord_id)
+    def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
+        yield from self.validate_ids(participant, request.cl_ord_id)
+        order = request.attributes
         if order.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL
         if order.order_type not in (MARKET, LIMIT):
@@ -811,6 +799,7 @@ class SlowMatcher:
         return RejectReason(request.reject_reason), request.detail
 
     def detail(self, participant: str, request: Any, reject_reason: RejectReason) -> str:
+        request = getattr(request, "attributes", request)
         if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
             return str(request.account)
         if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
@@ -845,28 +834,28 @@ class SlowMatcher:
         self, participant: str, session: str, request: NewOrder | InvalidOrder, reject_reason: RejectReason, detail: str
     ) -> OrderRejected:
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
-        units, attributes = None, (None, None, None, None)
-        if isinstance(request, NewOrder) and request.symbol in self.instruments:
-            units = self.instruments[request.symbol].units
-            attributes = (request.order_type, request.time_in_force, request.quantity, request.price)
+        order = getattr(request, "attributes", request)
+        units = attributes = None
+        if isinstance(request, NewOrder) and order.symbol in self.instruments:
+            units, attributes = self.instruments[order.symbol].units, order
         return OrderRejected(
-            *self.head(Kind.ORDER_REJECTED), participant, session, request.sequence_index, request.msg_seq_num,
-            request.cl_ord_id, request.account, request.symbol, units, request.side, *attributes, reject_reason, detail,
+            *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
+            request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,
         )  # fmt: skip
 
     def reject_request(
-        self, participant: str, session: str, request: Request, reject_reason: RejectReason, detail: str
+        self, participant: str, session: str, request: ChangeRequest, reject_reason: RejectReason, detail: str
     ) -> CancelRejected | ReplaceRejected:
         order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         response = (
-            participant, session, request.sequence_index, request.msg_seq_num, request.cl_ord_id,
+            participant, session, request.route, request.sequence_index, request.msg_seq_num, request.cl_ord_id,
             request.orig_cl_ord_id, order.position if order else None, order.state if order else None,
             order.account if order else None, reject_reason, detail,
         )  # fmt: skip
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
         if isinstance(request, CancelOrder | InvalidCancel):
-            return CancelRejected(*self.head(Kind.CANCEL_REJECTED), *response)
-        return ReplaceRejected(*self.head(Kind.REPLACE_REJECTED), *response)
+            return CancelRejected(*self.head(), *response)
+        return ReplaceRejected(*self.head(), *response)
 
 
 def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:
@@ -882,4 +871,4 @@ def sign(side: int) -> int:
 def assign_ordinals(tape: list[Any]) -> list[Any]:
     """Number the reports of one cause. A trade counts as two reports."""
     reports = [2 if isinstance(record, Trade) else 1 for record in tape]
-    return [record._replace(ordinal=sum(reports[:at])) for at, record in enumerate(tape)]
+    return [structs.replace(record, ordinal=sum(reports[:at])) for at, record in enumerate(tape)]

@@ -6,15 +6,16 @@ The same code generates long programs from a seed, and short shrinkable ones und
 import random
 from typing import Any
 
-from exchange.records.codec import encode
+from msgspec import structs
+
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.connection_state import (
-    disconnect_completed,
-    gateway_alive,
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
     gateway_stream,
-    session_connected,
-    session_disconnected,
 )
 from exchange.records.trading.operator_commands import (
     CancelOnBehalf,
@@ -24,20 +25,20 @@ from exchange.records.trading.operator_commands import (
 )
 from exchange.records.trading.order_entry import (
     NO_ORDER,
+    CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
     MassCancel,
     MassStatusRequest,
-    cancel_order,
-    invalid_cancel,
-    invalid_order,
-    invalid_replace,
-    mass_cancel,
-    mass_status_request,
-    new_order,
+    NewOrder,
+    OrderAttributes,
+    PossDupRequest,
+    ReplaceOrder,
+    Request,
+    ScopedStatusRequest,
+    StatusRequest,
     order_stream,
-    poss_dup_request,
-    replace_order,
-    scoped_status_request,
-    status_request,
 )
 from exchange.records.trading.reference_data import (
     AccountAdded,
@@ -55,6 +56,7 @@ LARGEST_ORDER = 30
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
 SELLS = (SELL, 5, 6)
 SIDES = (BUY, BUY, BUY, *SELLS)
+ROUTES = (b"", b"57=DESK\x01", b"128=FIRM\x01")
 BANDS = (None, None, 150, 333, 500, 20_000)
 A_DAY = 86_400 * SECOND
 
@@ -114,6 +116,8 @@ class RandomProgram:
         return self.choice.randrange(number) == 0
 
     def request_step(self, session: str, request: Any) -> Step:
+        if isinstance(request, Request):
+            request = structs.replace(request, route=ROUTES[self.position % len(ROUTES)])
         return 0, order_stream(session.split("-")[0], session), request
 
     def cl_ord_id(self, session: str) -> str:
@@ -150,9 +154,9 @@ class RandomProgram:
         account = self.choice.choice((None, "HOUSE"))
         return self.request_step(
             session,
-            new_order(
-                SEQ_INDEX, self.position, self.cl_ord_id(session), account, symbol, side, order_type, time_in_force,
-                quantity, price,
+            NewOrder(
+                SEQ_INDEX, self.position, b"", self.cl_ord_id(session),
+                OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price),
             ),
         )  # fmt: skip
 
@@ -192,11 +196,11 @@ class RandomProgram:
 
     def cancel(self) -> Step:
         session, _, ids, instrument = self.target()
-        return self.request_step(session, cancel_order(SEQ_INDEX, self.position, *ids, *instrument))
+        return self.request_step(session, CancelOrder(SEQ_INDEX, self.position, b"", *ids, *instrument))
 
     def replace(self) -> Step:
         session, order, ids, (symbol, side) = self.target()
-        traded, quantity, price = (0, 9, 100) if order is None else (order.cumulative, order.quantity, order.price)
+        traded, quantity, price = (0, 9, 100) if order is None else (order.cum_qty, order.quantity, order.price)
         totals = (traded - 1, traded, traded + 1, quantity - 1, quantity, quantity + 1, self.choice.randrange(1, 20))
         total = None if self.one_in(5) else max(1, self.choice.choice(totals))
         new_price = self.choice.choice((price, price, None, self.price(side), self.price(side)))
@@ -210,8 +214,8 @@ class RandomProgram:
             total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
         return self.request_step(
             session,
-            replace_order(
-                SEQ_INDEX, self.position, *ids, account, symbol, side, order_type, time_in_force, total, new_price,
+            ReplaceOrder(
+                SEQ_INDEX, self.position, b"", *ids, symbol, account, side, order_type, time_in_force, total, new_price
             ),
         )  # fmt: skip
 
@@ -219,16 +223,16 @@ class RandomProgram:
         session, _, (_, cl_ord_id, order_position), instrument = self.target()
         request_id = self.choice.choice((None, "Q1"))
         return self.request_step(
-            session, status_request(SEQ_INDEX, self.position, request_id, cl_ord_id, order_position, *instrument)
+            session, StatusRequest(SEQ_INDEX, self.position, b"", request_id, cl_ord_id, order_position, *instrument)
         )
 
     def request_scoped_status(self) -> Step:
         """Return a scoped status request, for orders inside or outside the scope."""
         _, stream, inner = self.request_status() if self.one_in(2) else self.send_mass_request()
         if isinstance(inner, MassCancel):
-            inner = MassStatusRequest(*inner)._replace(kind=Kind.MASS_STATUS_REQUEST)
+            inner = MassStatusRequest(*structs.astuple(inner))
         accounts, sessions = self.choice.choice(((), ("HOUSE",))), self.choice.choice(((), ("ACME-1",), ("BOLT-1",)))
-        return 0, stream, scoped_status_request(SEQ_INDEX, self.position, accounts, sessions, encode(inner))
+        return 0, stream, ScopedStatusRequest(accounts, sessions, inner)
 
     def send_invalid(self) -> Step:
         session, _, (cl_ord_id, orig_cl_ord_id, order_position), _ = self.target()
@@ -237,9 +241,9 @@ class RandomProgram:
         )
         rejected = ("?", BUY, reject_reason, "Price(44) 1.005")
         requests = (
-            invalid_order(SEQ_INDEX, self.position, cl_ord_id, None, *rejected),
-            invalid_cancel(SEQ_INDEX, self.position, cl_ord_id, orig_cl_ord_id, order_position, *rejected),
-            invalid_replace(SEQ_INDEX, self.position, cl_ord_id, orig_cl_ord_id, order_position, *rejected),
+            InvalidOrder(SEQ_INDEX, self.position, b"", cl_ord_id, None, *rejected),
+            InvalidCancel(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
+            InvalidReplace(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
         )
         return self.request_step(session, self.choice.choice(requests))
 
@@ -257,11 +261,11 @@ class RandomProgram:
             ages = [min(sent_at, self.now) - canceled_at + more for more in (-1, 0, 1)]
         orig_sending_time = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
         poss_resend, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
-        return 0, stream, poss_dup_request(None, "ALFA", orig_sending_time, sent_at, stale_after, poss_resend, request)
+        return 0, stream, PossDupRequest(orig_sending_time, sent_at, stale_after, poss_resend, request)
 
     def send_mass_request(self) -> Step:
         session = self.choice.choice(SESSIONS)
-        make = self.choice.choice((mass_cancel, mass_status_request))
+        make = self.choice.choice((MassCancel, MassStatusRequest))
         symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
         rejections = (
             RejectReason.UNKNOWN_SYMBOL,
@@ -273,7 +277,7 @@ class RandomProgram:
         return self.request_step(
             session,
             make(
-                SEQ_INDEX, self.position, self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
+                SEQ_INDEX, self.position, b"", self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
                 self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *rejected,
             ),
         )  # fmt: skip
@@ -290,13 +294,13 @@ class RandomProgram:
             return 0, "epochs", EpochBegan("sym-1", 2, 0, ())
         if draw < 5:
             self.instance_id += self.one_in(4)
-            return 0, gateway_stream(gateway), gateway_alive(max(1, self.instance_id - self.one_in(6)))
+            return 0, gateway_stream(gateway), GatewayAlive(max(1, self.instance_id - self.one_in(6)))
         if draw < 8:
-            return self.request_step(session, session_disconnected(SEQ_INDEX, self.position, own, not self.one_in(4)))
+            return self.request_step(session, SessionDisconnected(SEQ_INDEX, self.position, own, not self.one_in(4)))
         if draw < 10:
-            return self.request_step(session, disconnect_completed(SEQ_INDEX, self.position, near, self.one_in(2)))
+            return self.request_step(session, DisconnectCompleted(SEQ_INDEX, self.position, near, self.one_in(2)))
         self.fencing_token += not self.one_in(10)
-        connected = session_connected(
+        connected = SessionConnected(
             SEQ_INDEX, self.position, self.fencing_token, gateway, max(1, self.instance_id - self.one_in(8)),
             not self.one_in(5), self.choice.choice((0, 1, 4)), self.one_in(3),
         )  # fmt: skip

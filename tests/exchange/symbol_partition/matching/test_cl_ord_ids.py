@@ -1,16 +1,24 @@
 """ClOrdID history: lookup, eviction and snapshot pages."""
 
+import msgspec
 import pytest
 
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching import cl_ord_ids
-from exchange.symbol_partition.matching.cl_ord_ids import PAGE, ClOrdIds, Generation
+from exchange.symbol_partition.matching.cl_ord_ids import PAGE, ClOrdIds, Generation, GenerationSnapshot, Page
+from tests.exchange.symbol_partition.tape import make_order
 
 
 def terminal_record(position: int) -> bytes:
     return b"the record that ended %d" % position
+
+
+def supersede(ids: ClOrdIds, order: Order, cl_ord_id: str, limit: int) -> None:
+    ids.retire(order, None, limit)
+    order.cl_ord_id = cl_ord_id
+    ids.add_live(order)
 
 
 def test_latest_n_to_2n_ids_are_remembered() -> None:
@@ -37,12 +45,12 @@ def test_lower_limit_applies_from_the_next_id() -> None:
 
 def test_live_and_terminal_orders_are_found_by_id_and_position() -> None:
     ids = ClOrdIds()
-    order = Order(990, 10)
-    ids.add_live("A1", 7, order)
+    order = make_order("A1", 990, 10, 7)
+    ids.add_live(order)
     assert ids.live == {"A1": order}
     assert ids.live_positions == {7: order}
     assert (ids.position_of("A1"), ids.find_terminal_record(7)) == (NO_ORDER, None)
-    ids.retire("A1", 7, terminal_record(7), 10)
+    ids.retire(order, terminal_record(7), 10)
     assert ids.live == ids.live_positions == {}
     assert ids.position_of("A1") == 7
     assert ids.find_terminal_record(7) == terminal_record(7)
@@ -59,23 +67,23 @@ def test_id_without_an_order_is_used_but_has_no_position() -> None:
 
 def test_superseded_id_resolves_to_live_or_terminal_order() -> None:
     ids = ClOrdIds()
-    order = Order(990, 10)
-    ids.add_live("A1", 7, order)
-    ids.supersede("A1", "A2", 7, order, 10)
+    order = make_order("A1", 990, 10, 7)
+    ids.add_live(order)
+    supersede(ids, order, "A2", 10)
     assert ids.live == {"A2": order}
     assert ids.live_positions == {7: order}
     assert (ids.is_used("A1"), ids.position_of("A1")) == (True, 7)
-    ids.retire("A2", 7, terminal_record(7), 10)
+    ids.retire(order, terminal_record(7), 10)
     assert (ids.position_of("A1"), ids.position_of("A2"), ids.find_terminal_record(7)) == (7, 7, terminal_record(7))
 
 
 def test_superseded_ids_do_not_outgrow_the_limit() -> None:
     """An order can be replaced indefinitely, so its superseded ClOrdIDs count toward the same limit."""
     ids = ClOrdIds()
-    order = Order(990, 10)
-    ids.add_live("A0", 7, order)
+    order = make_order("A0", 990, 10, 7)
+    ids.add_live(order)
     for number in range(50):
-        ids.supersede(f"A{number}", f"A{number + 1}", 7, order, 5)
+        supersede(ids, order, f"A{number + 1}", 5)
     assert [number for number in range(51) if ids.is_used(f"A{number}")] == [45, 46, 47, 48, 49, 50]
 
 
@@ -86,7 +94,7 @@ def test_history_survives_a_snapshot() -> None:
     for generation, number in ((ids.older, 1), (ids.younger, 2)):
         parts = {part.name: part.encode() for part in generation.parts("ACME")}
         restored = Generation(0)
-        restored.restore("ACME", decode(encode(generation.state())), parts)
+        restored.restore("ACME", msgspec.msgpack.decode(encode(generation.state()), type=GenerationSnapshot), parts)
         assert restored.number == number
         assert list(restored.positions.items()) == list(generation.positions.items())
         assert list(restored.terminal_records.items()) == list(generation.terminal_records.items())
@@ -107,10 +115,10 @@ def test_page_holds_the_ids_added_since_the_previous_page(monkeypatch: pytest.Mo
         ("ACME/1/1", True, second),
         ("ACME/1/2", True, last),
     ]
-    assert ids.older.state() == (1, 3, ([], [], []))
+    assert ids.older.state() == GenerationSnapshot(1, 3, Page([], [], []))
     third = encode((["A5", "A6"], [5, 6], [b"f", b"g"]))
     assert [(part.name, part.encode()) for part in ids.younger.parts("ACME")] == [("ACME/2/0", third)]
-    assert ids.younger.state() == (2, 1, (["A7"], [NO_ORDER], [None]))
+    assert ids.younger.state() == GenerationSnapshot(2, 1, Page(["A7"], [NO_ORDER], [None]))
 
 
 def test_snapshot_with_a_missing_page_is_rejected() -> None:

@@ -3,17 +3,19 @@
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import (
     GATEWAY_TIMEOUT_TICKS,
-    disconnect_completed,
-    gateway_alive,
-    session_connected,
-    session_disconnected,
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
 )
+from exchange.records.trading.order_entry import OrderAttributes
 from exchange.records.trading.trade_tape import ConnectionStateReported, InputRejected, OrderCanceled
 from exchange.symbol_partition.matching.connection_tracker import MAX_TRACKED_CONNECTIONS
 from tests.exchange.symbol_partition.tape import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
@@ -38,14 +40,14 @@ class ConnectedPartition(SymbolPartition):
         self, fencing_token: int, instance_id: int = 1, cancels: bool = True, good_till_cancel: bool = False
     ) -> list[Any]:
         return self.send(
-            session_connected(SEQ_INDEX, 4, fencing_token, "gateway-1", instance_id, cancels, GRACE, good_till_cancel)
+            SessionConnected(SEQ_INDEX, 4, fencing_token, "gateway-1", instance_id, cancels, GRACE, good_till_cancel)
         )
 
     def disconnect(self, fencing_token: int = 1, cancels: bool = True) -> list[Any]:
-        return self.send(session_disconnected(SEQ_INDEX, 4, fencing_token, cancels))
+        return self.send(SessionDisconnected(SEQ_INDEX, 4, fencing_token, cancels))
 
     def send_heartbeat(self, instance_id: int = 1) -> None:
-        assert self.put("gateways/gateway-1", gateway_alive(instance_id)) == []
+        assert self.put("gateways/gateway-1", GatewayAlive(instance_id)) == []
 
     def ticks_until_canceled(self, max_ticks: int = 100) -> int | None:
         """Return the number of ticks until cancel on disconnect runs, or None if it exceeds `max_ticks`."""
@@ -60,15 +62,15 @@ class ConnectedPartition(SymbolPartition):
 
 def test_day_orders_are_canceled_and_reported_after_the_grace_period() -> None:
     partition = ConnectedPartition()
-    report = ConnectionStateReported(Kind.CONNECTION_STATE_REPORTED, 9, 0, time_of(9), "ACME", "ACME-1", 1, 0, False)
+    report = ConnectionStateReported(9, 0, time_of(9), "ACME", "ACME-1", b"", 1, 0, False)
     assert partition.disconnect() == [report]
     assert [partition.tick() for _ in range(GRACE)] == [[]] * GRACE
     assert partition.tick() == [
         OrderCanceled(
-            Kind.ORDER_CANCELED, 13, 0, time_of(13), "ACME", "ACME-1", None, None, None, None, 6, "A1", None, "ALFA",
-            UNITS, BUY, LIMIT, DAY, 10, 990, 0, 0, CancelReason.CANCEL_ON_DISCONNECT,
+            13, 0, time_of(13), "ACME", "ACME-1", b"", 6, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
+            UNITS, 0, 0, 0, None, CancelReason.CANCEL_ON_DISCONNECT,
         ),
-        ConnectionStateReported(Kind.CONNECTION_STATE_REPORTED, 13, 1, time_of(13), "ACME", "ACME-1", 1, 1, False),
+        ConnectionStateReported(13, 1, time_of(13), "ACME", "ACME-1", b"", 1, 1, False),
     ]  # fmt: skip
     assert partition.live() == ["A2", "A3"]
     assert partition.ticks_until_canceled() is None
@@ -135,13 +137,13 @@ def test_completing_a_disconnect_spares_orders_of_later_connections() -> None:
     partition.connect(2)
     partition.order("ACME-1", "A4", BUY, 10, 960)
     partition.replace("ACME-1", "A5", "A1", BUY, 9, 990)
-    completed = disconnect_completed(SEQ_INDEX, 4, 1, True)
+    completed = DisconnectCompleted(SEQ_INDEX, 4, 1, True)
     *canceled, report = partition.send(completed)
-    assert [order.order_cl_ord_id for order in canceled] == ["A5", "A2"]
-    assert report[4:] == ("ACME", "ACME-1", 2, 1, True)
+    assert [order.cl_ord_id for order in canceled] == ["A5", "A2"]
+    assert structs.astuple(report)[3:] == ("ACME", "ACME-1", b"", 2, 1, True)
     assert partition.live() == ["A3", "A4"]
     (again,) = partition.send(completed)
-    assert again[4:] == report[4:]
+    assert structs.astuple(again)[3:] == structs.astuple(report)[3:]
 
 
 def test_completing_an_evicted_disconnect_cancels_nothing() -> None:
@@ -152,13 +154,11 @@ def test_completing_an_evicted_disconnect_cancels_nothing() -> None:
         partition = ConnectedPartition()
         for fencing_token in range(2, 2 + connections):
             partition.connect(fencing_token)
-        assert partition.send(disconnect_completed(SEQ_INDEX, 4, 1, False))[-1].canceled_for == 1
+        assert partition.send(DisconnectCompleted(SEQ_INDEX, 4, 1, False))[-1].canceled_for == 1
         assert partition.live() == live
 
 
 def test_malformed_gateway_heartbeat_is_rejected() -> None:
     partition = SymbolPartition()
     (rejected,) = partition.put("gateways/gateway-1", (int(Kind.GATEWAY_ALIVE), -1))
-    assert rejected == InputRejected(
-        Kind.INPUT_REJECTED, 5, 0, time_of(5), "gateways/gateway-1", "not a record that a writer of this stream makes"
-    )
+    assert rejected == InputRejected(5, 0, time_of(5), "gateways/gateway-1", "not a valid record for this stream")

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.order_entry import invalid_cancel, invalid_order, invalid_replace
+from exchange.records.trading.order_entry import InvalidCancel, InvalidOrder, InvalidReplace
 from exchange.records.trading.reference_data import DayEndSet
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.tape import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
@@ -40,8 +40,8 @@ def expire(partition: SymbolPartition) -> None:
         lambda partition: partition.replace("ACME-1", "G1", "A1", BUY, 2_000_000, 995),
         lambda partition: partition.status("ACME-2", "A1", BUY),
         lambda partition: partition.order("ACME-2", "A1", BUY, 5, 995),
-        put(invalid_cancel(1, 2, "C1", "A1", None, "ALFA", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
-        put(invalid_replace(1, 2, "G1", "A1", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, "")),
+        put(InvalidCancel(1, 2, b"", "C1", "A1", None, "ALFA", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+        put(InvalidReplace(1, 2, b"", "G1", "A1", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, "")),
     ],
 )
 def test_rejected_or_status_request_leaves_the_order_unchanged(request_: Action) -> None:
@@ -49,7 +49,13 @@ def test_rejected_or_status_request_leaves_the_order_unchanged(request_: Action)
     partition.order("ACME-1", "A1", BUY, 10, 990)
     request_(partition)
     maker = partition.order("BOLT-1", "B1", SELL, 4, 990)[1].maker
-    assert (maker.cl_ord_id, maker.quantity, maker.price, maker.cumulative, maker.leaves) == ("A1", 10, 990, 4, 6)
+    assert (maker.cl_ord_id, maker.attributes.quantity, maker.attributes.price, maker.cum_qty, maker.leaves_qty) == (
+        "A1",
+        10,
+        990,
+        4,
+        6,
+    )
 
 
 @pytest.mark.parametrize(
@@ -101,9 +107,11 @@ FIRST_USES: dict[str, Action] = {
     "a replacement": lambda partition: partition.replace("ACME-1", "X1", "OLD", BUY, 5, 980),
     "a rejected replacement": lambda partition: partition.replace("ACME-1", "X1", "ELSE", BUY, 5, 980),
     "a superseded ClOrdID": supersede_id,
-    "an invalid order": put(invalid_order(1, 2, "X1", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
-    "an invalid cancel": put(invalid_cancel(1, 2, "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
-    "an invalid replacement": put(invalid_replace(1, 2, "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+    "an invalid order": put(InvalidOrder(1, 2, b"", "X1", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+    "an invalid cancel": put(InvalidCancel(1, 2, b"", "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+    "an invalid replacement": put(
+        InvalidReplace(1, 2, b"", "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")
+    ),
 }
 
 
@@ -141,13 +149,13 @@ def test_replace_quantity_includes_fills(total: int, price: int) -> None:
     partition.order("BOLT-1", "B1", BUY, 4, 1000)
     (replaced,) = partition.replace("ACME-1", "A2", "A1", SELL, total, price)
     leaves = max(total - 4, 0)
-    assert (replaced.quantity, replaced.cumulative, replaced.leaves) == (max(total, 4), 4, leaves)
+    assert (replaced.attributes.quantity, replaced.cum_qty, replaced.leaves_qty) == (max(total, 4), 4, leaves)
     assert replaced.notional == 4000
     assert replaced.keeps_priority is (total <= 4 or (total <= 10 and price == 1000))
     swept = partition.order("BOLT-1", "B2", BUY, 20, 1001)
     assert trades(swept) == ([("A2", "B2", price, leaves)] if leaves else [])
     status = partition.status("ACME-1", "A2", SELL)
-    assert (status.cumulative, status.leaves, status.ord_status) == (max(total, 4), 0, 2)
+    assert (status.cum_qty, status.leaves_qty, status.ord_status) == (max(total, 4), 0, 2)
     assert status.notional == 4000 + price * leaves
 
 
@@ -210,7 +218,7 @@ def test_crossing_replace_trades_and_never_locks_the_book(
     outputs = partition.replace("ACME-1", "A2", "A1", side, quantity, 1000 + sign, time_in_force=time_in_force)
     assert outcomes(outputs) == ["OrderReplaced", "Trade"]
     assert trades(outputs) == [("M1", "A2", 1000, min(quantity, 5))]
-    assert outputs[1].taker.leaves == left
+    assert outputs[1].taker.leaves_qty == left
     own, other = partition.book() if side == BUY else partition.book()[::-1]
     assert own == ([("A2", 1000 + sign, left)] if left else [])
     assert other == ([("M1", 1000, 5 - quantity)] if quantity < 5 else [])
@@ -243,7 +251,7 @@ def test_matching_stops_when_either_side_is_exhausted(quantity: int, side: int) 
 def test_partial_fills_sum_to_the_total_and_leave_no_empty_level() -> None:
     partition = SymbolPartition()
     partition.order("BOLT-1", "B2", BUY, 3, 900)
-    assert [partition.order("CRUX-1", f"C{n}", SELL, 1, 900)[1].maker.leaves for n in range(3)] == [2, 1, 0]
+    assert [partition.order("CRUX-1", f"C{n}", SELL, 1, 900)[1].maker.leaves_qty for n in range(3)] == [2, 1, 0]
     assert partition.book() == ([], [])
     partition.order("BOLT-1", "B3", BUY, 100, 800)
     partition.order("BOLT-1", "B4", BUY, 100, 800)

@@ -2,9 +2,14 @@
 
 from typing import Any
 
-from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import invalid_order, mass_cancel, mass_status_request, order_stream
+from exchange.records.trading.order_entry import (
+    InvalidOrder,
+    MassCancel,
+    MassStatusRequest,
+    OrderAttributes,
+    order_stream,
+)
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
     MassCanceled,
@@ -12,6 +17,7 @@ from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderListed,
     OrderRejected,
+    Requester,
 )
 from tests.exchange.symbol_partition.tape import (
     BUY,
@@ -40,6 +46,7 @@ class MassRequestPartition(SymbolPartition):
         request = make(
             SEQ_INDEX,
             self.next_position,
+            b"",
             request_id,
             scope,
             symbol,
@@ -53,10 +60,10 @@ class MassRequestPartition(SymbolPartition):
 
     def canceled(self, session: str, request_id: str, **filters: Any) -> list[str]:
         """Send a mass cancel, check the reported count and return the canceled ClOrdIDs."""
-        *orders, response = self.send(mass_cancel, session, request_id, **filters)
+        *orders, response = self.send(MassCancel, session, request_id, **filters)
         assert response.reject_reason is None
         assert response.orders == len(orders)
-        return [order.order_cl_ord_id for order in orders]
+        return [order.cl_ord_id for order in orders]
 
 
 def with_orders() -> MassRequestPartition:
@@ -75,18 +82,17 @@ def with_orders() -> MassRequestPartition:
 def test_mass_cancel_reports_each_order_then_the_count() -> None:
     partition = with_orders()
     requester = ("ACME-1", SEQ_INDEX, 12, "M1")
-    assert partition.send(mass_cancel, "ACME-1", "M1", symbol="ALFA", side=BUY) == [
+    assert partition.send(MassCancel, "ACME-1", "M1", symbol="ALFA", side=BUY) == [
         OrderCanceled(
-            Kind.ORDER_CANCELED, 12, 0, time_of(12), "ACME", "ACME-1", *requester, 5, "A6", None, "ALFA", UNITS, BUY,
-            LIMIT, DAY, 10, 990, 0, 0, CancelReason.MASS_CANCEL,
+            12, 0, time_of(12), "ACME", "ACME-1", b"", 5, "A6", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
+            UNITS, 0, 0, 0, Requester(*requester), CancelReason.MASS_CANCEL,
         ),
         OrderCanceled(
-            Kind.ORDER_CANCELED, 12, 1, time_of(12), "ACME", "ACME-1", *requester, 8, "A3", None, "ALFA", UNITS, BUY,
-            LIMIT, GTC, 5, 990, 0, 0, CancelReason.MASS_CANCEL,
+            12, 1, time_of(12), "ACME", "ACME-1", b"", 8, "A3", OrderAttributes(None, "ALFA", BUY, LIMIT, GTC, 5, 990),
+            UNITS, 0, 0, 0, Requester(*requester), CancelReason.MASS_CANCEL,
         ),
         MassCanceled(
-            Kind.MASS_CANCELED, 12, 2, time_of(12), "ACME", "ACME-1", SEQ_INDEX, 12, "M1", 1, "ALFA", BUY, False,
-            TARGETS, 2, None, "",
+            12, 2, time_of(12), "ACME", "ACME-1", b"", SEQ_INDEX, 12, "M1", 1, "ALFA", BUY, False, TARGETS, 2, None, ""
         ),
     ]  # fmt: skip
     assert partition.book() == ([("B1", 990, 3)], [("A5", 1005, 5), ("A4", 1010, 5)])
@@ -106,10 +112,10 @@ def test_mass_cancel_consumes_its_cl_ord_id() -> None:
     partition = with_orders()
     partition.canceled("ACME-2", "M1")
     rejected = MassCanceled(
-        Kind.MASS_CANCELED, 13, 0, time_of(13), "ACME", "ACME-1", SEQ_INDEX, 13, "M1", 7, None, None, False, TARGETS, 0,
+        13, 0, time_of(13), "ACME", "ACME-1", b"", SEQ_INDEX, 13, "M1", 7, None, None, False, TARGETS, 0,
         RejectReason.DUPLICATE_CL_ORD_ID, "",
     )  # fmt: skip
-    assert partition.send(mass_cancel, "ACME-1", "M1") == [rejected]
+    assert partition.send(MassCancel, "ACME-1", "M1") == [rejected]
     assert partition.order("ACME-1", "M1", BUY, 1, 900)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
 
 
@@ -124,27 +130,26 @@ def test_reject_reasons_follow_precedence() -> None:
         ("ACME-1", "M2", None, RejectReason.UNKNOWN_SYMBOL),
         ("ACME-1", "M2", None, RejectReason.DUPLICATE_CL_ORD_ID),
     ):
-        (response,) = partition.send(mass_cancel, session, request_id, symbol="NONE", reject_reason=reject_reason)
+        (response,) = partition.send(MassCancel, session, request_id, symbol="NONE", reject_reason=reject_reason)
         assert (response.reject_reason, response.orders) == (expected, 0)
 
 
 def test_mass_status_lists_live_orders() -> None:
     partition = with_orders()
     partition.order("CRUX-1", "C1", SELL, 4, 990)
-    listed, *others, response = partition.send(mass_status_request, "ACME-1", "A3", symbol="ALFA")
+    listed, *others, response = partition.send(MassStatusRequest, "ACME-1", "A3", symbol="ALFA")
     assert listed == OrderListed(
-        Kind.ORDER_LISTED, 13, 0, time_of(13), "ACME", "ACME-1", SEQ_INDEX, 13, "A3", 5, "A6", None, "ALFA", UNITS, BUY,
-        LIMIT, DAY, 10, 990, 0, 10, 0, 0,
+        13, 0, time_of(13), "ACME", "ACME-1", b"", 5, "A6", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
+        UNITS, 0, 10, 0, SEQ_INDEX, 13, "A3", 0,
     )  # fmt: skip
-    assert [(order.cl_ord_id, order.cumulative, order.leaves, order.ord_status) for order in others] == [
+    assert [(order.cl_ord_id, order.cum_qty, order.leaves_qty, order.ord_status) for order in others] == [
         ("A3", 1, 4, 1),
         ("A5", 0, 5, 0),
     ]
     assert response == MassStatusReported(
-        Kind.MASS_STATUS_REPORTED, 13, 3, time_of(13), "ACME", "ACME-1", SEQ_INDEX, 13, "A3", 1, "ALFA", None, False,
-        TARGETS, 3, None, "",
+        13, 3, time_of(13), "ACME", "ACME-1", b"", SEQ_INDEX, 13, "A3", 1, "ALFA", None, False, TARGETS, 3, None, ""
     )  # fmt: skip
-    assert outcomes(partition.send(mass_status_request, "CRUX-2", "Q")) == ["MassStatusReported"]
+    assert outcomes(partition.send(MassStatusRequest, "CRUX-2", "Q")) == ["MassStatusReported"]
 
 
 def test_admission_reject_takes_precedence_and_consumes_no_cl_ord_id() -> None:
@@ -152,11 +157,11 @@ def test_admission_reject_takes_precedence_and_consumes_no_cl_ord_id() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 980)
     for cl_ord_id in ("A1", "A2"):
         position = partition.next_position
-        throttled = invalid_order(SEQ_INDEX, position, cl_ord_id, None, "ALFA", BUY, RejectReason.THROTTLED, "")
+        throttled = InvalidOrder(SEQ_INDEX, position, b"", cl_ord_id, None, "ALFA", BUY, RejectReason.THROTTLED, "")
         assert partition.put("orders/ACME/ACME-1", throttled) == [
             OrderRejected(
-                Kind.ORDER_REJECTED, position, 0, time_of(position), "ACME", "ACME-1", SEQ_INDEX, position, cl_ord_id,
-                None, "ALFA", None, BUY, None, None, None, None, RejectReason.THROTTLED, "",
+                position, 0, time_of(position), "ACME", "ACME-1", b"", SEQ_INDEX, position, cl_ord_id, None, "ALFA",
+                BUY, None, None, RejectReason.THROTTLED, "",
             )
         ]  # fmt: skip
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]

@@ -1,13 +1,13 @@
 """Matching rules, checked against literal tape records."""
 
 import pytest
+from msgspec import structs
 
 from exchange.decoding.snapshot import encode_snapshot
-from exchange.records.codec import decode, encode
-from exchange.records.kinds import Kind
+from exchange.records.codec import encode
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import SessionReset
-from exchange.records.trading.order_entry import cancel_order, invalid_cancel, invalid_order, new_order
+from exchange.records.trading.order_entry import CancelOrder, InvalidCancel, InvalidOrder, NewOrder, OrderAttributes
 from exchange.records.trading.reference_data import (
     AccountAdded,
     DayEndSet,
@@ -29,9 +29,12 @@ from exchange.records.trading.trade_tape import (
     OrderRestated,
     OrderStatus,
     ReplaceRejected,
+    Requester,
     StatusUnknown,
     Trade,
     TradeHalf,
+    TradingPhase,
+    decode_tape,
 )
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.exchange.symbol_partition.tape import (
@@ -47,7 +50,7 @@ from tests.exchange.symbol_partition.tape import (
     UNITS,
     SymbolPartition,
     outcomes,
-    tape_record,
+    reject_of,
     time_of,
     trades,
 )
@@ -57,8 +60,8 @@ def test_resting_order_produces_only_an_acceptance() -> None:
     partition = SymbolPartition()
     assert partition.order("ACME-1", "A1", BUY, 10, 990, time_in_force=GTC, account="HOUSE") == [
         OrderAccepted(
-            Kind.ORDER_ACCEPTED, 5, 0, time_of(5), "ACME", "ACME-1", SEQ_INDEX, 5, 5, "A1", "HOUSE", "ALFA", UNITS, BUY,
-            LIMIT, GTC, 10, 990,
+            5, 0, time_of(5), "ACME", "ACME-1", b"", 5, "A1",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 10, 990), UNITS, 0, 10, 0, SEQ_INDEX, 5,
         )
     ]  # fmt: skip
     assert partition.book() == ([("A1", 990, 10)], [])
@@ -68,22 +71,23 @@ def test_ioc_is_accepted_then_trades_at_maker_prices_then_is_canceled() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
     partition.order("BOLT-1", "B1", SELL, 3, 1002, time_in_force=GTC)
-    a1 = TradeHalf("ACME", "ACME-1", 5, "A1", "HOUSE", SELL, LIMIT, DAY, 4, 1000, 4, 0, 4000)
-    b1 = TradeHalf("BOLT", "BOLT-1", 6, "B1", None, SELL, LIMIT, GTC, 3, 1002, 3, 0, 3006)
-    c1 = TradeHalf("CRUX", "CRUX-2", 7, "C1", None, BUY, LIMIT, IOC, 10, 1005, 4, 6, 4000)
+    a1 = TradeHalf(
+        "ACME", "ACME-1", b"", 5, "A1", OrderAttributes("HOUSE", "ALFA", SELL, LIMIT, DAY, 4, 1000), 4, 0, 4000
+    )
+    b1 = TradeHalf("BOLT", "BOLT-1", b"", 6, "B1", OrderAttributes(None, "ALFA", SELL, LIMIT, GTC, 3, 1002), 3, 0, 3006)
+    c1 = TradeHalf("CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005), 4, 6, 4000)
     assert partition.order("CRUX-2", "C1", BUY, 10, 1005, time_in_force=IOC) == [
         OrderAccepted(
-            Kind.ORDER_ACCEPTED, 7, 0, time_of(7), "CRUX", "CRUX-2", SEQ_INDEX, 7, 7, "C1", None, "ALFA", UNITS, BUY,
-            LIMIT, IOC, 10, 1005,
+            7, 0, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
+            UNITS, 0, 10, 0, SEQ_INDEX, 7,
         ),
-        Trade(Kind.TRADE, 7, 1, time_of(7), 1, "ALFA", UNITS, 1000, 4, a1, c1),
+        Trade(7, 1, time_of(7), 1, UNITS, 1000, 4, a1, c1),
         Trade(
-            Kind.TRADE, 7, 3, time_of(7), 2, "ALFA", UNITS, 1002, 3, b1,
-            c1._replace(cumulative=7, leaves=3, notional=7006),
+            7, 3, time_of(7), 2, UNITS, 1002, 3, b1, structs.replace(c1, cum_qty=7, leaves_qty=3, notional=7006)
         ),
         OrderCanceled(
-            Kind.ORDER_CANCELED, 7, 5, time_of(7), "CRUX", "CRUX-2", None, None, None, None, 7, "C1", None, "ALFA",
-            UNITS, BUY, LIMIT, IOC, 10, 1005, 7, 7006, CancelReason.IMMEDIATE_REMAINDER,
+            7, 5, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
+            UNITS, 7, 0, 7006, None, CancelReason.IMMEDIATE_REMAINDER,
         ),
     ]  # fmt: skip
     assert partition.book() == ([], [])
@@ -96,12 +100,12 @@ def test_a_market_order_has_no_price_and_never_rests() -> None:
         name = f"M{time_in_force}"
         position = partition.next_position
         outputs = partition.order("BOLT-1", name, SELL, 6, 5000, order_type=MARKET, time_in_force=time_in_force)
-        assert outputs[0].price is None
+        assert outputs[0].attributes.price is None
         traded = 4 if time_in_force == DAY else 0
         assert trades(outputs) == ([("A1", name, 1, 4)] if traded else [])
         assert outputs[-1] == OrderCanceled(
-            Kind.ORDER_CANCELED, position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", None, None, None,
-            None, position, name, None, "ALFA", UNITS, SELL, MARKET, time_in_force, 6, None, traded, traded,
+            position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", b"", position, name,
+            OrderAttributes(None, "ALFA", SELL, MARKET, time_in_force, 6, None), UNITS, traded, 0, traded, None,
             CancelReason.MARKET_REMAINDER,
         )  # fmt: skip
     assert partition.book() == ([], [])
@@ -122,12 +126,13 @@ def test_fok_order_sweeps_at_most_1000_levels(side: int, worst: int) -> None:
         partition.order("ACME-1", f"A{price}", BUY + SELL - side, 1, price)
     assert partition.order("BOLT-1", "B1", side, 1001, worst, time_in_force=FOK) == [
         OrderAccepted(
-            Kind.ORDER_ACCEPTED, 1006, 0, time_of(1006), "BOLT", "BOLT-1", SEQ_INDEX, 1006, 1006, "B1", None, "ALFA",
-            UNITS, side, LIMIT, FOK, 1001, worst,
+            1006, 0, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
+            OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 1001, 0, SEQ_INDEX, 1006,
         ),
         OrderCanceled(
-            Kind.ORDER_CANCELED, 1006, 1, time_of(1006), "BOLT", "BOLT-1", None, None, None, None, 1006, "B1", None,
-            "ALFA", UNITS, side, LIMIT, FOK, 1001, worst, 0, 0, CancelReason.FILL_OR_KILL,
+            1006, 1, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
+            OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 0, 0, None,
+            CancelReason.FILL_OR_KILL,
         ),
     ]  # fmt: skip
     filled = partition.order("BOLT-1", "B2", side, 1000, worst, time_in_force=FOK)
@@ -143,7 +148,7 @@ def test_remainder_rests_at_its_limit_price() -> None:
     assert outcomes(outputs) == ["OrderAccepted", "Trade"]
     assert partition.book() == ([("B1", 1001, 6)], [])
     half = partition.order("CRUX-1", "C1", SELL, 1, 900)[1].maker
-    assert (half.cumulative, half.leaves, half.notional) == (5, 5, 4 * 1000 + 1001)
+    assert (half.cum_qty, half.leaves_qty, half.notional) == (5, 5, 4 * 1000 + 1001)
 
 
 def test_orders_for_different_instruments_do_not_match() -> None:
@@ -158,8 +163,9 @@ def test_cancel_report_identifies_order_and_request() -> None:
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     assert partition.cancel("ACME-2", "K1", "A1", BUY) == [
         OrderCanceled(
-            Kind.ORDER_CANCELED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", SEQ_INDEX, 7, "K1", 5, "A1", "HOUSE",
-            "ALFA", UNITS, BUY, LIMIT, DAY, 10, 990, 4, 3960, CancelReason.REQUESTED,
+            7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A1",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 990), UNITS, 4, 0, 3960,
+            Requester("ACME-2", SEQ_INDEX, 7, "K1"), CancelReason.REQUESTED,
         )
     ]  # fmt: skip
     assert partition.book() == ([], [])
@@ -171,19 +177,22 @@ def test_replace_report_has_new_attributes_requester_and_priority() -> None:
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 8, 990, time_in_force=GTC, account="HOUSE") == [
         OrderReplaced(
-            Kind.ORDER_REPLACED, 7, 0, time_of(7), "ACME", "ACME-1", "ACME-2", SEQ_INDEX, 7, "A2", "A1", 5, "HOUSE",
-            "ALFA", UNITS, BUY, LIMIT, GTC, 8, 990, 4, 4, 3960, True,
+            7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 8, 990),
+            UNITS, 4, 4, 3960, Requester("ACME-2", SEQ_INDEX, 7, "A2"), "A1", True,
         )
     ]  # fmt: skip
     partition.order("BOLT-1", "B2", SELL, 3, 1000)
-    b2 = TradeHalf("BOLT", "BOLT-1", 8, "B2", None, SELL, LIMIT, DAY, 3, 1000, 3, 0, 3000)
-    a3 = TradeHalf("ACME", "ACME-1", 5, "A3", "HOUSE", BUY, LIMIT, GTC, 9, 1001, 7, 2, 6960)
+    b2 = TradeHalf("BOLT", "BOLT-1", b"", 8, "B2", OrderAttributes(None, "ALFA", SELL, LIMIT, DAY, 3, 1000), 3, 0, 3000)
+    a3 = TradeHalf(
+        "ACME", "ACME-1", b"", 5, "A3", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), 7, 2, 6960
+    )
     assert partition.replace("ACME-1", "A3", "wrong", BUY, 9, 1001, order_position=5) == [
         OrderReplaced(
-            Kind.ORDER_REPLACED, 9, 0, time_of(9), "ACME", "ACME-1", "ACME-1", SEQ_INDEX, 9, "A3", "A2", 5, "HOUSE",
-            "ALFA", UNITS, BUY, LIMIT, GTC, 9, 1001, 4, 5, 3960, False,
+            9, 0, time_of(9), "ACME", "ACME-1", b"", 5, "A3",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), UNITS, 4, 5, 3960,
+            Requester("ACME-1", SEQ_INDEX, 9, "A3"), "A2", False,
         ),
-        Trade(Kind.TRADE, 9, 1, time_of(9), 1, "ALFA", UNITS, 1000, 3, b2, a3),
+        Trade(9, 1, time_of(9), 1, UNITS, 1000, 3, b2, a3),
     ]  # fmt: skip
     assert partition.book() == ([("A3", 1001, 2)], [])
 
@@ -193,8 +202,8 @@ def test_replace_reject_identifies_the_order_and_its_status() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
         ReplaceRejected(
-            Kind.REPLACE_REJECTED, 6, 0, time_of(6), "ACME", "ACME-2", SEQ_INDEX, 6, "A2", "A1", 5, 0, None,
-            RejectReason.PRICE_MALFORMED, "",
+            6, 0, time_of(6), "ACME", "ACME-2", b"", SEQ_INDEX, 6, "A2", "A1", 5, 0, None, RejectReason.PRICE_MALFORMED,
+            "",
         )
     ]  # fmt: skip
 
@@ -207,8 +216,8 @@ def test_status_reports_the_full_order_to_the_requester() -> None:
     for name in ("A1", "A2"):
         position = partition.next_position
         assert partition.status("ACME-2", name, BUY) == OrderStatus(
-            Kind.ORDER_STATUS, position, 0, time_of(position), "ACME", "ACME-2", SEQ_INDEX, position, "Q", 5, "A2",
-            "HOUSE", "ALFA", UNITS, BUY, LIMIT, DAY, 8, 990, 4, 4, 3960, 1,
+            position, 0, time_of(position), "ACME", "ACME-2", b"", 5, "A2",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 8, 990), UNITS, 4, 4, 3960, SEQ_INDEX, position, "Q", 1,
         )  # fmt: skip
     for name, side, reject_reason in (
         ("A1", SELL, RejectReason.ORDER_MISMATCH),
@@ -216,8 +225,8 @@ def test_status_reports_the_full_order_to_the_requester() -> None:
     ):
         position = partition.next_position
         assert partition.status("ACME-2", name, side) == StatusUnknown(
-            Kind.STATUS_UNKNOWN, position, 0, time_of(position), "ACME", "ACME-2", SEQ_INDEX, position, "Q", name,
-            "ALFA", side, reject_reason,
+            position, 0, time_of(position), "ACME", "ACME-2", b"", SEQ_INDEX, position, "Q", name, "ALFA", side,
+            reject_reason,
         )  # fmt: skip
 
 
@@ -238,8 +247,8 @@ def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() ->
     expired = partition.tick()
     assert [record.cl_ord_id for record in expired] == ["A", "B", "C", "D", "E"]
     assert expired[0] == OrderExpired(
-        Kind.ORDER_EXPIRED, position, 0, now, "ACME", "ACME-1", 10, "A", "HOUSE", "ALFA", UNITS, BUY, LIMIT, DAY, 10,
-        991, 4, 3964,
+        position, 0, now, "ACME", "ACME-1", b"", 10, "A", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 991),
+        UNITS, 4, 0, 3964,
     )  # fmt: skip
     assert [record.ordinal for record in expired] == [0, 1, 2, 3, 4]
     partition.order("ACME-1", "NEXT", BUY, 1, 990)
@@ -269,8 +278,8 @@ def test_gtc_orders_are_restated_after_expiries() -> None:
         ("A2", 1), ("B", 2), ("C", 3), ("D", 4), ("E", 5)
     ]  # fmt: skip
     assert restated[0] == OrderRestated(
-        Kind.ORDER_RESTATED, position, 1, now, "ACME", "ACME-1", 10, "A2", "HOUSE", "ALFA", UNITS, BUY, LIMIT, GTC, 9,
-        991, 4, 5, 3964,
+        position, 1, now, "ACME", "ACME-1", b"", 10, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 991),
+        UNITS, 4, 5, 3964,
     )  # fmt: skip
     assert partition.book() == book
     assert partition.tick() == []
@@ -291,24 +300,24 @@ def test_changing_day_end_keeps_a_pending_expiry() -> None:
 def test_operator_command_outcomes_are_written_to_the_tape() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    state = InstrumentStateChanged(Kind.INSTRUMENT_STATE_CHANGED, 6, 0, time_of(6), "ALFA", True)
-    rejected = CommandRejected(
-        Kind.COMMAND_REJECTED, 7, 0, time_of(7), RejectReason.NOTHING_TO_DO, "ALFA is halted already"
-    )
+    state = InstrumentStateChanged(6, 0, time_of(6), "ALFA", TradingPhase.HALTED)
+    rejected = CommandRejected(7, 0, time_of(7), RejectReason.NOTHING_TO_DO, "ALFA is halted already")
     assert partition.halt() == state
     partition.restart()
     assert partition.halt() == rejected
     assert partition.cancel_on_behalf(5) == OrderCanceled(
-        Kind.ORDER_CANCELED, 8, 0, time_of(8), "ACME", "ACME-1", None, None, None, None, 5, "A1", None, "ALFA", UNITS,
-        BUY, LIMIT, DAY, 10, 990, 0, 0, CancelReason.OPERATOR,
+        8, 0, time_of(8), "ACME", "ACME-1", b"", 5, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
+        UNITS, 0, 0, 0, None, CancelReason.OPERATOR,
     )  # fmt: skip
     assert partition.book() == ([], [])
-    assert partition.cancel_on_behalf(5) == rejected._replace(
-        cause=9, transact_time=time_of(9), reject_reason=RejectReason.ORDER_ENDED, detail="5"
+    assert partition.cancel_on_behalf(5) == structs.replace(
+        rejected, cause=9, transact_time=time_of(9), reject_reason=RejectReason.ORDER_ENDED, detail="5"
     )
     assert partition.cancel_on_behalf(6).reject_reason == RejectReason.UNKNOWN_ORDER, "no order at this position"
-    assert partition.resume() == state._replace(cause=11, transact_time=time_of(11), halted=False)
-    assert partition.resume()[-2:] == (RejectReason.NOTHING_TO_DO, "ALFA is not halted")
+    assert partition.resume() == structs.replace(
+        state, cause=11, transact_time=time_of(11), phase=TradingPhase.CONTINUOUS
+    )
+    assert reject_of(partition.resume()) == (RejectReason.NOTHING_TO_DO, "ALFA is not halted")
     assert partition.halt("NONE").reject_reason == RejectReason.UNKNOWN_SYMBOL
     assert partition.put("operator", SessionReset("ACME-1", "jane", "")) == []
     assert outcomes(partition.put("operator", (99, "x"))) == ["InputRejected"]
@@ -415,7 +424,7 @@ def test_order_id_takes_precedence_over_orig_cl_ord_id() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.order("ACME-1", "A2", BUY, 10, 990)
     (canceled,) = partition.cancel("ACME-1", "C1", "A2", BUY, order_position=5)
-    assert canceled.order_cl_ord_id == "A1"
+    assert canceled.cl_ord_id == "A1"
     assert partition.book() == ([("A2", 990, 10)], [])
 
 
@@ -433,7 +442,7 @@ def test_a_duplicate_does_not_disturb_the_original() -> None:
     partition.order("ACME-1", "A1", SELL, 5, 1010)
     partition.cancel("ACME-1", "A1", "A1", BUY)
     (canceled,) = partition.cancel("ACME-1", "C1", "A1", BUY)
-    assert (canceled.order_position, canceled.quantity) == (5, 10)
+    assert (canceled.order_position, canceled.attributes.quantity) == (5, 10)
     (rejected,) = partition.cancel("ACME-1", "C2", "A1", BUY, order_position=6)
     assert rejected.reject_reason == RejectReason.UNKNOWN_ORDER, "a rejected duplicate is not an order"
 
@@ -444,9 +453,9 @@ def test_rejected_orders_and_cancels_consume_their_cl_ord_ids() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.cancel("ACME-1", "F1", "A9", BUY)
     partition.cancel("ACME-1", "F2", "A1", BUY)
-    partition.put("orders/ACME/ACME-1", invalid_order(1, 2, "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, ""))
+    partition.put("orders/ACME/ACME-1", InvalidOrder(1, 2, b"", "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, ""))
     partition.put(
-        "orders/ACME/ACME-1", invalid_cancel(1, 2, "U2", "A1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "")
+        "orders/ACME/ACME-1", InvalidCancel(1, 2, b"", "U2", "A1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "")
     )
     for used in ("R1", "A1", "F1", "F2", "U1", "U2"):
         assert partition.order("ACME-2", used, BUY, 1, 990)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
@@ -457,23 +466,23 @@ def test_rejected_orders_and_cancels_consume_their_cl_ord_ids() -> None:
 def test_invalid_request_keeps_the_gateway_reason_unless_it_is_a_duplicate() -> None:
     partition = SymbolPartition()
     stream = "orders/ACME/ACME-1"
-    order = invalid_order(3, 8, "U1", "HOUSE", "alfa", 0, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005")
+    order = InvalidOrder(3, 8, b"", "U1", "HOUSE", "alfa", 0, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005")
     assert partition.put(stream, order) == [
         OrderRejected(
-            Kind.ORDER_REJECTED, 5, 0, time_of(5), "ACME", "ACME-1", 3, 8, "U1", "HOUSE", "alfa", None, 0,
-            None, None, None, None, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005",
+            5, 0, time_of(5), "ACME", "ACME-1", b"", 3, 8, "U1", "HOUSE", "alfa", 0, None, None,
+            RejectReason.PRICE_OFF_TICK, "Price(44) 1.005",
         )
     ]  # fmt: skip
-    assert partition.put(stream, order)[0][-2:] == (RejectReason.DUPLICATE_CL_ORD_ID, "")
+    assert reject_of(partition.put(stream, order)[0]) == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    cancel = invalid_cancel(3, 9, "U2", "", 7, "alfa", SELL, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa")
+    cancel = InvalidCancel(3, 9, b"", "U2", "", 7, "alfa", SELL, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa")
     assert partition.put(stream, cancel) == [
         CancelRejected(
-            Kind.CANCEL_REJECTED, 8, 0, time_of(8), "ACME", "ACME-1", 3, 9, "U2", "", 7, 0, None,
-            RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa",
+            8, 0, time_of(8), "ACME", "ACME-1", b"", 3, 9, "U2", "", 7, 0, None, RejectReason.UNKNOWN_SYMBOL,
+            "Symbol(55) alfa",
         )
     ]  # fmt: skip
-    assert partition.put(stream, cancel)[0][-2:] == (RejectReason.DUPLICATE_CL_ORD_ID, "")
+    assert reject_of(partition.put(stream, cancel)[0]) == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     assert partition.book()[0] == [("A1", 990, 10)]
 
 
@@ -482,18 +491,18 @@ def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
     state = encode_snapshot(partition.matcher.snapshot())
     stream = "orders/NOBODY/N-1"
     requests = [
-        new_order(1, 2, "N1", None, "ZZ", BUY, 9, 9, 0, None),
-        invalid_order(1, 3, "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
-        cancel_order(1, 4, "N1", "N1", None, "ZZ", BUY),
-        invalid_cancel(1, 5, "N1", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
+        NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ZZ", BUY, 9, 9, 0, None)),
+        InvalidOrder(1, 3, b"", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
+        CancelOrder(1, 4, b"", "N1", "N1", None, "ZZ", BUY),
+        InvalidCancel(1, 5, b"", "N1", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
     ]
     for request in requests:
-        assert partition.put(stream, request)[0][-2:] == (RejectReason.UNKNOWN_PARTICIPANT, "")
+        assert reject_of(partition.put(stream, request)[0]) == (RejectReason.UNKNOWN_PARTICIPANT, "")
     assert encode_snapshot(partition.matcher.snapshot()) == state
     partition.put("refdata", ParticipantAdded("NOBODY", "user-2"))
-    assert outcomes(partition.put(stream, new_order(1, 2, "N1", None, "ALFA", BUY, LIMIT, DAY, 1, 5))) == [
-        "OrderAccepted"
-    ]
+    assert outcomes(
+        partition.put(stream, NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 5)))
+    ) == ["OrderAccepted"]
 
 
 def test_history_holds_between_n_and_2n_ids() -> None:
@@ -502,7 +511,7 @@ def test_history_holds_between_n_and_2n_ids() -> None:
         name = f"A{number}"
         partition.order("ACME-1", name, BUY, 1, None)
         used = [f"A{older}" for older in range(number + 1)]
-        ids = partition.matcher._participants["ACME"]
+        ids = partition.matcher._market.participants["ACME"]
         remembered = [older for older in used if ids.is_used(older)]
         assert remembered == used[-len(remembered) :], "the latest are remembered"
         assert min(4, number + 1) <= len(remembered) < 8
@@ -529,10 +538,10 @@ def test_rejected_duplicate_evicts_no_id() -> None:
 
 def test_remembered_orders_defaults_to_100_000_and_can_be_set() -> None:
     partition = SymbolPartition()
-    assert partition.matcher._remembered_orders == 100_000
+    assert partition.matcher._market.remembered_orders == 100_000
     partition.put("refdata", LimitSet("remembered_orders", 7))
     partition.put("refdata", LimitSet("in_flight_orders", 9))
-    assert partition.matcher._remembered_orders == 7
+    assert partition.matcher._market.remembered_orders == 7
 
 
 @pytest.mark.parametrize(
@@ -556,9 +565,7 @@ def test_malformed_input_is_rejected(stream: str, payload: bytes) -> None:
     partition = SymbolPartition()
     (draft,) = partition.put_bytes(stream, payload)
     assert draft.partition == "sym-1"
-    assert tape_record(draft.payload) == InputRejected(
-        Kind.INPUT_REJECTED, 5, 0, time_of(5), stream, "not a record that a writer of this stream makes"
-    )
+    assert decode_tape(draft.payload) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
 
 
 def test_reference_data_idle_ticks_and_unknown_streams_write_no_tape() -> None:
@@ -604,23 +611,36 @@ def test_matcher_skips_tape_bindings_and_projections() -> None:
 
 
 def test_unsupported_snapshot_format_is_rejected() -> None:
-    with pytest.raises(ValueError, match="format 99"):
+    with pytest.raises(ValueError, match="unsupported format"):
         Matcher("sym-1").restore({"state": b"\x91\x63"})
 
 
-def test_snapshot_layout_matches_its_format_number() -> None:
-    connections = (
-        0, 0, (("gateway-1", 1, 0),),
-        (("ACME", "ACME-1", (((1, 2),), 0, False, True, 0, "gateway-1", 0, False, 0, 1, 1)),),
-    )  # fmt: skip
-    order = (("ACME", "ACME-1", 3, "A1", None, BUY, LIMIT, DAY, 10, 990), 10, 0)
-    rest = (
-        (),
-        (("ALFA", UNITS, 1_000, None, None, False, (order,), ()),),
-        (("ACME", (0, 0, ((), (), ())), (1, 0, ((), (), ()))),),
-    )
+def test_snapshot_layout_is_stable() -> None:
+    order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960)
+    instrument = {"symbol": "ALFA", "units": UNITS, "largest_order": 1_000, "price_band": 150, "last_price": 990}
+    connection = {"fencing_token": 1, "gateway": "gateway-1", "cancels": True, "connections": [(1, 2)]}
+    expected = {
+        "instruments": [{**instrument, "phase": 2, "orders": [order]}],
+        "participants": {"ACME": ((0, 0, ((), (), ())), (1, 0, ((), (), ())))},
+        "account_owners": {"HOUSE": "ACME"},
+        "day": {"time_of_day": None, "next_end": None},
+        "connections": {
+            "gateways": {"gateway-1": {"instance_id": 1, "last_heartbeat": 0}},
+            "sessions": {("ACME", "ACME-1"): connection},
+        },
+        "remembered_orders": 100_000,
+        "stall_timeout_ns": 3_000_000_000,
+    }
     matcher = Matcher("sym-1")
-    expected = (8, 100_000, None, None, (*connections, ()), *rest, (), 3_000_000_000)
     matcher.restore({"state": encode(expected)})
     (state,) = matcher.snapshot()
-    assert decode(state.encode()) == expected
+    assert state.encode() == encode(expected)
+
+
+def test_resting_orders_share_the_symbol_string() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.restart()
+    partition.order("ACME-1", "A2", BUY, 10, 990)
+    instrument = partition.matcher.instruments["ALFA"]
+    assert [order.attributes.symbol is instrument.symbol for order in instrument.book.orders()] == [True, True]

@@ -65,7 +65,7 @@ class Comparison:
         for symbol, instrument in self.partition.matcher.instruments.items():
             for side, resting in ((BUY, instrument.book.bids), (SELL, instrument.book.asks)):
                 queue = [order.position for order in self.slow.queue(symbol, side)]
-                assert [order.attributes[2] for order in resting.orders()] == queue, "priority"
+                assert [order.position for order in resting.orders()] == queue, "priority"
 
 
 @pytest.fixture(autouse=True, scope="module")

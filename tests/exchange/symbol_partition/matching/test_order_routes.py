@@ -2,21 +2,21 @@
 
 from typing import Any
 
-from exchange.records.codec import decode, encode
+from exchange.records.codec import encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.operator_commands import CancelOnBehalf
 from exchange.records.trading.order_entry import (
-    cancel_order,
-    mass_cancel,
-    mass_status_request,
-    new_order,
-    poss_dup_request,
-    replace_order,
-    status_request,
+    CancelOrder,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
+    PossDupRequest,
+    ReplaceOrder,
+    StatusRequest,
 )
 from exchange.records.trading.reference_data import DayEndSet
-from exchange.records.trading.routes import kind_of, split_route, with_route
-from exchange.records.trading.trade_tape import OrderAccepted, Trade, TradeHalf
+from exchange.records.trading.trade_tape import Trade, decode_tape
 from tests.exchange.symbol_partition.tape import (
     BUY,
     DAY,
@@ -25,9 +25,7 @@ from tests.exchange.symbol_partition.tape import (
     LIMIT,
     SELL,
     SEQ_INDEX,
-    UNITS,
     SymbolPartition,
-    time_of,
 )
 
 DESK, FIRM, NONE = b"57=DESK\x01", b"128=FIRM\x01129=NORTH\x01", b""
@@ -38,50 +36,30 @@ class RoutedPartition(SymbolPartition):
     """Sends routed requests. Each output is (kind, route), or (kind, maker route, taker route) for a trade."""
 
     def send(self, session: str, make: Any, *fields: Any, route: bytes = NONE) -> list[tuple[Any, ...]]:
-        """Build a request with `make` and sequence it. `fields` are those after the MsgSeqNum."""
-        payload = encode(make(SEQ_INDEX, self.next_position, *fields))
-        if route:
-            payload = with_route(payload, route)
+        """Build a request with `make` and sequence it. `fields` are those after the route."""
+        payload = encode(make(SEQ_INDEX, self.next_position, route, *fields))
         drafts = self.put_bytes(f"orders/{session.split('-')[0]}/{session}", payload)
-        return [_routes_of(decode(draft.payload)) for draft in drafts]
+        return [_routes_of(decode_tape(draft.payload)) for draft in drafts]
 
     def enter(
         self, session: str, cl_ord_id: str, side: int, quantity: int, route: bytes = NONE, time_in_force: int = GTC
     ) -> list[tuple[Any, ...]]:
         """Enter an order at 9.90."""
-        attributes = (cl_ord_id, None, "ALFA", side, LIMIT, time_in_force, quantity, 990)
-        return self.send(session, new_order, *attributes, route=route)
+        attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, 990)
+        return self.send(session, NewOrder, cl_ord_id, attributes, route=route)
 
     def replace_bid(
         self, session: str, cl_ord_id: str, orig: str, quantity: int, route: bytes
     ) -> list[tuple[Any, ...]]:
         """Replace a bid with a new quantity."""
-        attributes = (cl_ord_id, orig, None, None, "ALFA", BUY, LIMIT, None, quantity, 990)
-        return self.send(session, replace_order, *attributes, route=route)
+        attributes = (cl_ord_id, orig, None, "ALFA", None, BUY, LIMIT, None, quantity, 990)
+        return self.send(session, ReplaceOrder, *attributes, route=route)
 
 
-def _routes_of(fields: tuple[Any, ...]) -> tuple[Any, ...]:
-    fields, route = split_route(fields)
-    if fields[0] != Kind.TRADE:
-        return fields[0], route
-    return (Kind.TRADE, *(split_route(half)[1] for half in fields[-2:]))
-
-
-def test_route_is_the_last_field() -> None:
-    partition = SymbolPartition()
-    bid = encode(new_order(SEQ_INDEX, 5, "A1", None, "ALFA", BUY, LIMIT, DAY, 10, 990))
-    offer = encode(new_order(SEQ_INDEX, 6, "B1", None, "ALFA", SELL, LIMIT, DAY, 4, 990))
-    (accepted,) = partition.put_bytes("orders/ACME/ACME-1", with_route(bid, DESK))
-    _, trade = partition.put_bytes("orders/BOLT/BOLT-1", offer)
-    expected = OrderAccepted(
-        Kind.ORDER_ACCEPTED, 5, 0, time_of(5), "ACME", "ACME-1", SEQ_INDEX, 5, 5, "A1", None, "ALFA", UNITS, BUY, LIMIT,
-        DAY, 10, 990,
-    )  # fmt: skip
-    assert accepted.payload == encode((*expected, DESK))
-    maker = TradeHalf("ACME", "ACME-1", 5, "A1", None, BUY, LIMIT, DAY, 10, 990, 4, 6, 3960)
-    taker = TradeHalf("BOLT", "BOLT-1", 6, "B1", None, SELL, LIMIT, DAY, 4, 990, 4, 0, 3960)
-    unrouted = Trade(Kind.TRADE, 6, 1, time_of(6), 1, "ALFA", UNITS, 990, 4, maker, taker)
-    assert trade.payload == encode((*unrouted[:-2], (*maker, DESK), taker))
+def _routes_of(record: Any) -> tuple[Any, ...]:
+    if isinstance(record, Trade):
+        return record.kind, record.maker.route, record.taker.route
+    return record.kind, record.route
 
 
 def test_unsolicited_reports_use_the_latest_route_of_the_order() -> None:
@@ -95,24 +73,24 @@ def test_unsolicited_reports_use_the_latest_route_of_the_order() -> None:
     assert partition.enter("BOLT-1", "B3", SELL, 1) == [(Kind.ORDER_ACCEPTED, NONE), (Kind.TRADE, NONE, NONE)]
     assert partition.replace_bid("ACME-1", "A4", "A3", 7, DESK) == [(Kind.ORDER_REPLACED, DESK)]
     (canceled,) = partition.put_bytes("operator", encode(CancelOnBehalf(5, "jane", "by phone")))
-    assert _routes_of(decode(canceled.payload)) == (Kind.ORDER_CANCELED, DESK)
+    assert _routes_of(decode_tape(canceled.payload)) == (Kind.ORDER_CANCELED, DESK)
 
 
 def test_response_uses_the_request_route() -> None:
     partition = RoutedPartition()
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
     order_ids = ("A1", None, "ALFA", BUY)
-    assert partition.send("ACME-1", status_request, None, *order_ids, route=FIRM) == [(Kind.ORDER_STATUS, FIRM)]
-    assert partition.send("ACME-1", status_request, None, *order_ids) == [(Kind.ORDER_STATUS, NONE)]
-    assert partition.send("ACME-1", status_request, None, "X", None, "ALFA", BUY, route=FIRM) == [
+    assert partition.send("ACME-1", StatusRequest, None, *order_ids, route=FIRM) == [(Kind.ORDER_STATUS, FIRM)]
+    assert partition.send("ACME-1", StatusRequest, None, *order_ids) == [(Kind.ORDER_STATUS, NONE)]
+    assert partition.send("ACME-1", StatusRequest, None, "X", None, "ALFA", BUY, route=FIRM) == [
         (Kind.STATUS_UNKNOWN, FIRM)
     ]
-    assert partition.send("ACME-1", cancel_order, "C1", "X", None, "ALFA", BUY, route=FIRM) == [
+    assert partition.send("ACME-1", CancelOrder, "C1", "X", None, "ALFA", BUY, route=FIRM) == [
         (Kind.CANCEL_REJECTED, FIRM)
     ]
     assert partition.replace_bid("ACME-1", "R1", "X", 5, FIRM) == [(Kind.REPLACE_REJECTED, FIRM)]
     assert partition.enter("ACME-1", "A1", BUY, 10, FIRM) == [(Kind.ORDER_REJECTED, FIRM)]
-    assert partition.send("ACME-1", cancel_order, "C2", *order_ids, route=FIRM) == [(Kind.ORDER_CANCELED, FIRM)]
+    assert partition.send("ACME-1", CancelOrder, "C2", *order_ids, route=FIRM) == [(Kind.ORDER_CANCELED, FIRM)]
 
 
 def test_change_by_another_session_uses_the_order_route() -> None:
@@ -120,7 +98,7 @@ def test_change_by_another_session_uses_the_order_route() -> None:
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
     partition.enter("ACME-1", "A2", BUY, 10, DESK)
     assert partition.replace_bid("ACME-2", "R1", "A1", 5, FIRM) == [(Kind.ORDER_REPLACED, DESK)]
-    assert partition.send("ACME-2", cancel_order, "C1", "R1", None, "ALFA", BUY, route=FIRM) == [
+    assert partition.send("ACME-2", CancelOrder, "C1", "R1", None, "ALFA", BUY, route=FIRM) == [
         (Kind.ORDER_CANCELED, DESK)
     ]
 
@@ -129,13 +107,13 @@ def test_mass_status_uses_the_request_route_and_mass_cancel_each_order_route() -
     partition = RoutedPartition()
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
     partition.enter("ACME-1", "A2", BUY, 10)
-    assert partition.send("ACME-1", mass_status_request, "Q1", *ALL, route=FIRM) == [
+    assert partition.send("ACME-1", MassStatusRequest, "Q1", *ALL, route=FIRM) == [
         (Kind.ORDER_LISTED, FIRM), (Kind.ORDER_LISTED, FIRM), (Kind.MASS_STATUS_REPORTED, FIRM),
     ]  # fmt: skip
-    assert partition.send("ACME-1", mass_status_request, "Q2", *ALL) == [
+    assert partition.send("ACME-1", MassStatusRequest, "Q2", *ALL) == [
         (Kind.ORDER_LISTED, NONE), (Kind.ORDER_LISTED, NONE), (Kind.MASS_STATUS_REPORTED, NONE),
     ]  # fmt: skip
-    assert partition.send("ACME-1", mass_cancel, "M1", *ALL, route=FIRM) == [
+    assert partition.send("ACME-1", MassCancel, "M1", *ALL, route=FIRM) == [
         (Kind.ORDER_CANCELED, DESK), (Kind.ORDER_CANCELED, NONE), (Kind.MASS_CANCELED, FIRM),
     ]  # fmt: skip
 
@@ -147,30 +125,30 @@ def test_expiry_and_restatement_use_the_order_route() -> None:
     partition.enter("ACME-1", "A2", BUY, 10, FIRM)
     partition.time_offset += 86_400_000_000_000
     *drafts, _heartbeat = partition.put_bytes("clock", b"")
-    assert [_routes_of(decode(draft.payload)) for draft in drafts] == [
+    assert [_routes_of(decode_tape(draft.payload)) for draft in drafts] == [
         (Kind.ORDER_EXPIRED, DESK), (Kind.ORDER_RESTATED, FIRM),
     ]  # fmt: skip
 
 
 def test_resent_and_quarantined_requests_keep_their_route() -> None:
     partition = RoutedPartition()
-    order = new_order(SEQ_INDEX, 5, "A1", None, "ALFA", BUY, LIMIT, DAY, 10, 990)
-    payload = with_route(encode(poss_dup_request(None, "ALFA", None, 2, 0, True, tuple(order))), DESK)
+    order = NewOrder(SEQ_INDEX, 5, DESK, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990))
+    payload = encode(PossDupRequest(None, 2, 0, True, order))
     (accepted,) = partition.put_bytes("orders/ACME/ACME-1", payload)
-    assert _routes_of(decode(accepted.payload)) == (Kind.ORDER_ACCEPTED, DESK)
+    assert _routes_of(decode_tape(accepted.payload)) == (Kind.ORDER_ACCEPTED, DESK)
     ((_, reject),) = partition.matcher.reject_quarantined(6, "orders/ACME/ACME-1", 1, 0, 0, payload)
-    assert _routes_of(decode(reject)) == (Kind.ORDER_REJECTED, DESK)
+    assert _routes_of(decode_tape(reject)) == (Kind.ORDER_REJECTED, DESK)
 
 
-def test_routes_of_terminal_orders_are_dropped() -> None:
+def test_route_stays_with_an_order_until_it_is_terminal() -> None:
     partition = RoutedPartition()
-    state = partition.matcher.snapshot
+    book = partition.matcher.instruments["ALFA"].book
     for number in range(3):
         partition.enter("ACME-1", f"A{number}", BUY, 2, DESK)
     partition.enter("BOLT-1", "B1", SELL, 3)
-    partition.send("ACME-1", cancel_order, "C1", "A1", None, "ALFA", BUY)
+    partition.send("ACME-1", CancelOrder, "C1", "A1", None, "ALFA", BUY)
     partition.replace_bid("ACME-1", "R1", "A2", 1, FIRM)
-    assert decode(next(iter(state())).encode())[-2] == ((7, FIRM),)
+    assert [(order.position, order.route) for order in book.orders()] == [(7, FIRM)]
     partition.enter("BOLT-1", "B2", SELL, 1)
     assert partition.enter("ACME-1", "I1", BUY, 1, DESK, IOC) == [
         (Kind.ORDER_ACCEPTED, DESK),
@@ -178,17 +156,9 @@ def test_routes_of_terminal_orders_are_dropped() -> None:
     ]
     partition.enter("BOLT-1", "B3", SELL, 2)
     assert partition.enter("ACME-1", "F1", BUY, 1, DESK) == [(Kind.ORDER_ACCEPTED, DESK), (Kind.TRADE, NONE, DESK)]
-    partition.send("ACME-1", new_order, "A4", None, "ALFA", BUY, LIMIT, DAY, 1, 980, route=DESK)
+    partition.send("ACME-1", NewOrder, "A4", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 980), route=DESK)
     assert partition.replace_bid("ACME-1", "R4", "A4", 1, FIRM) == [
         (Kind.ORDER_REPLACED, FIRM),
         (Kind.TRADE, NONE, FIRM),
     ]
-    assert decode(next(iter(state())).encode())[-2] == ()
-
-
-def test_with_route_equals_encoding_an_extra_field() -> None:
-    for count in range(1, 40):
-        fields = (41, *range(count), None, "x")
-        payload = with_route(encode(fields), DESK)
-        assert payload == encode((*fields, DESK))
-        assert kind_of(payload) == 41
+    assert [(order.position, order.route) for order in book.orders()] == []

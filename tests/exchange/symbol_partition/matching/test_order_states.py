@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from exchange.records.trading.order_entry import OrderAttributes
 from exchange.records.trading.reference_data import DayEndSet
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
@@ -255,34 +256,34 @@ def send(partition: SymbolPartition, words: list[str]) -> list[Any]:
 def reports(record: Any) -> list[str]:
     """Format ACME's reports for one tape record as matrix rows."""
     match record:
-        case OrderAccepted(participant="ACME", cl_ord_id=name, quantity=quantity):
+        case OrderAccepted(participant="ACME", cl_ord_id=name, attributes=OrderAttributes(quantity=quantity)):
             return [f"0 0 {name} - {quantity} 0 {quantity}"]
         case Trade():
             return [
-                f"F {2 if not half.leaves else 1} {half.cl_ord_id} - {half.quantity} {half.cumulative} {half.leaves} "
-                f"{record.quantity}@{record.price}"
+                f"F {2 if not half.leaves_qty else 1} {half.cl_ord_id} - {half.attributes.quantity} "
+                f"{half.cum_qty} {half.leaves_qty} {record.quantity}@{record.price}"
                 for half in (record.maker, record.taker)
                 if half.participant == "ACME"
             ]
         case OrderCanceled(participant="ACME"):
-            cancel_id = record.cl_ord_id
-            names = f"{record.order_cl_ord_id} -" if cancel_id is None else f"{cancel_id} {record.order_cl_ord_id}"
-            return [f"4 4 {names} {record.quantity} {record.cumulative} 0"]
+            cancel_id = record.requester and record.requester.cl_ord_id
+            names = f"{record.cl_ord_id} -" if cancel_id is None else f"{cancel_id} {record.cl_ord_id}"
+            return [f"4 4 {names} {record.attributes.quantity} {record.cum_qty} 0"]
         case OrderReplaced(participant="ACME"):
-            state = 2 if not record.leaves else int(record.cumulative > 0)
+            state = 2 if not record.leaves_qty else int(record.cum_qty > 0)
             priority = "kept" if record.keeps_priority else "lost"
             return [
-                f"5 {state} {record.cl_ord_id} {record.orig_cl_ord_id} {record.quantity} {record.cumulative} "
-                f"{record.leaves} {priority}"
+                f"5 {state} {record.cl_ord_id} {record.orig_cl_ord_id} {record.attributes.quantity} {record.cum_qty} "
+                f"{record.leaves_qty} {priority}"
             ]
         case OrderExpired(participant="ACME"):
-            return [f"C C {record.cl_ord_id} - {record.quantity} {record.cumulative} 0"]
+            return [f"C C {record.cl_ord_id} - {record.attributes.quantity} {record.cum_qty} 0"]
         case OrderRestated(participant="ACME"):
-            state = int(record.cumulative > 0)
-            return [f"D {state} {record.cl_ord_id} - {record.quantity} {record.cumulative} {record.leaves}"]
+            state = int(record.cum_qty > 0)
+            return [f"D {state} {record.cl_ord_id} - {record.attributes.quantity} {record.cum_qty} {record.leaves_qty}"]
         case OrderStatus(participant="ACME"):
             state = STATES[record.ord_status]
-            return [f"I {state} {record.cl_ord_id} - {record.quantity} {record.cumulative} {record.leaves}"]
+            return [f"I {state} {record.cl_ord_id} - {record.attributes.quantity} {record.cum_qty} {record.leaves_qty}"]
         case StatusUnknown(participant="ACME"):
             return [f"I 8 {record.cl_ord_id} {RejectReason(record.reject_reason).name}"]
         case OrderRejected(participant="ACME"):

@@ -3,14 +3,16 @@
 from typing import Any
 
 import pytest
+from msgspec import structs
 
-from exchange.records.trading.connection_state import disconnect_completed, session_connected, session_disconnected
+from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.order_entry import (
-    invalid_order,
-    invalid_replace,
-    new_order,
-    poss_dup_request,
-    replace_order,
+    InvalidOrder,
+    InvalidReplace,
+    NewOrder,
+    OrderAttributes,
+    PossDupRequest,
+    ReplaceOrder,
 )
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from exchange.records.trading.trade_tape import OrderRejected, OrderStatus
@@ -37,15 +39,17 @@ class ResendPartition(SymbolPartition):
         """Resend a request first sent `age` nanoseconds ago. `ahead` is the member clock's lead over the venue's."""
         now = self.now + ahead
         orig_sending_time = None if age is None else now - age
-        record = poss_dup_request(None, "ALFA", orig_sending_time, now, stale_after, poss_resend, tuple(request))
+        record = PossDupRequest(orig_sending_time, now, stale_after, poss_resend, request)
         return self.put("orders/ACME/ACME-1", record)
 
     def make_order(self, cl_ord_id: str, price: int = 980) -> Any:
-        return new_order(SEQ_INDEX, self.next_position, cl_ord_id, None, "ALFA", BUY, LIMIT, DAY, 10, price)
+        return NewOrder(
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, price)
+        )
 
     def make_replace(self, cl_ord_id: str) -> Any:
-        return replace_order(
-            SEQ_INDEX, self.next_position, cl_ord_id, "A1", None, None, "ALFA", BUY, LIMIT, None, 10, 985
+        return ReplaceOrder(
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, "A1", None, "ALFA", None, BUY, LIMIT, None, 10, 985
         )
 
 
@@ -66,8 +70,8 @@ def test_resent_request_is_rejected_only_if_stale() -> None:
 @pytest.mark.parametrize(("ahead", "extra_age"), [(0, 0), (5 * SECOND, 0), (0, 1)])
 def test_order_first_sent_before_cancel_on_disconnect_is_stale(ahead: int, extra_age: int) -> None:
     partition = ResendPartition()
-    partition.put("orders/ACME/ACME-1", session_connected(SEQ_INDEX, 4, 1, "gateway-1", 1, True, 0))
-    partition.put("orders/ACME/ACME-1", session_disconnected(SEQ_INDEX, 4, 1, True))
+    partition.put("orders/ACME/ACME-1", SessionConnected(SEQ_INDEX, 4, 1, "gateway-1", 1, True, 0, False))
+    partition.put("orders/ACME/ACME-1", SessionDisconnected(SEQ_INDEX, 4, 1, True))
     canceled_at = partition.now
     assert outcomes(partition.tick()) == ["OrderCanceled", "ConnectionStateReported"]
     partition.restart()
@@ -80,19 +84,17 @@ def test_order_first_sent_before_cancel_on_disconnect_is_stale(ahead: int, extra
         RejectReason.STALE_ORDER
     ]
     later = partition.resend(partition.make_order("A2"), since_cancel() - 1, ahead=ahead)
-    other = partition.put(
-        "orders/ACME/ACME-2", poss_dup_request(None, "ALFA", 1, 2, 0, False, partition.make_order("A3"))
-    )
+    other = partition.put("orders/ACME/ACME-2", PossDupRequest(1, 2, 0, False, partition.make_order("A3")))
     assert (outcomes(later), outcomes(other)) == (["OrderAccepted"], ["OrderAccepted"])
     assert outcomes(partition.resend(partition.make_order("A4"), None, poss_resend=True)) == ["OrderAccepted"]
 
 
 def test_delayed_disconnect_completion_does_not_make_later_orders_stale() -> None:
     partition = ResendPartition()
-    partition.put("orders/ACME/ACME-1", session_connected(SEQ_INDEX, 4, 2, "gateway-1", 1, True, 0))
+    partition.put("orders/ACME/ACME-1", SessionConnected(SEQ_INDEX, 4, 2, "gateway-1", 1, True, 0, False))
     partition.delay = 60 * SECOND
     requested_at = partition.now - partition.delay
-    completed = partition.put("orders/ACME/ACME-1", disconnect_completed(SEQ_INDEX, 4, 1, False))
+    completed = partition.put("orders/ACME/ACME-1", DisconnectCompleted(SEQ_INDEX, 4, 1, False))
     assert outcomes(completed) == ["OrderCanceled", "ConnectionStateReported"]
     partition.restart()
     later = partition.resend(partition.make_order("A2"), partition.now - requested_at - 1, stale_after=0)
@@ -105,7 +107,7 @@ def test_poss_resend_returns_status_of_a_known_order_and_enters_a_new_one() -> N
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     (status,) = partition.resend(partition.make_order("A1", 990), 99 * SECOND, poss_resend=True)
     assert isinstance(status, OrderStatus)
-    assert (status.cl_ord_id, status.ord_status, status.cumulative, status.leaves) == ("A1", 1, 4, 6)
+    assert (status.cl_ord_id, status.ord_status, status.cum_qty, status.leaves_qty) == ("A1", 1, 4, 6)
     assert (status.sequence_index, status.msg_seq_num, status.request_id) == (
         SEQ_INDEX,
         partition.next_position - 1,
@@ -133,14 +135,16 @@ def test_unadmitted_resend_returns_status_if_known_and_consumes_no_cl_ord_id(rej
     partition.order("ACME-1", "X1", BUY, 0, 990)
 
     def make_unadmitted(cl_ord_id: str) -> Any:
-        return invalid_order(SEQ_INDEX, partition.next_position, cl_ord_id, None, "ALFA", BUY, reject_reason, "")
+        return InvalidOrder(SEQ_INDEX, partition.next_position, b"", cl_ord_id, None, "ALFA", BUY, reject_reason, "")
 
     (status,) = partition.resend(make_unadmitted("A1"), 99 * SECOND, poss_resend=True)
     assert isinstance(status, OrderStatus)
-    assert (status.cl_ord_id, status.ord_status, status.leaves) == ("A1", 0, 10)
+    assert (status.cl_ord_id, status.ord_status, status.leaves_qty) == ("A1", 0, 10)
     for cl_ord_id, poss_resend in (("A1", False), ("X1", True), ("A2", True), ("A2", False)):
         assert rejections(partition.resend(make_unadmitted(cl_ord_id), 99 * SECOND, poss_resend)) == [reject_reason]
-    replacement = invalid_replace(SEQ_INDEX, partition.next_position, "A2", "A1", None, "ALFA", BUY, reject_reason, "")
+    replacement = InvalidReplace(
+        SEQ_INDEX, partition.next_position, b"", "A2", "A1", None, "ALFA", BUY, reject_reason, ""
+    )
     assert rejections(partition.resend(replacement, 99 * SECOND)) == [reject_reason]
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]
 
@@ -156,11 +160,11 @@ def test_unadmitted_resend_returns_status_if_known_and_consumes_no_cl_ord_id(rej
         {"request": ()},
         {"request": ({},)},
         {"request": ("D",)},
-        {"request": (11, 1, 2, "C1", "A1", None, "ALFA", BUY)},
-        {"request": (10, 1, 2, "A9", None, "ALFA", BUY, LIMIT, DAY, 10)},
+        {"request": (11, 1, 2, b"", "C1", "A1", None, "ALFA", BUY)},
+        {"request": (10, 1, 2, b"", "A9", (None, "ALFA", BUY, LIMIT, DAY, 10))},
     ],
 )
 def test_malformed_poss_dup_request_is_rejected(changes: dict[str, Any]) -> None:
     partition = ResendPartition()
-    record = poss_dup_request(None, "ALFA", 1, 2, 0, False, tuple(partition.make_order("A9")))._replace(**changes)
+    record = structs.replace(PossDupRequest(1, 2, 0, False, partition.make_order("A9")), **changes)
     assert outcomes(partition.put("orders/ACME/ACME-1", record)) == ["InputRejected"]

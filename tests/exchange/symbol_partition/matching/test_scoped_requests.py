@@ -5,17 +5,17 @@ from typing import Any
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import (
-    mass_cancel,
-    mass_status_request,
-    new_order,
-    scoped_status_request,
-    status_request,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
+    ScopedStatusRequest,
+    StatusRequest,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import StatusUnknown
-from tests.exchange.symbol_partition.tape import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes, tape_record
+from exchange.records.trading.trade_tape import StatusUnknown, decode_tape
+from tests.exchange.symbol_partition.tape import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes
 
 TARGETS = ("sym-1", "sym-2")
 UNKNOWN_ORDER = RejectReason.UNKNOWN_ORDER
@@ -32,11 +32,11 @@ def test_out_of_scope_orders_are_hidden() -> None:
     partition.cancel("ACME-2", "C4", "A4", BUY)
 
     def send(scope: tuple[tuple[str, ...], tuple[str, ...]], request: Any) -> list[Any]:
-        scoped = scoped_status_request(SEQ_INDEX, 9, *scope, encode(request))
+        scoped = ScopedStatusRequest(*scope, request)
         return partition.put("orders/ACME/DESK-DC", scoped)
 
     def status_of(scope: tuple[tuple[str, ...], tuple[str, ...]], cl_ord_id: str, side: int = BUY) -> Any:
-        (response,) = send(scope, status_request(SEQ_INDEX, 9, "Q", cl_ord_id, None, "ALFA", side))
+        (response,) = send(scope, StatusRequest(SEQ_INDEX, 9, b"", "Q", cl_ord_id, None, "ALFA", side))
         return (
             response.reject_reason if isinstance(response, StatusUnknown) else (response.session, response.ord_status)
         )
@@ -46,7 +46,7 @@ def test_out_of_scope_orders_are_hidden() -> None:
         UNKNOWN_ORDER, UNKNOWN_ORDER, ("DESK-DC", 0), ("DESK-DC", 4), UNKNOWN_ORDER,
     ]  # fmt: skip
     assert (status_of(HOUSE, "A1", SELL), status_of(HOUSE, "A2", SELL)) == (RejectReason.ORDER_MISMATCH, UNKNOWN_ORDER)
-    mass_request = mass_status_request(SEQ_INDEX, 9, "Q", 7, None, None, True, TARGETS)
+    mass_request = MassStatusRequest(SEQ_INDEX, 9, b"", "Q", 7, None, None, True, TARGETS)
     for scope, listed in ((HOUSE, ["A1"]), (ACME_2, ["A3"]), ((("HOUSE",), ("ACME-2",)), ["A1", "A3"]), (((), ()), [])):
         *orders, last = send(scope, mass_request)
         assert ([order.cl_ord_id for order in orders], last.orders) == (listed, len(listed))
@@ -55,11 +55,13 @@ def test_out_of_scope_orders_are_hidden() -> None:
 @pytest.mark.parametrize(
     "fields",
     [
-        scoped_status_request(1, 2, ("HOUSE",), (), encode(mass_cancel(1, 2, "M1", 7, None, None, True, TARGETS))),
-        scoped_status_request(1, 2, ("HOUSE",), (), encode(new_order(1, 2, "A9", "HOUSE", "ALFA", 1, 2, 0, 10, 990))),
-        scoped_status_request(1, 2, ("HOUSE", 7), (), encode(status_request(1, 2, "Q", "A1", None, "ALFA", 1))),  # type: ignore
-        scoped_status_request(-1, 2, (), (), encode(status_request(1, 2, "Q", "A1", None, "ALFA", 1))),
-        scoped_status_request(1, 2, (), (), b"\xc1"),
+        ScopedStatusRequest(("HOUSE",), (), MassCancel(1, 2, b"", "M1", 7, None, None, True, TARGETS)),
+        ScopedStatusRequest(
+            ("HOUSE",), (), NewOrder(1, 2, b"", "A9", OrderAttributes("HOUSE", "ALFA", 1, 2, 0, 10, 990))
+        ),
+        ScopedStatusRequest(("HOUSE", 7), (), StatusRequest(1, 2, b"", "Q", "A1", None, "ALFA", 1)),
+        ScopedStatusRequest((), (), StatusRequest(-1, 2, b"", "Q", "A1", None, "ALFA", 1)),
+        ScopedStatusRequest((), (), b"\xc1"),
     ],
 )
 def test_only_well_formed_status_requests_are_accepted(fields: Any) -> None:
@@ -70,9 +72,9 @@ def test_only_well_formed_status_requests_are_accepted(fields: Any) -> None:
 
 def test_quarantined_scoped_request_gets_a_reject() -> None:
     partition = SymbolPartition()
-    request = encode(status_request(SEQ_INDEX, 9, "Q", "A1", None, "ALFA", BUY))
-    payload = encode(scoped_status_request(SEQ_INDEX, 9, *HOUSE, request))
+    request = StatusRequest(SEQ_INDEX, 9, b"", "Q", "A1", None, "ALFA", BUY)
+    payload = encode(ScopedStatusRequest(*HOUSE, request))
     ((_, reject),) = partition.matcher.reject_quarantined(40, "orders/ACME/DESK-DC", 0, 1, 2, payload)
-    assert tape_record(reject) == StatusUnknown(
-        Kind.STATUS_UNKNOWN, 40, 0, 2, "ACME", "DESK-DC", SEQ_INDEX, 9, "Q", "A1", "ALFA", BUY, RejectReason.QUARANTINED
+    assert decode_tape(reject) == StatusUnknown(
+        40, 0, 2, "ACME", "DESK-DC", b"", SEQ_INDEX, 9, "Q", "A1", "ALFA", BUY, RejectReason.QUARANTINED
     )

@@ -28,6 +28,7 @@ from tests.gateway.messages.test_execution_report import (
     TIME,
     UNSOLICITED,
 )
+from tests.records import amend
 
 OTHERS = (Version.FIX_4_2, Version.FIX_5_0_SP2)
 AT = "60=20260105-09:00:00.123|"
@@ -61,7 +62,7 @@ def test_canonical_format_needs_no_translation() -> None:
 @pytest.mark.parametrize("version", OTHERS)
 def test_reports_pass_quickfix_validation_in_each_version(version: Version) -> None:
     for record in REPORTS:
-        check(version, *translate(version, *render(record, b"sym-1", "CL1")))
+        check(version, *translate(version, *render(record, "sym-1", "CL1")))
 
 
 @pytest.mark.parametrize("version", OTHERS)
@@ -78,7 +79,7 @@ OF_4_2 = [
     (REPLACED, f"17=sym-1-60-0|150=5|39=1|11=C1|41=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=0|"),
     (REJECTED, f"17=sym-1-41-0|150=8|39=8|103=0|11=A1|55=ABC|54=1|151=0|14=0|6=0|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|20=0|"),
-    (UNSOLICITED._replace(reason=CancelReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
+    (amend(UNSOLICITED, reason=CancelReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
      "58=OPERATOR: canceled by the operator of the venue|20=0|"),
     (RESTATED, f"17=sym-1-60-4|150=D|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}378=1|20=0|"),
     (STATUS, f"17=0|150=1|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=3|"),
@@ -89,12 +90,12 @@ OF_4_2 = [
 def test_fix_4_2_has_exec_trans_type_its_own_exec_types_and_milliseconds(
     record: tuple[Any, ...], expected: str
 ) -> None:
-    msg_type, body = translate(Version.FIX_4_2, *render(record, b"sym-1", "CL1"))
+    msg_type, body = translate(Version.FIX_4_2, *render(record, "sym-1", "CL1"))
     assert f"35={text(msg_type)}|{text(body)}" == f"35=8|37=sym-1-41|{expected}"
 
 
 def test_extended_dialect_adds_aggressor_and_trade_ids() -> None:
-    msg_type, body = translate(Version.FIX_4_4, *render(FILL, b"sym-1", "CL1"), Dialect.EXTENDED)
+    msg_type, body = translate(Version.FIX_4_4, *render(FILL, "sym-1", "CL1"), Dialect.EXTENDED)
     assert text(body).endswith(f"|{AT[:-1]}456|880=sym-1-57-T2|1003=sym-1-57-T2|1057=N|")
     check(Version.FIX_5_0_SP2, msg_type, body.replace(b"1003=sym-1-57-T2\x01", b""))  # 35=8 has no TradeID
 

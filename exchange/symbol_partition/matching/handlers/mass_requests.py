@@ -1,0 +1,66 @@
+"""Handles mass cancels and mass status requests.
+
+Selection scans the participant's live orders, so order entry has no extra index to maintain.
+"""
+
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.order_entry import BOOK_SIDES, MassCancel, MassRequest, MassStatusRequest
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.trade_tape import Requester
+from exchange.symbol_partition.book.order_book import Order
+from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.handlers.status import OrdersInScope
+from exchange.symbol_partition.matching.market import Market, OrderSource
+from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
+from exchange.symbol_partition.matching.rejects import Reject
+from exchange.symbol_partition.matching.tape_writer import TapeWriter
+
+
+class MassRequestHandler:
+    """Writes one report for each selected order, then a response with their count."""
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+
+    def on_cancel(self, source: OrderSource, request: MassCancel) -> None:
+        """Cancel the selected orders, or reject the request."""
+        reject = self._validate(source, request)
+        self._market.consume_cl_ord_id(source, request.request_id, reject)
+        orders = [] if reject else self._select(source, request)
+        requester = Requester(source.session, request.sequence_index, request.msg_seq_num, request.request_id)
+        for order in orders:
+            self._executor.cancel(order, CancelReason.MASS_CANCEL, requester)
+        self._tape.write_mass_response(source, request, len(orders), reject)
+
+    def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:
+        """List the selected orders within `scope`, or reject the request. Its ID may be reused."""
+        reject = self._validate(source, request)
+        orders = [] if reject else self._select(source, request, scope)
+        for order in orders:
+            self._tape.write_status(source, request, ResolvedOrder(order))
+        self._tape.write_mass_response(source, request, len(orders), reject)
+
+    def _validate(self, source: OrderSource, request: MassRequest) -> Reject | None:
+        if request.reject_reason not in ADMISSION_REJECTS:
+            if source.ids is None:
+                return Reject(RejectReason.UNKNOWN_PARTICIPANT)
+            if isinstance(request, MassCancel) and source.ids.is_used(request.request_id):
+                return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
+        if request.reject_reason is not None:
+            return Reject(request.reject_reason, request.detail)
+        if request.symbol is not None and request.symbol not in self._market.instruments:
+            return Reject(RejectReason.UNKNOWN_SYMBOL, request.symbol)
+        return None
+
+    def _select(self, source: OrderSource, request: MassRequest, scope: OrdersInScope | None = None) -> list[Order]:
+        """Return the live orders that pass the filters. SELL includes short sales, but not the reverse."""
+        return self._market.sort_for_reporting(
+            order
+            for order in self._market.participants[source.participant].live_positions.values()
+            if (request.whole_participant or order.session == source.session)
+            and request.symbol in (None, order.attributes.symbol)
+            and request.side in (None, order.attributes.side, BOOK_SIDES[order.attributes.side])
+            and (scope is None or scope.includes(order))
+        )

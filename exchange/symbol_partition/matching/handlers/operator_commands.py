@@ -1,0 +1,54 @@
+"""Handles the commands of the `operator` stream."""
+
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.operator_commands import (
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    OperatorCommand,
+)
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import TradingPhase
+from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.tape_writer import TapeWriter
+
+
+class OperatorHandler:
+    """Applies operator commands and writes each outcome to the tape."""
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+
+    def on_command(self, command: OperatorCommand) -> None:
+        """Apply or reject a command. A command for the gateways has no output."""
+        match command:
+            case InstrumentHalted():
+                self._change_phase(command.symbol, TradingPhase.HALTED, "is halted already")
+            case InstrumentResumed():
+                self._change_phase(command.symbol, TradingPhase.CONTINUOUS, "is not halted")
+            case CancelOnBehalf():
+                self._cancel(command.order_position)
+
+    def _change_phase(self, symbol: str, phase: TradingPhase, unchanged_text: str) -> None:
+        instrument = self._market.instruments.get(symbol)
+        if instrument is None:
+            self._tape.write_command_rejected(RejectReason.UNKNOWN_SYMBOL, symbol)
+        elif instrument.phase is phase:
+            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} {unchanged_text}")
+        else:
+            instrument.enter_phase(phase)
+            self._tape.write_phase(instrument)
+
+    def _cancel(self, order_position: int) -> None:
+        reason = RejectReason.UNKNOWN_ORDER
+        for ids in self._market.participants.values():
+            order = ids.live_positions.get(order_position)
+            if order is not None:
+                self._executor.cancel(order, CancelReason.OPERATOR)
+                return
+            if ids.find_terminal_record(order_position) is not None:
+                reason = RejectReason.ORDER_ENDED
+        self._tape.write_command_rejected(reason, str(order_position))

@@ -1,0 +1,191 @@
+"""Handles new orders, cancels and replaces.
+
+Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
+"""
+
+from msgspec import structs
+
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    ChangeRequest,
+    InvalidOrder,
+    InvalidRequest,
+    NewOrder,
+    OrderAttributes,
+    ReplaceOrder,
+)
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.trade_tape import Requester
+from exchange.symbol_partition.book.order_book import Order
+from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
+from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
+from exchange.symbol_partition.matching.rejects import Reject, describe_limit
+from exchange.symbol_partition.matching.tape_writer import TapeWriter
+from exchange.symbol_partition.order_rules import (
+    MARKET,
+    validate_market_state,
+    validate_order_attributes,
+    validate_replace_attributes,
+)
+
+
+class OrderHandler:
+    """Validates the requests that enter or change one order.
+
+    `delay` is the time in nanoseconds from the gateway's receipt of a request to its sequencing. `stale` is whether it
+    is a resent request that is too old to execute.
+    """
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+
+    def on_new_order(self, source: OrderSource, request: NewOrder, delay: int, stale: bool = False) -> None:
+        """Accept and execute a new order, or reject it."""
+        attributes = request.attributes
+        if attributes.order_type == MARKET:
+            attributes = structs.replace(attributes, price=None)
+        reject = self._validate_request(source, request.cl_ord_id, delay, stale)
+        reject = reject or self._validate_order(source, attributes)
+        if reject is not None:
+            self._reject_order(source, request, reject)
+            return
+        instrument = self._market.instruments[attributes.symbol]
+        # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
+        structs.force_setattr(attributes, "symbol", instrument.symbol)
+        order = Order(
+            source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
+        )
+        self._tape.write_accepted(order, instrument.units, request)
+        self._executor.execute(order)
+
+    def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
+        """Cancel an order, or reject the request. A cancel is never late or stale."""
+        target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        reject = self._validate_request(source, request.cl_ord_id) or _validate_target(request, target)
+        if reject is not None:
+            self._reject_change(source, request, target, reject)
+            return
+        assert source.ids is not None and target is not None
+        order = target.order
+        source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
+        self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order))
+
+    def on_replace(self, source: OrderSource, request: ReplaceOrder, delay: int, stale: bool = False) -> None:
+        """Replace an order, or reject the request."""
+        target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        reject = (
+            self._validate_request(source, request.cl_ord_id, delay, stale)
+            or self._validate_replace(request)
+            or _validate_target(request, target, request.account)
+        )
+        if reject is not None:
+            self._reject_change(source, request, target, reject)
+            return
+        assert target is not None
+        order, instrument = target.order, self._market.instruments[request.symbol]
+        attributes = _merge_attributes(order, request)
+        reason = validate_market_state(attributes.price, instrument)
+        # A replace that keeps time priority adds nothing to the book, so halts and price bands do not apply.
+        if reason is None or order.keeps_priority(attributes):
+            self._executor.replace(order, attributes, _accept_change(source, request, order))
+        else:
+            reject = describe_limit(reason, instrument, request.quantity, request.price)
+            self._reject_change(source, request, target, reject)
+
+    def on_invalid(self, source: OrderSource, request: InvalidOrder | InvalidRequest, stale: bool = False) -> None:
+        """Reject a request with the gateway's reason, unless a reason of higher precedence applies."""
+        reject = Reject(request.reject_reason, request.detail)
+        if reject.reason not in ADMISSION_REJECTS:
+            reject = self._validate_request(source, request.cl_ord_id, stale=stale) or reject
+        if isinstance(request, InvalidOrder):
+            self._reject_order(source, request, reject)
+        else:
+            target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+            self._reject_change(source, request, target, reject)
+
+    def _validate_request(
+        self, source: OrderSource, cl_ord_id: str, delay: int = 0, stale: bool = False
+    ) -> Reject | None:
+        if source.ids is None:
+            return Reject(RejectReason.UNKNOWN_PARTICIPANT)
+        if source.ids.is_used(cl_ord_id):
+            return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
+        limit = self._market.stall_timeout_ns
+        if delay > limit:
+            return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
+        return Reject(RejectReason.STALE_ORDER) if stale else None
+
+    def _validate_order(self, source: OrderSource, attributes: OrderAttributes) -> Reject | None:
+        instrument = self._market.instruments.get(attributes.symbol)
+        if instrument is None:
+            return Reject(RejectReason.UNKNOWN_SYMBOL)
+        account, quantity, price = attributes.account, attributes.quantity, attributes.price
+        reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
+        if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
+            return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
+        reason = reason or validate_market_state(price, instrument)
+        return None if reason is None else describe_limit(reason, instrument, quantity, price)
+
+    def _validate_replace(self, request: ReplaceOrder) -> Reject | None:
+        instrument = self._market.instruments.get(request.symbol)
+        if instrument is None:
+            return None  # no order has this symbol, which `_validate_target` reports
+        quantity, price = request.quantity, request.price
+        reason = validate_replace_attributes(request.order_type, request.time_in_force, price, quantity, instrument)
+        return None if reason is None else describe_limit(reason, instrument, quantity, price)
+
+    def _reject_order(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
+        self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
+        self._tape.write_order_rejected(source, request, reject)
+
+    def _reject_change(
+        self, source: OrderSource, request: ChangeRequest, target: ResolvedOrder | None, reject: Reject
+    ) -> None:
+        self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
+        self._tape.write_change_rejected(source, request, target, reject)
+
+
+def _validate_target(
+    request: CancelOrder | ReplaceOrder, target: ResolvedOrder | None, account: str | None = None
+) -> Reject | None:
+    """Return why the order cannot be canceled or replaced, or None. `account` is None if the request omits it."""
+    if target is None:
+        return Reject(RejectReason.UNKNOWN_ORDER)
+    attributes = target.order.attributes
+    if not target.matches(request.symbol, request.side) or account not in (None, attributes.account):
+        account_text = "no account" if attributes.account is None else f"account {attributes.account}"
+        detail = f"the order has symbol {attributes.symbol}, side {attributes.side}, {account_text}"
+        return Reject(RejectReason.ORDER_MISMATCH, detail)
+    if target.terminal_status is not None:
+        return Reject(RejectReason.ORDER_ENDED)
+    if request.order_position is None and request.orig_cl_ord_id != target.order.cl_ord_id:
+        return Reject(RejectReason.SUPERSEDED_CL_ORD_ID, f"use {target.order.cl_ord_id}")
+    return None
+
+
+def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
+    """Return the order's attributes after a replace. It keeps the values that the request omits."""
+    current = order.attributes
+    return structs.replace(
+        current,
+        side=request.side,
+        time_in_force=current.time_in_force if request.time_in_force is None else request.time_in_force,
+        # Fills cannot be undone, so the new total is at least CumQty (docs/members/rules.md, replacing).
+        quantity=current.quantity if request.quantity is None else max(request.quantity, order.cum_qty),
+        price=current.price if request.price is None else request.price,
+        options=current.options if request.options is None else request.options,
+    )
+
+
+def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) -> Requester:
+    """Give the order the route of a valid cancel or replace, and return the requester for the report.
+
+    A request from another session leaves the route unchanged, because a report carries only one route.
+    """
+    if source.session == order.session:
+        order.route = request.route
+    return Requester(source.session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)

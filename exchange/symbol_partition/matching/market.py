@@ -1,0 +1,98 @@
+"""The state of a matcher, which its handlers share."""
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from exchange.records.codec import MAX_INT
+from exchange.records.trading import reference_data
+from exchange.records.trading.order_entry import NO_ORDER
+from exchange.records.trading.reference_data import (
+    AccountAdded,
+    DayEndSet,
+    InstrumentAdded,
+    LimitSet,
+    ParticipantAdded,
+    RefdataRecord,
+)
+from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.book.order_book import Order
+from exchange.symbol_partition.matching.accounts import Accounts
+from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
+from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
+from exchange.symbol_partition.matching.rejects import Reject
+from exchange.symbol_partition.matching.trading_day import TradingDay
+
+MILLISECOND = 1_000_000
+"""Nanoseconds."""
+
+
+class OrderSource(msgspec.Struct, frozen=True):
+    """The participant and session of an order stream. `ids` is None if the participant is not in the reference data."""
+
+    participant: str
+    session: str
+    ids: ClOrdIds | None
+
+
+class Market:
+    """Everything that a matcher remembers between input records. `snapshot.py` must save every attribute."""
+
+    def __init__(self) -> None:
+        self.instruments: dict[str, Instrument] = {}
+        """By symbol, in creation order."""
+        self.participants: dict[str, ClOrdIds] = {}
+        """Each participant's orders, in creation order of the participants."""
+        self.accounts = Accounts()
+        self.day = TradingDay()
+        self.connections = ConnectionTracker()
+        self.remembered_orders = REMEMBERED_ORDERS
+        self.stall_timeout_ns = MAX_INT
+
+    def apply_reference_data(self, record: RefdataRecord | None, now: int) -> None:
+        """Apply a `refdata` record sequenced at `now`. Ignore duplicates, gateway settings and None (malformed)."""
+        match record:
+            case InstrumentAdded(symbol=symbol) if symbol not in self.instruments:
+                self.instruments[symbol] = Instrument(
+                    symbol, record.units, record.max_order_qty, record.options.price_band_bps
+                )
+            case ParticipantAdded() if record.participant not in self.participants:
+                self.participants[record.participant] = ClOrdIds()
+            case AccountAdded():
+                self.accounts.add(record.account, record.participant)
+            case DayEndSet():
+                self.day.set(record.time_of_day, now)
+            case LimitSet(name="remembered_orders"):
+                self.remembered_orders = record.value
+            case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
+                self.stall_timeout_ns = min(record.value * MILLISECOND, MAX_INT)
+
+    def find_source(self, stream: str) -> OrderSource | None:
+        """Parse a stream name of the form `orders/<participant>/<session>`. Return None for any other form."""
+        match stream.split("/"):
+            case ["orders", participant, session] if participant and session:
+                return OrderSource(participant, session, self.participants.get(participant))
+        return None
+
+    def consume_cl_ord_id(self, source: OrderSource, cl_ord_id: str, reject: Reject | None) -> None:
+        """Remember a ClOrdID that identifies no order, unless the request's reject leaves it available."""
+        if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
+            source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
+
+    def resting_orders(self) -> Iterator[Order]:
+        """Yield all resting orders: by instrument, bids before asks, in price-time priority."""
+        for instrument in self.instruments.values():
+            yield from instrument.book.orders()
+
+    def sort_for_reporting(self, orders: Iterable[Order]) -> list[Order]:
+        """Sort resting orders by instrument, then bids before asks, then best price first, then OrderID.
+
+        Sorting by time priority would require walking every participant's orders at each price.
+        """
+        created = {symbol: number for number, symbol in enumerate(self.instruments)}
+
+        def key(order: Order) -> tuple[int, ...]:
+            sign = order.level.side.sign
+            return created[order.attributes.symbol], -sign, -sign * order.price, order.position
+
+        return sorted(orders, key=key)

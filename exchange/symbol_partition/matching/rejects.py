@@ -1,0 +1,37 @@
+"""The matcher's rejects. The detail gives the rejected value and what is allowed, for Text(58)."""
+
+import msgspec
+
+from exchange.records.decimal_text import decimal_text
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.symbol_partition.book.instrument import Instrument
+
+
+class Reject(msgspec.Struct, frozen=True):
+    """The result of a failed validation."""
+
+    reason: RejectReason
+    detail: str = ""
+
+    @property
+    def consumes_cl_ord_id(self) -> bool:
+        """Whether the rejected request's ClOrdID is added to the participant's history."""
+        return self.reason not in ADMISSION_REJECTS and self.reason is not RejectReason.DUPLICATE_CL_ORD_ID
+
+
+def describe_limit(reason: RejectReason, instrument: Instrument, quantity: int | None, price: int | None) -> Reject:
+    """Return a Reject, with the allowed range if the quantity (lots) or price (ticks) is outside it."""
+    if reason is RejectReason.QUANTITY_TOO_LARGE:
+        return Reject(reason, _describe_range(quantity, 1, instrument.largest_order, *instrument.units[2:]))
+    if reason is RejectReason.PRICE_OUTSIDE_BAND:
+        detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, *instrument.units[:2])
+        return Reject(reason, detail)
+    return Reject(reason)
+
+
+def _describe_range(value: int | None, lowest: int, highest: int, mantissa: int, decimals: int) -> str:
+    def format_units(units: int) -> str:
+        return decimal_text(units * mantissa, decimals).decode()
+
+    rejected = "unchanged" if value is None else format_units(value)
+    return f"{rejected}; allowed: {format_units(lowest)} to {format_units(highest)}"

@@ -1,0 +1,128 @@
+"""The matcher's snapshot: one part for the changing state, and one immutable part per page of ClOrdID history."""
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+import msgspec
+from msgspec import structs
+
+from exchange.decoding.snapshot import Part
+from exchange.records.codec import DECODE_ERRORS
+from exchange.records.trading.order_entry import OrderAttributes, Route
+from exchange.records.trading.reference_data import Units
+from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
+from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.book.order_book import Order
+from exchange.symbol_partition.matching.cl_ord_ids import ClOrdIds, GenerationSnapshot
+from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
+from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.trading_day import TradingDay
+
+_STATE = "state"
+
+
+class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
+    """A resting order; see Order."""
+
+    participant: str
+    session: str
+    route: Route
+    position: int
+    cl_ord_id: str
+    attributes: OrderAttributes
+    leaves: int
+    notional: Notional
+
+
+class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """An instrument with its bids and then its asks, in price-time priority; see Instrument."""
+
+    symbol: str
+    units: Units
+    largest_order: int
+    price_band: int | None
+    last_price: int | None
+    phase: TradingPhase
+    orders: list[OrderSnapshot]
+
+
+class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """The changing state; see Market. `participants` holds the older and the younger generation of ClOrdIDs."""
+
+    instruments: list[InstrumentSnapshot]
+    participants: dict[str, tuple[GenerationSnapshot, GenerationSnapshot]]
+    account_owners: dict[str, str]
+    day: TradingDay
+    connections: ConnectionTracker
+    remembered_orders: int
+    stall_timeout_ns: int
+
+
+def snapshot_market(market: Market) -> Iterator[Part]:
+    """Yield the parts of a snapshot."""
+    yield Part(_STATE, False, partial(_encode_state, market))
+    for participant, ids in market.participants.items():
+        yield from ids.older.parts(participant)
+        yield from ids.younger.parts(participant)
+
+
+def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
+    """Restore a snapshot into an empty market. Raises ValueError if its format is unsupported."""
+    try:
+        state = msgspec.msgpack.decode(parts[_STATE], type=MarketSnapshot)
+    except DECODE_ERRORS as error:
+        raise ValueError(
+            f"matcher snapshot has an unsupported format ({error}); run the version that wrote it"
+        ) from error
+    market.day, market.connections = state.day, state.connections
+    market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
+    for account, participant in state.account_owners.items():
+        market.accounts.add(account, participant)
+    for participant, (older, younger) in state.participants.items():
+        ids = market.participants[participant] = ClOrdIds()
+        ids.older.restore(participant, older, parts)
+        ids.younger.restore(participant, younger, parts)
+    for instrument in state.instruments:
+        _restore_instrument(market, instrument)
+
+
+def _encode_state(market: Market) -> bytes:
+    state = MarketSnapshot(
+        instruments=[_snapshot_instrument(instrument) for instrument in market.instruments.values()],
+        participants={name: (ids.older.state(), ids.younger.state()) for name, ids in market.participants.items()},
+        account_owners=market.accounts.owners,
+        day=market.day,
+        connections=market.connections,
+        remembered_orders=market.remembered_orders,
+        stall_timeout_ns=market.stall_timeout_ns,
+    )
+    return msgspec.msgpack.encode(state)
+
+
+def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
+    orders = [
+        OrderSnapshot(
+            order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes,
+            order.leaves, pack_notional(order.notional),
+        )
+        for order in instrument.book.orders()
+    ]  # fmt: skip
+    return InstrumentSnapshot(
+        instrument.symbol, instrument.units, instrument.largest_order, instrument.price_band, instrument.last_price,
+        instrument.phase, orders,
+    )  # fmt: skip
+
+
+def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
+    instrument = Instrument(state.symbol, state.units, state.largest_order, state.price_band)
+    market.instruments[state.symbol] = instrument
+    instrument.phase = state.phase
+    if state.last_price is not None:
+        instrument.move_band(state.last_price)
+    for saved in state.orders:
+        structs.force_setattr(saved.attributes, "symbol", instrument.symbol)  # one string for all orders
+        order = Order(saved.participant, saved.session, saved.route, saved.position, saved.cl_ord_id, saved.attributes)
+        order.leaves, order.notional = saved.leaves, int(saved.notional)
+        side, _ = instrument.sides[order.attributes.side]
+        side.add(order)
+        market.participants[order.participant].add_live(order)

@@ -1,0 +1,241 @@
+"""Builds the tape records of one input record and numbers them."""
+
+from collections.abc import Mapping
+
+from msgspec import structs
+
+from exchange.records.codec import encode
+from exchange.records.record import Destination
+from exchange.records.trading import trade_tape
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    ChangeRequest,
+    InvalidCancel,
+    InvalidOrder,
+    MassCancel,
+    MassRequest,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
+    Request,
+    Route,
+    StatusRequest,
+)
+from exchange.records.trading.reference_data import Units
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
+    CancelRejected,
+    CommandRejected,
+    ConnectionStateReported,
+    InputRejected,
+    InstrumentStateChanged,
+    MassCanceled,
+    MassStatusReported,
+    Notional,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderListed,
+    OrderRejected,
+    OrderReplaced,
+    OrderRestated,
+    OrderStatus,
+    ReplaceRejected,
+    Requester,
+    StatusUnknown,
+    TapeRecord,
+    Trade,
+    TradeHalf,
+    pack_notional,
+)
+from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.book.order_book import MakerFill, Order
+from exchange.symbol_partition.matching.connection_tracker import ConnectionState
+from exchange.symbol_partition.matching.market import OrderSource
+from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
+from exchange.symbol_partition.matching.rejects import Reject
+
+
+class TapeWriter:
+    """Appends tape records to the output of the current input record, in the order of the calls.
+
+    The writer assigns the ordinals, and so the ExecIDs. A response carries the route of its request, and a change to an
+    order carries the order's. A method that can report a terminal order returns the payload, for the ClOrdID history.
+    """
+
+    def __init__(self, partition: str, instruments: Mapping[str, Instrument]) -> None:
+        self._destination = (partition, trade_tape.STREAM)
+        self._instruments = instruments
+        self.begin(0, 0)
+
+    def begin(self, cause: int, now: int) -> list[tuple[Destination, bytes]]:
+        """Start on the input at position `cause`, sequenced at `now`. Return the list that collects its output."""
+        self.cause = cause
+        self.now = now
+        self._ordinal = self._trades = 0
+        self._outputs: list[tuple[Destination, bytes]] = []
+        return self._outputs
+
+    # Changes to orders
+
+    def write_accepted(self, order: Order, units: Units, request: NewOrder) -> None:
+        """Write an OrderAccepted. This runs for every order, so it does not use `_order_fields`."""
+        record = OrderAccepted(
+            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
+            order.cl_ord_id, order.attributes, units, 0, order.leaves, 0, request.sequence_index, request.msg_seq_num,
+        )  # fmt: skip
+        self._append(record)
+
+    def write_trade(self, fill: MakerFill, taker: Order, units: Units) -> bytes:
+        """Write a Trade, which takes one ordinal for each side. `taker` must already include the fill."""
+        maker, price, lots, leaves, notional = fill
+        self._trades += 1
+        record = Trade(
+            self.cause, self._ordinal, self.now, self._trades, units, price, lots,
+            _build_half(maker, leaves, notional), _build_half(taker, taker.leaves, taker.notional),
+        )  # fmt: skip
+        return self._append(record, 2)
+
+    def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:
+        """Write an OrderCanceled."""
+        return self._append(OrderCanceled(*self._order_fields(order, 0), requester, reason))
+
+    def write_replaced(self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool) -> bytes:
+        """Write an OrderReplaced for an order that has its new attributes."""
+        return self._append(
+            OrderReplaced(*self._order_fields(order, order.leaves), requester, orig_cl_ord_id, keeps_priority)
+        )
+
+    def write_expired(self, order: Order) -> bytes:
+        """Write an OrderExpired."""
+        return self._append(OrderExpired(*self._order_fields(order, 0)))
+
+    def write_restated(self, order: Order) -> None:
+        """Write an OrderRestated."""
+        self._append(OrderRestated(*self._order_fields(order, order.leaves)))
+
+    # Responses
+
+    def write_status(
+        self, source: OrderSource, request: StatusRequest | MassStatusRequest, target: ResolvedOrder
+    ) -> None:
+        """Write an OrderStatus or, for a mass request, an OrderListed."""
+        schema = OrderStatus if isinstance(request, StatusRequest) else OrderListed
+        fields = self._order_fields(target.order, target.order.leaves if target.terminal_status is None else 0)
+        record = schema(*fields, request.sequence_index, request.msg_seq_num, request.request_id, target.ord_status)
+        self._append(structs.replace(record, session=source.session, route=request.route))
+
+    def write_status_unknown(self, source: OrderSource, request: StatusRequest, reason: RejectReason) -> None:
+        """Write a StatusUnknown."""
+        fields = self._response_fields(source, request)
+        self._append(
+            StatusUnknown(*fields, request.request_id, request.cl_ord_id, request.symbol, request.side, reason)
+        )
+
+    def write_order_rejected(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
+        """Write an OrderRejected. It echoes the order's attributes if the instrument's units are known."""
+        echoed = request.attributes if isinstance(request, NewOrder) else request
+        attributes = units = None
+        if isinstance(echoed, OrderAttributes) and echoed.symbol in self._instruments:
+            attributes, units = echoed, self._instruments[echoed.symbol].units
+        record = OrderRejected(
+            *self._response_fields(source, request), request.cl_ord_id, echoed.account, echoed.symbol, echoed.side,
+            attributes, units, reject.reason, reject.detail,
+        )  # fmt: skip
+        self._append(record)
+
+    def write_change_rejected(
+        self, source: OrderSource, request: ChangeRequest, target: ResolvedOrder | None, reject: Reject
+    ) -> None:
+        """Write a CancelRejected or ReplaceRejected. `target` is None if the order is unknown."""
+        schema = CancelRejected if isinstance(request, (CancelOrder, InvalidCancel)) else ReplaceRejected
+        record = schema(
+            *self._response_fields(source, request),
+            cl_ord_id=request.cl_ord_id,
+            orig_cl_ord_id=request.orig_cl_ord_id,
+            order_position=None if target is None else target.order.position,
+            ord_status=None if target is None else target.ord_status,
+            account=None if target is None else target.order.attributes.account,
+            reject_reason=reject.reason,
+            detail=reject.detail,
+        )
+        self._append(record)
+
+    def write_mass_response(
+        self, source: OrderSource, request: MassRequest, orders: int, reject: Reject | None
+    ) -> None:
+        """Write the MassCanceled or MassStatusReported that follows the reports on `orders` orders."""
+        schema = MassCanceled if isinstance(request, MassCancel) else MassStatusReported
+        record = schema(
+            *self._response_fields(source, request),
+            request_id=request.request_id,
+            scope=request.scope,
+            symbol=request.symbol,
+            side=request.side,
+            whole_participant=request.whole_participant,
+            targets=request.targets,
+            orders=orders,
+            reject_reason=None if reject is None else reject.reason,
+            detail="" if reject is None else reject.detail,
+        )
+        self._append(record)
+
+    # Venue events
+
+    def write_connection_state(self, participant: str, session: str, connection: ConnectionState) -> None:
+        """Write a ConnectionStateReported."""
+        record = ConnectionStateReported(
+            *self._header(), participant, session, b"", connection.fencing_token, connection.canceled_for,
+            connection.canceled_good_till_cancel,
+        )  # fmt: skip
+        self._append(record)
+
+    def write_phase(self, instrument: Instrument) -> None:
+        """Write an InstrumentStateChanged with the instrument's current phase."""
+        self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
+
+    def write_command_rejected(self, reason: RejectReason, detail: str) -> None:
+        """Write a CommandRejected."""
+        self._append(CommandRejected(*self._header(), reason, detail))
+
+    def write_input_rejected(self, stream: str, detail: str = "not a valid record for this stream") -> None:
+        """Write an InputRejected."""
+        self._append(InputRejected(*self._header(), stream, detail))
+
+    def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
+        payload = encode(record)
+        self._outputs.append((self._destination, payload))
+        self._ordinal += reports
+        return payload
+
+    def _header(self) -> tuple[int, int, int]:
+        """Return the fields of TapeRecord."""
+        return self.cause, self._ordinal, self.now
+
+    def _response_fields(
+        self, source: OrderSource, request: Request
+    ) -> tuple[int, int, int, str, str, Route, int, int]:
+        """Return the fields of Response."""
+        return (
+            self.cause, self._ordinal, self.now, source.participant, source.session, request.route,
+            request.sequence_index, request.msg_seq_num,
+        )  # fmt: skip
+
+    def _order_fields(
+        self, order: Order, leaves_qty: int
+    ) -> tuple[int, int, int, str, str, Route, int, str, OrderAttributes, Units, int, int, Notional]:
+        """Return the fields of OrderReport."""
+        attributes = order.attributes
+        return (
+            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
+            order.cl_ord_id, attributes, self._instruments[attributes.symbol].units,
+            attributes.quantity - order.leaves, leaves_qty, pack_notional(order.notional),
+        )  # fmt: skip
+
+
+def _build_half(order: Order, leaves: int, notional: int) -> TradeHalf:
+    return TradeHalf(
+        order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes,
+        order.attributes.quantity - leaves, leaves, pack_notional(notional),
+    )  # fmt: skip

@@ -1,0 +1,64 @@
+"""Formats the quantities, prices and times of reports as FIX text, with caches for values that repeat."""
+
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from exchange.records.decimal_text import decimal_text
+from exchange.records.trading.reference_data import Units
+from exchange.records.trading.trade_tape import Notional
+from gateway.fix.codec.fields import timestamp_text
+
+AVG_PX_DECIMALS: Final = 8
+"""AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
+
+_CACHE_SIZE: Final = 16_384
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
+
+
+class _Cache(dict[_Key, _Value]):
+    """A cache that is populated on demand and cleared when full. A hit runs no Python code."""
+
+    def __init__(self, make: Callable[[_Key], _Value]) -> None:
+        super().__init__()
+        self._make = make
+
+    def __missing__(self, key: _Key) -> _Value:
+        if len(self) >= _CACHE_SIZE:
+            self.clear()
+        value = self[key] = self._make(key)
+        return value
+
+
+class UnitTexts:
+    """An instrument's quantities (keyed by lots), and its prices and average prices (keyed by ticks)."""
+
+    __slots__ = ("averages", "prices", "quantities")
+
+    def __init__(self, units: Units) -> None:
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+        self.quantities = _Cache[int, str](lambda lots: decimal_text(lots * lot_mantissa, lot_decimals).decode())
+        self.prices = _Cache[int, str](lambda ticks: decimal_text(ticks * tick_mantissa, tick_decimals).decode())
+        self.averages = _Cache[int, str](lambda ticks: average_price(ticks, 1, units))
+
+
+UNIT_TEXTS: Final = _Cache(UnitTexts)
+"""The texts for each tick size and lot size."""
+
+TIME_TEXTS: Final = _Cache[int, str](lambda time: timestamp_text(time).decode())
+"""TransactTime(60), keyed by nanoseconds UTC. All reports of a block share one."""
+
+
+def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
+    """Format AvgPx(6) as notional * tick size / cum_qty, rounded once half up, without trailing zeros.
+
+    `notional` is in ticks times lots, and `cum_qty` in lots. The result is 0 for an order without fills.
+    """
+    if not cum_qty:
+        return "0"
+    mantissa, decimals, _, _ = units
+    places = AVG_PX_DECIMALS if decimals <= AVG_PX_DECIMALS else decimals
+    numerator = int(notional) * mantissa * 10**places
+    denominator = cum_qty * 10**decimals
+    text = decimal_text((2 * numerator + denominator) // (2 * denominator), places)
+    return text.rstrip(b"0").rstrip(b".").decode()
