@@ -38,8 +38,8 @@ HOT_MODULES = {
     "exchange/streams/local/protocol": ("block", "block_reader", "wire"),
     "exchange/decoding": ("runner",),
     "exchange/symbol_partition": ("order_rules", "user_partitioner"),
-    "exchange/symbol_partition/book": ("instrument", "order_attributes", "order_book"),
-    "exchange/symbol_partition/matching": ("cl_ord_ids", "matcher", "order_lookup", "tape_payloads", "trading_day"),
+    "exchange/symbol_partition/book": ("instrument", "order_book"),
+    "exchange/symbol_partition/matching": ("executor", "handlers/orders", "matcher", "tape_writer"),
     "gateway": ("messages/execution_report", "order_entry/converter", "reports/recipients"),
     "gateway/fix/codec": ("fields", "framing", "layouts", "message_rules", "messages", "outbound_frames"),
     "gateway/fix/session": (

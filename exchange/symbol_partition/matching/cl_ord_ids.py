@@ -64,7 +64,8 @@ class Generation:
         This is done eagerly, while they are in the CPU cache. The forked snapshot process would pay several times as
         much in cache misses and copy-on-write.
         """
-        self.pages.append(msgspec.msgpack.encode(self._unpaged_entries()))
+        page = msgspec.msgpack.encode(self._unpaged_entries())
+        self.pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
         self._paged_count = len(self.positions)
 
     def parts(self, participant: str) -> Iterator[Part]:

@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+import msgspec
 from msgspec import structs
 
-from exchange.records.codec import encode
 from exchange.records.record import Destination
 from exchange.records.trading import trade_tape
 from exchange.records.trading.cancel_reasons import CancelReason
@@ -56,6 +56,8 @@ from exchange.symbol_partition.matching.market import OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
 from exchange.symbol_partition.matching.rejects import Reject
 
+_encode_into = msgspec.msgpack.Encoder().encode_into
+
 
 class TapeWriter:
     """Appends tape records to the output of the current input record, in the order of the calls.
@@ -67,6 +69,7 @@ class TapeWriter:
     def __init__(self, partition: str, instruments: Mapping[str, Instrument]) -> None:
         self._destination = (partition, trade_tape.STREAM)
         self._instruments = instruments
+        self._buffer = bytearray()
         self.begin(0, 0)
 
     def begin(self, cause: int, now: int) -> list[tuple[Destination, bytes]]:
@@ -204,7 +207,9 @@ class TapeWriter:
         self._append(InputRejected(*self._header(), stream, detail))
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
-        payload = encode(record)
+        # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.
+        _encode_into(record, self._buffer)
+        payload = bytes(self._buffer)
         self._outputs.append((self._destination, payload))
         self._ordinal += reports
         return payload

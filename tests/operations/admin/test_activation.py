@@ -27,10 +27,11 @@ from tests.operations.running_demo import (
 from tests.operations.venues import DEMO
 
 MATCHER = "exchange/symbol_partition/matching/matcher.py"
-RULE = "        if ids.is_used(cl_ord_id):\n            return self._reject("
+RULE = "        if isinstance(record, NewOrder):\n"
 REJECT_QUANTITY_13 = f"""\
-        if quantity == 13:
-            return self._reject(Cause(position, now), source, fields, RejectReason.QUANTITY_TOO_LARGE)
+        if isinstance(record, NewOrder) and record.attributes.quantity == 13:
+            from exchange.symbol_partition.matching.rejects import Reject, RejectReason
+            return self._orders._reject_order(source, record, Reject(RejectReason.QUANTITY_TOO_LARGE))
 {RULE}"""
 NEXT_VERSION = (f"\nVERSION = {VERSION}\n", f"\nVERSION = {VERSION + 1}\n")
 

@@ -27,11 +27,11 @@ MATCHER, PARTITIONER = "exchange/symbol_partition/matching/matcher.py", "exchang
 @pytest.fixture(scope="module")
 def faulty(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a checkout whose matchers crash on the ClOrdID MATCHERS, and whose partitioners on PARTITIONERS."""
-    entering = "        participant, session, ids = source\n"
+    entering = "        if isinstance(record, NewOrder):\n"
     delivering = "        if type(record) is Trade:\n"
     return checkout(
         tmp_path_factory.mktemp("faulty"),
-        (MATCHER, entering, f"{entering}        assert cl_ord_id != 'MATCHERS', 'fault'\n"),
+        (MATCHER, entering, f"{entering}            assert record.cl_ord_id != 'MATCHERS', 'fault'\n"),
         (PARTITIONER, delivering, f"        assert b'PARTITIONERS' not in payload, 'fault'\n{delivering}"),
     )
 
