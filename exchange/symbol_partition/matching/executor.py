@@ -5,6 +5,8 @@ Orders match in price-time priority and trade at the resting order's price. The 
 
 from collections.abc import Sequence
 
+from msgspec.structs import force_setattr
+
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderAttributes, TimeInForce
 from exchange.records.trading.trade_tape import Requester
@@ -43,6 +45,8 @@ class Executor:
         elif attributes.time_in_force == IMMEDIATE_OR_CANCEL:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         else:
+            # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
+            force_setattr(attributes, "symbol", instrument.symbol)
             own.add(order)
             market.participants[order.participant].add_live(order)
 
@@ -79,8 +83,9 @@ class Executor:
             self._tape.write_restated(order)
 
     def _apply_fills(self, instrument: Instrument, taker: Order, fills: Sequence[MakerFill]) -> None:
-        """Write a Trade for each fill, and move the completely filled orders to the history."""
+        """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
         market = self._market
+        price = 0
         for fill in fills:
             maker, price, lots, maker_leaves, _ = fill
             taker.leaves -= lots
@@ -90,8 +95,8 @@ class Executor:
                 market.participants[maker.participant].retire(maker, trade, market.remembered_orders)
             if not taker.leaves:
                 self._remember(taker, trade)
-            if instrument.price_band is not None:
-                instrument.move_band(price)
+        if instrument.price_band is not None:
+            instrument.move_band(price)
 
     def _cancel_remainder(self, order: Order, reason: CancelReason) -> None:
         self._remember(order, self._tape.write_canceled(order, reason))

@@ -89,38 +89,14 @@ class Matcher:
         """Return all the output of one input record. Reference data and unrelated streams produce none."""
         outputs = self._tape.begin(position, now)
         source = self._sources.get(stream) or self._find_source(stream)
-        if source is not None:
-            self._on_session_record(source, stream, payload, event_time, now)
-        elif stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
-            if self._market.day.roll_over(now):
-                self._executor.end_day()
-            self._connections.on_tick(now)
-            outputs.append(self._acknowledge_tick(stream_position, now))
-        else:
-            self._on_venue_record(stream, payload, now)
-        return outputs
-
-    def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
-    ) -> Outputs:
-        """Return the reject for a quarantined record; see exchange.decoding.decoder.Decoder."""
-        outputs = self._tape.begin(position, now)
-        write_quarantine_reject(self._market, self._tape, stream, payload)
-        if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
-            # A replica that did not crash on this tick has already published the heartbeat.
-            outputs.append(self._acknowledge_tick(stream_position, now))
-        return outputs
-
-    def snapshot(self) -> Iterator[Part]:
-        """Yield the parts of a snapshot."""
-        return snapshot_market(self._market)
-
-    def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
-        restore_market(self._market, parts)
-
-    def _on_session_record(self, source: OrderSource, stream: str, payload: bytes, event_time: int, now: int) -> None:
-        """Dispatch a record of an order stream. The most frequent kinds come first; `match` would be slower."""
+        if source is None:
+            if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
+                self._on_tick(now)
+                outputs.append(self._acknowledge_tick(stream_position, now))
+            else:
+                self._on_venue_record(stream, payload, now)
+            return outputs
+        # The most frequent kinds come first. A `match` statement would be slower.
         record = try_decode(decode_order_stream, payload)
         if isinstance(record, NewOrder):
             self._orders.on_new_order(source, record, now - event_time)
@@ -148,6 +124,31 @@ class Matcher:
             self._tape.write_input_rejected(stream)
         else:
             self._connections.on_record(source, record, event_time)
+        return outputs
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+    ) -> Outputs:
+        """Return the reject for a quarantined record; see exchange.decoding.decoder.Decoder."""
+        outputs = self._tape.begin(position, now)
+        write_quarantine_reject(self._market, self._tape, stream, payload)
+        if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
+            # A replica that did not crash on this tick has already published the heartbeat.
+            outputs.append(self._acknowledge_tick(stream_position, now))
+        return outputs
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        return snapshot_market(self._market)
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
+        restore_market(self._market, parts)
+
+    def _on_tick(self, now: int) -> None:
+        if self._market.day.roll_over(now):
+            self._executor.end_day()
+        self._connections.on_tick(now)
 
     def _on_venue_record(self, stream: str, payload: bytes, now: int) -> None:
         """Dispatch reference data, operator commands, epochs and gateway heartbeats."""

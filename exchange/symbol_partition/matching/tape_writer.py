@@ -5,6 +5,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import structs
 
+from exchange.records.codec import encode
 from exchange.records.record import Destination
 from exchange.records.trading import trade_tape
 from exchange.records.trading.cancel_reasons import CancelReason
@@ -83,21 +84,27 @@ class TapeWriter:
     # Changes to orders
 
     def write_accepted(self, order: Order, units: Units, request: NewOrder) -> None:
-        """Write an OrderAccepted. This runs for every order, so it does not use `_order_fields`."""
+        """Write an OrderAccepted. This runs for every order, so it inlines `_order_fields` and `_append`."""
         record = OrderAccepted(
             self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
             order.cl_ord_id, order.attributes, units, 0, order.leaves, 0, request.sequence_index, request.msg_seq_num,
         )  # fmt: skip
-        self._append(record)
+        self._outputs.append((self._destination, encode(record)))
+        self._ordinal += 1
 
     def write_trade(self, fill: MakerFill, taker: Order, units: Units) -> bytes:
         """Write a Trade, which takes one ordinal for each side. `taker` must already include the fill."""
         maker, price, lots, leaves, notional = fill
         self._trades += 1
-        record = Trade(
-            self.cause, self._ordinal, self.now, self._trades, units, price, lots,
-            _build_half(maker, leaves, notional), _build_half(taker, taker.leaves, taker.notional),
+        maker_half = TradeHalf(
+            maker.participant, maker.session, maker.route, maker.position, maker.cl_ord_id, maker.attributes,
+            maker.attributes.quantity - leaves, leaves, pack_notional(notional),
         )  # fmt: skip
+        taker_half = TradeHalf(
+            taker.participant, taker.session, taker.route, taker.position, taker.cl_ord_id, taker.attributes,
+            taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional),
+        )  # fmt: skip
+        record = Trade(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
         return self._append(record, 2)
 
     def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:
@@ -209,7 +216,7 @@ class TapeWriter:
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
         # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.
         _encode_into(record, self._buffer)
-        payload = bytes(self._buffer)
+        payload = b"" + self._buffer  # faster than calling `bytes`
         self._outputs.append((self._destination, payload))
         self._ordinal += reports
         return payload
@@ -237,10 +244,3 @@ class TapeWriter:
             order.cl_ord_id, attributes, self._instruments[attributes.symbol].units,
             attributes.quantity - order.leaves, leaves_qty, pack_notional(order.notional),
         )  # fmt: skip
-
-
-def _build_half(order: Order, leaves: int, notional: int) -> TradeHalf:
-    return TradeHalf(
-        order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes,
-        order.attributes.quantity - leaves, leaves, pack_notional(notional),
-    )  # fmt: skip

@@ -31,7 +31,8 @@ RULE = "        if isinstance(record, NewOrder):\n"
 REJECT_QUANTITY_13 = f"""\
         if isinstance(record, NewOrder) and record.attributes.quantity == 13:
             from exchange.symbol_partition.matching.rejects import Reject, RejectReason
-            return self._orders._reject_order(source, record, Reject(RejectReason.QUANTITY_TOO_LARGE))
+            self._orders._reject_order(source, record, Reject(RejectReason.QUANTITY_TOO_LARGE))
+            return outputs
 {RULE}"""
 NEXT_VERSION = (f"\nVERSION = {VERSION}\n", f"\nVERSION = {VERSION + 1}\n")
 

@@ -17,6 +17,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from exchange.records.trading.trade_tape import Requester
+from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
@@ -48,14 +49,13 @@ class OrderHandler:
         attributes = request.attributes
         if attributes.order_type == MARKET:
             attributes = structs.replace(attributes, price=None)
+        instrument = self._market.instruments.get(attributes.symbol)
         reject = self._validate_request(source, request.cl_ord_id, delay, stale)
-        reject = reject or self._validate_order(source, attributes)
+        reject = reject or self._validate_order(source, attributes, instrument)
         if reject is not None:
             self._reject_order(source, request, reject)
             return
-        instrument = self._market.instruments[attributes.symbol]
-        # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
-        structs.force_setattr(attributes, "symbol", instrument.symbol)
+        assert instrument is not None
         order = Order(
             source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
         )
@@ -119,8 +119,9 @@ class OrderHandler:
             return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
         return Reject(RejectReason.STALE_ORDER) if stale else None
 
-    def _validate_order(self, source: OrderSource, attributes: OrderAttributes) -> Reject | None:
-        instrument = self._market.instruments.get(attributes.symbol)
+    def _validate_order(
+        self, source: OrderSource, attributes: OrderAttributes, instrument: Instrument | None
+    ) -> Reject | None:
         if instrument is None:
             return Reject(RejectReason.UNKNOWN_SYMBOL)
         account, quantity, price = attributes.account, attributes.quantity, attributes.price
