@@ -47,6 +47,7 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.records.trading.user_feed import Fill, cause_of, decode_user_feed, user_stream
 from exchange.streams.api import History, HistoryRemovedError, RecordsLostError
+from exchange.symbol_partition.user_partitioner import split_trade
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
@@ -303,7 +304,6 @@ def _find_by_cause(log: History, partition: str, user_stream: str, position: int
             return cause(lost.end) - 1 if lost.end < end else position
         except HistoryRemovedError:
             return -1  # retention removes the oldest records
-        record = record
         return cause_of(decode_user_feed(record.payload))
 
     return bisect_left(range(end), position, key=cause)
