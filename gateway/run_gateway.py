@@ -3,7 +3,6 @@
 import asyncio
 import ssl
 from collections import Counter
-from contextlib import suppress
 from operator import attrgetter
 from typing import Any
 
@@ -18,37 +17,35 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
+from exchange.records.partitions import SESSION
 from exchange.streams.tls import server_context
 from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from gateway.clock import instant
-from gateway.drop_copy.acceptor import RECEIVED_TYPES, DropCopyAcceptor, DropCopySessionAcquirer
+from gateway.drop_copy.application import DropCopyApplication
 from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.echo.acceptor import EchoAcceptor, EchoSessionAcquirer
-from gateway.echo.replies import ECHOED_TYPES
+from gateway.echo.application import EchoApplication
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import Limits
 from gateway.limits import GatewayLimits
-from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
-from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
-from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry
+from gateway.order_entry.application import OrderEntryApplication
+from gateway.order_entry.converter import OrderEntry
+from gateway.order_entry.stall_gate import STALL_CHECK_MS
+from gateway.ports.application import Application
+from gateway.ports.port import FixPort
+from gateway.ports.registry import SessionRegistry
 from gateway.reports.dispatcher import ReportDispatcher
-from gateway.reports.replay_pacer import ReplayPacer
+from gateway.reports.levels import Levels
 from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.context import SessionContext
 from gateway.sessions.credentials import LogonLimits
 from gateway.sessions.journal import Resets
-from gateway.sessions.passwords import first_password
-from gateway.sessions.throttle import Throttle
-from gateway.transport.acceptor import Acceptor
-from gateway.transport.fix_connection import STALL_CHECK_MS
+from gateway.sessions.passwords import Passwords, first_password
 
-_LOGOUT_S = 2.0
 _FIRST_HEARTBEAT_POLL_S = 0.01
-_ORDER_ENTRY_TYPES = APPLICATION_TYPES | MASS_REQUEST_TYPES
 log = logger()
 
 
@@ -66,65 +63,37 @@ class Gateway:
         self._configured = frozenset(session.comp_id for session in entry.sessions)
         self._opening: dict[str, asyncio.Task[None]] = {}
         self._references = {name: self._reader(name) for name in entry.symbol_partitions}
-        self.sessions = self._sessions("order_entry")
         self._feed_names: list[str] = []
         self._stalled_partitions: list[str] = []
         self._dispatchers = {
             name: self._create_dispatcher(name) for name in sorted(set(entry.user_partitions.values()))
         }
-        order_entry = OrderEntry(self._references, self._limits.identifier_bytes)
-        cancel_on_disconnect = CancelOnDisconnect(config.name, self._clients, self._limits.disconnect_outcome_timeout_s)
-        accepted_types = ECHOED_TYPES if entry.echoes else _ORDER_ENTRY_TYPES
-        acquirer_args = entry.comp_id, self._clients, entry.symbol_partitions, self._limits, accepted_types
-        acquirer = (
-            EchoSessionAcquirer(*acquirer_args, reset_on_logon=entry.reset_on_logon)
-            if entry.echoes
-            else SessionAcquirer(*acquirer_args)
+        clients, limits = self._clients, self._limits
+        converter, levels = OrderEntry(self._references, limits.identifier_bytes), Levels(clients)
+        self.order_entry = OrderEntryApplication(
+            config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
         )
-        pacer = ReplayPacer(self._limits.replay_loop_percent, lambda: instant().monotonic)
-        self.acceptor = (EchoAcceptor if entry.echoes else Acceptor)(
-            entry.comp_id,
-            self.sessions,
-            self._dispatchers,
-            self._feed_names,
-            self._clients,
-            acquirer,
-            order_entry,
-            cancel_on_disconnect,
-            self._limits,
-            config.limits.select(LogonLimits),
-            config.limits.select(GatewayLimits).in_flight_orders,
-            self._resets_of,
-            pacer,
+        self._drop_copy = DropCopyApplication(
+            clients, self._dispatchers, converter, levels, limits, self._scopes_of, self._dispatcher_of
         )
-        self.drop_copy_acceptor = DropCopyAcceptor(
-            entry.comp_id,
-            self._sessions("drop_copy"),
-            self._dispatchers,
-            self._feed_names,
-            self._clients,
-            DropCopySessionAcquirer(
-                entry.comp_id, self._clients, entry.symbol_partitions, self._limits, RECEIVED_TYPES
-            ),
-            order_entry,
-            cancel_on_disconnect,
-            self._limits,
-            config.limits.select(LogonLimits),
-            config.limits.select(GatewayLimits).in_flight_orders,
-            self._resets_of,
-            pacer,
-            scopes_of=self._scopes_of,
-            dispatcher_of=self._dispatcher_of,
-        )
-        self._acceptors = {"order_entry": self.acceptor, "drop_copy": self.drop_copy_acceptor}
-        """Keyed by session purpose."""
-
-    def _sessions(self, purpose: str) -> dict[str, SessionContext]:
-        return {
-            session.comp_id: self._create_context(session, self._entry.user_partitions[session.participant])
-            for session in self._entry.sessions
-            if session.purpose == purpose
+        applications: dict[str, Application] = {
+            "order_entry": EchoApplication(entry.reset_on_logon) if entry.echoes else self.order_entry,
+            "drop_copy": self._drop_copy,
         }
+        self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._feed_names, limits)
+        self.ports = {purpose: self._create_port(application) for purpose, application in applications.items()}
+        """By session purpose. A port listens only if the config gives it a number."""
+        for session in entry.sessions:
+            self._add_session(session, entry.user_partitions[session.participant])
+
+    def _create_port(self, application: Application) -> FixPort:
+        registry = SessionRegistry(application, self._acquirer, self._resets_of)
+        passwords = Passwords(self._clients[SESSION])
+        return FixPort(self._entry.comp_id, registry, passwords, self._limits, self._config.limits.select(LogonLimits))
+
+    @property
+    def _listening(self) -> bool:
+        return all(self.ports[purpose].acceptor.listening for purpose in self._entry.ports)
 
     def _scopes_of(self, session: SessionEntry) -> ScopeHistory:
         return ScopeHistory(self._references[session.home_partition].drop_copy_scopes.get(session.comp_id, ()))
@@ -141,27 +110,29 @@ class Gateway:
             user_partition, self._clients[user_partition], self._feed_names, StallDetector(self._references)
         )
 
-    def _create_context(self, entry: SessionEntry, user_partition: str) -> SessionContext:
-        throttle = Throttle(self._limits) if entry.options.throttle else None
+    def _add_session(self, entry: SessionEntry, user_partition: str) -> None:
         committed = entry.options.committed
         level = committed if committed is not None and committed > self._config.settle_level else None
-        return SessionContext(entry, user_partition, throttle=throttle, level=level)
+        session = SessionContext(
+            entry, user_partition, self._config.limits.select(GatewayLimits).in_flight_orders, level
+        )
+        self.ports[entry.purpose].registry.sessions[entry.comp_id] = session
 
     # --- run-time changes
 
     def _session_changed(self, name: str) -> None:
         """Add, replace or remove a session to match reference data. Sessions in the config take precedence."""
-        self.drop_copy_acceptor.scopes_changed()
+        self._drop_copy.scopes_changed()
         if name in self._configured:
             return
         entry, user_partition = self._added_session(name) or (None, "")
-        acceptor = next((acceptor for acceptor in self._acceptors.values() if name in acceptor.sessions), None)
-        if acceptor is not None and acceptor.sessions[name].entry == entry:
+        registry = next((port.registry for port in self.ports.values() if name in port.registry.sessions), None)
+        if registry is not None and registry.sessions[name].entry == entry:
             return
         if name in self._opening:
             self._opening.pop(name).cancel()
-        if acceptor is not None:
-            acceptor.remove_session(name)
+        if registry is not None:
+            registry.remove_session(name)
         if entry is not None:
             opening = asyncio.get_running_loop().create_task(self._open_session(entry, user_partition))
             self._opening[name] = opening
@@ -183,8 +154,8 @@ class Gateway:
         if user_partition not in self._dispatchers:
             self._dispatchers[user_partition] = self._create_dispatcher(user_partition)
         await self._dispatchers[user_partition].ready.wait()
-        self.drop_copy_acceptor.scopes_changed()
-        self._acceptors[entry.purpose].sessions[entry.comp_id] = self._create_context(entry, user_partition)
+        self._drop_copy.scopes_changed()
+        self._add_session(entry, user_partition)
         log.info("session added", session=entry.comp_id)
 
     def _session_opened(self, name: str, opening: asyncio.Task[None]) -> None:
@@ -200,13 +171,13 @@ class Gateway:
     def announce_resets(self) -> None:
         """Send advance notices of scheduled resets."""
         now = instant()
-        for acceptor in self._acceptors.values():
-            acceptor.announce_resets(lambda session: self._references[session.home_partition].next_reset(now), now)
+        for port in self.ports.values():
+            port.registry.announce_resets(lambda session: self._references[session.home_partition].next_reset(now), now)
 
     def reset_sessions(self) -> None:
         """Log out the clients whose sequence reset is due."""
-        for acceptor in self._acceptors.values():
-            acceptor.reset_sessions()
+        for port in self.ports.values():
+            port.registry.reset_sessions()
 
     async def run_reset_schedule(self) -> None:
         """Apply and announce resets until cancelled. Polls every second, because schedules and clocks can change."""
@@ -220,7 +191,7 @@ class Gateway:
         timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
-            if not self.acceptor.listening:
+            if not self._listening:
                 continue
             now = instant()
             detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values()]
@@ -230,8 +201,7 @@ class Gateway:
             elif self._stalled_partitions and not stalled:
                 log.info("gate open")
             self._stalled_partitions = stalled
-            for connection in list(self.acceptor.connections):
-                connection.check_stalls(timeout_ms, now)
+            self.order_entry.check_stalls(timeout_ms, now)
 
     async def reload(self, config: ProcessConfig) -> None:
         """Apply a new config: add symbol partitions, then add sessions and update passwords.
@@ -243,12 +213,12 @@ class Gateway:
         self._entry = entry = config.gateway
         new_readers = {name: self._reader(name) for name in entry.symbol_partitions if name not in self._references}
         await wait_for_reference_data({**self._references, **new_readers}, frozenset(entry.user_partitions))
-        for acceptor in self._acceptors.values():
-            await acceptor.add_partitions(entry.symbol_partitions)
+        self._acquirer.symbol_partitions = entry.symbol_partitions
+        await self.order_entry.add_partitions(entry.symbol_partitions)
         self._references |= new_readers  # orders are routed there from now on
         self._configured = frozenset(session.comp_id for session in entry.sessions)
         for session in entry.sessions:
-            sessions = self._acceptors[session.purpose].sessions
+            sessions = self.ports[session.purpose].registry.sessions
             if session.comp_id in sessions:
                 sessions[session.comp_id].entry = session
             else:
@@ -262,8 +232,8 @@ class Gateway:
         for client in self._distinct:
             client.start()
 
-    async def open(self) -> int:
-        """Open the ports once reference data and user partitions are ready. Return the order entry port."""
+    async def open(self) -> None:
+        """Open the ports once reference data and user partitions are ready."""
         entry = self._entry
         await wait_for_reference_data(self._references, frozenset(session.participant for session in entry.sessions))
         for dispatcher in self._dispatchers.values():
@@ -274,33 +244,29 @@ class Gateway:
         # A detector's timeout starts at its first check, so this test must not short-circuit.
         while False in [each.stalls.is_initialized(instant().monotonic) for each in self._dispatchers.values()]:  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
-        port = await self.acceptor.listen(entry.host, entry.port, _tls(entry))
         if entry.echoes:
             log.warning("echo mode: orders are not matched and passwords are not checked")
-        log.info("order entry open", host=entry.host, port=port, tls=entry.tls is not None, sessions=len(self.sessions))
-        if entry.drop_copy_port is not None:
-            drop_copy_port = await self.drop_copy_acceptor.listen(entry.host, entry.drop_copy_port, _tls(entry))
+        for purpose, number in entry.ports.items():
+            port = self.ports[purpose]
+            await port.acceptor.listen(entry.host, number, _tls(entry))
             log.info(
-                "drop copy open", host=entry.host, port=drop_copy_port, sessions=len(self.drop_copy_acceptor.sessions)
+                "port open",
+                purpose=purpose,
+                host=entry.host,
+                port=port.acceptor.port,
+                tls=entry.tls is not None,
+                sessions=len(port.registry.sessions),
             )
-        return port
 
     async def stop(self) -> None:
         """Close the ports, log out all clients and wait for their orders to settle."""
-        acceptors = self._acceptors.values()
-        for acceptor in acceptors:
-            acceptor.close_port()
-        await asyncio.gather(
-            *(each.log_out_all(GatewayRejectReason.VENUE_STOPS.format(), _LOGOUT_S) for each in acceptors)
-        )
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_LOGOUT_S):
-                await asyncio.gather(*(acceptor.wait_released() for acceptor in acceptors))
+        await asyncio.gather(*(port.stop() for port in self.ports.values()))
 
     async def close(self) -> None:
         """Close all connections and cancel pending tasks."""
-        for acceptor in self._acceptors.values():
-            acceptor.close()
+        for port in self.ports.values():
+            port.close()
+        self.order_entry.cancel_on_disconnect.close()
         for opening in self._opening.values():
             opening.cancel()
         for client in self._distinct:
@@ -308,29 +274,29 @@ class Gateway:
 
     def status(self) -> GatewayStatus:
         """Return the response for the status socket."""
-        acceptors = list(self._acceptors.values())
+        ports = self.ports.values()
         rejections: Counter[str] = Counter()
-        for acceptor in acceptors:
-            rejections.update(acceptor.rejections())
-        rejected = sorted((logon for each in acceptors for logon in each.rejected_logons), key=attrgetter("time"))
+        for port in ports:
+            rejections.update(port.registry.rejections() + port.rejected_logons.counts)
+        rejected = sorted((logon for port in ports for logon in port.rejected_logons.recent), key=attrgetter("time"))
         return GatewayStatus(
-            ready=self.acceptor.listening and all(client.connected for client in self._distinct),
+            ready=self._listening and all(client.connected for client in self._distinct),
             sequencers=sequencer_status(self._config, self._clients),
             sessions=[
                 _session_status(self._config.name, session)
-                for acceptor in acceptors
-                for session in acceptor.sessions.values()
+                for port in ports
+                for session in port.registry.sessions.values()
             ],
             rejected_logons=rejected,
             refdata={name: reader.end for name, reader in self._references.items()},
             operator={name: reader.commands_end for name, reader in self._references.items()},
             user_partitions={name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
             stalled_partitions=self._stalled_partitions,
-            full_ports=[acceptor.port for acceptor in acceptors if acceptor.is_full()],
+            full_ports=[port.acceptor.port for port in ports if port.acceptor.is_full()],
             rejections=dict(rejections),
             counters=GatewayCounters(
-                logons_rejected=sum(acceptor.logons_rejected for acceptor in acceptors),
-                connections=sum(len(acceptor.connections) for acceptor in acceptors),
+                logons_rejected=sum(port.rejected_logons.counts.total() for port in ports),
+                connections=sum(len(port.acceptor.connections) for port in ports),
             ),
         )
 
@@ -346,7 +312,7 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
     schedule = loop.create_task(gateway.run_reset_schedule())
     stalls = loop.create_task(gateway.monitor_stalls())
     awake = loop.create_task(
-        keep_awake_while_busy(lambda: gateway.acceptor.requests, config.limits.select(GatewayLimits).cpus_awake_ms)
+        keep_awake_while_busy(lambda: gateway.order_entry.requests, config.limits.select(GatewayLimits).cpus_awake_ms)
     )
     try:
         failures = [*gateway.failures, schedule, stalls]

@@ -66,7 +66,7 @@ class CommitterEntry:
 
 @dataclass(frozen=True, slots=True)
 class SessionEntry:
-    """One FIX session. `purpose` is the gateway port it may use: `order_entry` or `drop_copy`."""
+    """One FIX session. `purpose` is the gateway port it may use, such as `order_entry`."""
 
     comp_id: str
     participant: str
@@ -80,18 +80,17 @@ class SessionEntry:
 class GatewayEntry:
     """The FIX settings of a gateway. `user_partitions` maps each participant to its user partition.
 
-    `port` is the order entry port. Drop copy is disabled if `drop_copy_port` is None, and TLS if `tls` is None. With
+    `ports` has the port number for each session purpose that it serves. TLS is disabled if `tls` is None. With
     `echoes`, orders are echoed instead of entered, passwords are not checked, and the sessions in `reset_on_logon`
     reset their sequence numbers at each Logon.
     """
 
     comp_id: str
     host: str
-    port: int
+    ports: Mapping[str, int]
     sessions: tuple[SessionEntry, ...]
     symbol_partitions: tuple[str, ...]
     user_partitions: Mapping[str, str]
-    drop_copy_port: int | None = None
     tls: TlsEntry | None = None
     echoes: bool = False
     reset_on_logon: tuple[str, ...] = ()

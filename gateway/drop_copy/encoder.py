@@ -36,7 +36,7 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.sessions.mass_requests import MAX_STATE_BYTES, MassRequests
+from gateway.reports.mass_requests import MAX_STATE_BYTES, MassRequests
 
 APPLICATION_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)

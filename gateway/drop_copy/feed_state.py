@@ -24,7 +24,7 @@ from gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
-from gateway.sessions.mass_requests import MassRequests
+from gateway.reports.mass_requests import MassRequests
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
@@ -55,7 +55,6 @@ class DropCopyFeedState:
         self.scopes = scopes
         self.completed_requests = 0
         """The number of status requests completed since the caller last cleared this counter."""
-        self._state_due = False
         self._name = name
         self._counts = counts
         self.dialect = dialect
@@ -76,11 +75,6 @@ class DropCopyFeedState:
         """Encode the state in the form that the constructor accepts."""
         totals = {stream: totals.state() for stream, totals in self._totals.items()}
         return msgspec.msgpack.encode(_SavedState(totals, self._mass_cancels.state(), self.mass_status.state()))
-
-    def pop_state_due(self) -> bool:
-        """Return and clear the flag that the state must be journalled because a multi-record message was built."""
-        due, self._state_due = self._state_due, False
-        return due
 
     def end(self, stream: str) -> int | None:
         """Return the end up to which a user stream has been processed, or None if it has not been started."""
@@ -145,7 +139,6 @@ class DropCopyFeedState:
                 if response is not None and position >= unsent:
                     batch = DropCopyBatch([], [], [])
                     output += (response, batch)
-                    self._state_due = True
             if self._counts and position >= counted:
                 totals.add(copied)
             if message is not None and position >= unsent:

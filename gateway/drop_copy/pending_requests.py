@@ -10,7 +10,7 @@ from exchange.records.trading.trade_tape import MassStatusReported, OrderListed,
 from exchange.records.trading.user_feed import UserFeedPayload
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.fix.codec.messages import Message
-from gateway.sessions.mass_requests import MassRequests
+from gateway.reports.mass_requests import MassRequests
 
 _StatusResponse = StatusReport | StatusUnknown | MassStatusReported
 

@@ -6,14 +6,14 @@ it (architecture, sessions: rejections). The session sends a Reject(3) only for 
 
 from collections.abc import Collection
 
+from exchange.hosting.process_config import SessionEntry
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
 from gateway.order_entry.converter import MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.sessions.context import SessionContext
-from gateway.sessions.throttle import Verdict
+from gateway.order_entry.throttle import Throttle, Verdict
 
 Record = tuple[tuple[str, ...], OrderStreamPayload]
 """(target symbol partitions, record)."""
@@ -21,7 +21,8 @@ Record = tuple[tuple[str, ...], OrderStreamPayload]
 
 def admit(
     order_entry: OrderEntry,
-    session: SessionContext,
+    entry: SessionEntry,
+    throttle: Throttle | None,
     message: ApplicationMessage,
     resend_end: int,
     now: int,
@@ -35,23 +36,23 @@ def admit(
     partitions are rejected.
     """
     verdict = Verdict.ADMITTED
-    if session.throttle is not None:
+    if throttle is not None:
         # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
         is_resend = message.msg_seq_num <= resend_end and message.fields.get(b"43") == b"Y"
-        verdict = session.throttle.check(message.msg_type, is_resend, now)
+        verdict = throttle.check(message.msg_type, is_resend, now)
     passes = verdict is Verdict.ADMITTED and has_room
     reject_reason = None if passes else RejectReason.THROTTLED
-    home, route = session.entry.home_partition, encode_reply_routing(message.fields)
+    home, route = entry.home_partition, encode_reply_routing(message.fields)
     routing_reject = order_entry.validate_routing(message.fields) if route else None
     if message.msg_type in MASS_REQUEST_TYPES:
-        whole_participant = session.entry.options.mass_cancel == "participant"
+        whole_participant = entry.options.mass_cancel == "participant"
         request = order_entry.convert_mass_request(home, message, whole_participant, reject_reason, route)
         return request if isinstance(request, SessionReject) else routing_reject or request, False
     if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
         routed = order_entry.convert(home, message)
         if not isinstance(routed, SessionReject) and routed[0] in stalled:
             reject_reason = RejectReason.GATE_CLOSED
-    outcome = order_entry.convert_slow_path(home, message, session.entry.options.stale_after_s, reject_reason, route)
+    outcome = order_entry.convert_slow_path(home, message, entry.options.stale_after_s, reject_reason, route)
     if isinstance(outcome, SessionReject):
         return outcome, False
     partition, record = outcome

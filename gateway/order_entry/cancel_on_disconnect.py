@@ -1,7 +1,7 @@
 """The gateway's part of cancel on disconnect: publishes connects and disconnects to every symbol partition.
 
 Matchers decide which orders to cancel (exchange.symbol_partition.matching.connection_tracker). All partitions must
-agree before a Logon is answered (gateway.sessions.connection_state).
+agree before a Logon is answered (gateway.order_entry.connection_state).
 """
 
 import asyncio
@@ -13,9 +13,11 @@ from exchange.records.trading.connection_state import GatewayAlive, gateway_stre
 from exchange.streams.api import ExclusivePublication, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import Fields
+from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
+from gateway.order_entry.order_streams import OrderStreams
 from gateway.reports.dispatcher import ReportDispatcher
-from gateway.sessions.connection_state import ConnectionEnd, DisconnectSettings, SessionConnectionState
-from gateway.sessions.context import OwnedSession, SessionContext
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd
 
 _TICKS_PER_SECOND = 10
 _HEARTBEAT_INTERVAL_S = 1.0
@@ -34,34 +36,30 @@ class CancelOnDisconnect:
         self._heartbeat_tasks: dict[str, asyncio.Task[None]] = {}
 
     async def begin(
-        self, session: SessionContext, owned: OwnedSession, logon: Fields, dispatcher: ReportDispatcher
+        self, session: SessionContext, orders: OrderStreams, logon: Fields, dispatcher: ReportDispatcher
     ) -> None:
-        """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
-
-        Drop copy sessions enter no orders and are skipped, regardless of their Logon.
-        """
-        if session.entry.purpose == "drop_copy":
-            return
-        options, state = session.entry.options, owned.journal.state
+        """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect."""
+        options = session.entry.options
         settings = DisconnectSettings(
             options.cancel_on_disconnect, options.disconnect_grace_s * _TICKS_PER_SECOND,
             options.cancel_good_till_cancel, options.cancel_on_logout,
         ).at_logon(logon)  # fmt: skip
-        if not settings.cancels and not state.cancel_on_disconnect:
+        if not settings.cancels and not orders.saved.cancel_on_disconnect:
             return
-        state.cancel_on_disconnect = settings.cancels
-        self._start_heartbeats(owned.orders)
-        owned.connection_state = connection_state = SessionConnectionState(
-            owned.orders, settings, owned.journal_writer.fencing_token
+        orders.saved.cancel_on_disconnect = settings.cancels
+        orders.saved.save(orders.owned.journal.state)
+        self._start_heartbeats(orders.writers)
+        orders.connection_state = connection_state = SessionConnectionState(
+            orders.writers, settings, orders.owned.store.writer.fencing_token
         )
-        self._write(owned, connection_state.begin(self._gateway, self._instance_id, *owned.last_received))
-        with dispatcher.watched(session):
-            await self._wait_for_agreement(session, owned, connection_state, dispatcher)
+        orders.broadcast(connection_state.begin(self._gateway, self._instance_id, *orders.last_received))
+        with dispatcher.watched(session, orders.on_connection_state):
+            await self._wait_for_agreement(session, orders, connection_state, dispatcher)
 
     async def _wait_for_agreement(
         self,
         session: SessionContext,
-        owned: OwnedSession,
+        orders: OrderStreams,
         connection_state: SessionConnectionState,
         dispatcher: ReportDispatcher,
     ) -> None:
@@ -69,7 +67,7 @@ class CancelOnDisconnect:
         deadline = loop.time() + self._timeout_s
         while not connection_state.agreed:
             updated = dispatcher.next_update()
-            self._complete(owned, connection_state)
+            self._complete(orders, connection_state)
             left = deadline - loop.time()
             if left <= 0:
                 log.warning(
@@ -77,32 +75,30 @@ class CancelOnDisconnect:
                     session=session.name,
                     unanswered=connection_state.unanswered,
                 )
-                self._complete(owned, connection_state, timed_out=True)
+                self._complete(orders, connection_state, timed_out=True)
                 return
             await asyncio.wait((updated,), timeout=left)
 
-    def _complete(self, owned: OwnedSession, connection_state: SessionConnectionState, timed_out: bool = False) -> None:
-        for partition, payload in connection_state.completions(*owned.last_received, timed_out):
-            owned.orders[partition].stage([payload])
+    def _complete(
+        self, orders: OrderStreams, connection_state: SessionConnectionState, timed_out: bool = False
+    ) -> None:
+        for partition, payload in connection_state.completions(*orders.last_received, timed_out):
+            orders.writers[partition].stage([payload])
 
-    def extend(self, owned: OwnedSession, added: Mapping[str, ExclusivePublication]) -> None:
+    def extend(self, orders: OrderStreams, added: Mapping[str, ExclusivePublication]) -> None:
         """Publish the connect to symbol partitions that were added after the logon."""
-        if owned.connection_state is None:
+        if orders.connection_state is None:
             return
         self._start_heartbeats(added)
-        payload = owned.connection_state.begin(self._gateway, self._instance_id, *owned.last_received)
+        payload = orders.connection_state.begin(self._gateway, self._instance_id, *orders.last_received)
         for partition, writer in added.items():
-            owned.connection_state.extend(partition)
+            orders.connection_state.extend(partition)
             writer.stage([payload])
 
-    def end(self, owned: OwnedSession, end: ConnectionEnd) -> None:
+    def end(self, orders: OrderStreams, end: ConnectionEnd) -> None:
         """Publish the disconnect."""
-        if owned.connection_state is not None:
-            self._write(owned, owned.connection_state.end(end, *owned.last_received))
-
-    def _write(self, owned: OwnedSession, payload: bytes) -> None:
-        for writer in owned.orders.values():
-            writer.stage([payload])
+        if orders.connection_state is not None:
+            orders.broadcast(orders.connection_state.end(end, *orders.last_received))
 
     def _start_heartbeats(self, partitions: Iterable[str]) -> None:
         for partition in partitions:

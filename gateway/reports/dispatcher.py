@@ -3,12 +3,12 @@
 User partition records are derived from settled input, so they can be sent from the live edge. A new epoch restores them
 at the same stream positions, and those already sent are skipped (architecture, rule 3). Sent reports are therefore
 identified by (stream, stream position), never by partition position. Sessions with a backlog are served by
-gateway.reports.replayer.
+gateway.sessions.replayer.
 """
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import groupby
 from typing import NamedTuple, Protocol
@@ -59,7 +59,7 @@ class Feed:
         number: int,
         end: StreamPosition,
         live: dict[str, SessionContext],
-        watched: dict[str, SessionContext],
+        watched: "dict[str, ConnectionStateHandler]",
         drop_copies: "dict[SessionContext, DropCopyReader]",
     ) -> None:
         self.name = name
@@ -90,6 +90,12 @@ class ControlRecord(NamedTuple):
     report: ControlReport
 
 
+ControlHandler = Callable[[Feed, ControlRecord, Instant], None]
+"""Applies a control record, after the reports that precede it have been sent."""
+ConnectionStateHandler = Callable[[str, ConnectionStateReported], None]
+"""Receives a symbol partition's name and its report."""
+
+
 class Batch(NamedTuple):
     """Reports of one stream to one session, (MsgType, body) each, with their stream positions and causes."""
 
@@ -116,7 +122,8 @@ class ReportDispatcher:
         """The arrival time of the current block, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
         self._live: dict[str, dict[str, SessionContext]] = {}
-        self._watched: dict[str, dict[str, SessionContext]] = {}
+        self._control_handlers: dict[SessionContext, ControlHandler] = {}
+        self._watched: dict[str, dict[str, ConnectionStateHandler]] = {}
         self._drop_copies: dict[str, dict[SessionContext, DropCopyReader]] = {}
         self._feeds: dict[str, Feed] = {}
         self._feeds_of: dict[str, list[Feed]] = {}
@@ -160,7 +167,10 @@ class ReportDispatcher:
         records = list(map(decode_user_feed, payloads))
         batches = render_reports(feed, records, expected, live) if live else ()
         for batch in batches:
-            deliver(feed, batch, now)
+            if isinstance(batch, Batch):
+                send_reports(feed, batch, now)
+            else:
+                self._control_handlers[batch.session](feed, batch, now)
             self._touched[batch.session] = None
         if drop_copies:
             reports = _original_reports(batches, expected, records)
@@ -190,10 +200,9 @@ class ReportDispatcher:
     def _flush(self) -> None:
         touched, self._touched = self._touched, {}
         for session in touched:
-            connection = session.connection
-            if connection is not None:
-                connection.flush()  # may close the connection
-                connection.check_in_flight()
+            if session.owned is not None:
+                session.owned.flush()  # may close the connection
+                session.check_in_flight()
 
     def next_update(self) -> asyncio.Future[None]:
         """Return a future for the next block or resubscription. It is shared, so callers must not cancel it."""
@@ -208,7 +217,7 @@ class ReportDispatcher:
 
     def _add_feed(self, stream: str, end: StreamPosition) -> Feed:
         participant = stream.partition("/")[2]
-        live, watched = (sessions.setdefault(participant, {}) for sessions in (self._live, self._watched))
+        live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
         feed = Feed(stream, len(self._feed_names), end, live, watched, self.drop_copies_of(participant))
         self._feed_names.append(stream)
         self._feeds[stream] = feed
@@ -225,26 +234,20 @@ class ReportDispatcher:
         """Return a participant's live drop copy sessions. Add an entry to subscribe."""
         return self._drop_copies.setdefault(participant, {})
 
-    def begin(self, session: SessionContext) -> None:
+    def begin(self, session: SessionContext, on_control_record: ControlHandler) -> None:
         """Start live delivery to the session."""
-        session.live = True
+        self._control_handlers[session] = on_control_record
         self._live.setdefault(session.entry.participant, {})[session.name] = session
 
     def suspend(self, session: SessionContext) -> None:
-        """Stop live delivery to the session. Later reports become its backlog."""
-        if session.live:
-            session.live = False
-            del self._live[session.entry.participant][session.name]
-            assert session.owned is not None
-            read = session.owned.journal.state.read
-            for feed in self.feeds(session.entry.participant):
-                read[feed.name] = feed.end
+        """Stop live delivery to the session."""
+        del self._live[session.entry.participant][session.name], self._control_handlers[session]
 
     @contextmanager
-    def watched(self, session: SessionContext) -> Iterator[None]:
+    def watched(self, session: SessionContext, on_report: ConnectionStateHandler) -> Iterator[None]:
         """Forward connection state reports to a session that is logging on, for the duration of the context."""
         watched = self._watched.setdefault(session.entry.participant, {})
-        watched[session.name] = session
+        watched[session.name] = on_report
         try:
             yield
         finally:
@@ -258,11 +261,8 @@ class ReportDispatcher:
 def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
     symbol_partition = feed.symbol_partition_name
     for record in map(decode_user_feed, payloads):
-        if type(record) is not ConnectionStateReported:
-            continue
-        session = feed.watched.get(record.session)
-        if session is not None and session.owned is not None and session.owned.connection_state is not None:
-            session.owned.connection_state.on_report(symbol_partition, record)
+        if type(record) is ConnectionStateReported and record.session in feed.watched:
+            feed.watched[record.session](symbol_partition, record)
 
 
 def render_reports(
@@ -310,16 +310,6 @@ def _original_reports(batches: Iterable[Batch | ControlRecord], first: int, reco
                 if isinstance(record, Report) and record.session == name and not record.route:
                     reports[position - first] = message
     return reports
-
-
-def deliver(feed: Feed, batch: Batch | ControlRecord, now: Instant) -> None:
-    """Send a batch of reports, or apply a control record."""
-    if isinstance(batch, Batch):
-        send_reports(feed, batch, now)
-        return
-    session, position, report = batch
-    assert session.owned is not None
-    session.owned.on_control_record(feed.name, position, feed.symbol_partition_name, report, now)
 
 
 def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:

@@ -1,1 +1,1 @@
-"""The state of a FIX session in the venue: ownership, journal and credentials."""
+"""A FIX session in the venue, on any port: ownership, message store and resends."""

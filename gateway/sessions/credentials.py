@@ -17,6 +17,7 @@ from argon2.exceptions import InvalidHashError, VerificationError
 
 from exchange.hosting.process_config import SessionEntry
 from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.transport.pending_connections import site_of
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
@@ -83,15 +84,6 @@ class FailedLogons:
     def count(self, address: str, session: str) -> None:
         """Count one wrong password."""
         self._failed[site_of(address), session] += 1
-
-
-def site_of(address: str) -> str | int:
-    """Return the key for per-address limits: the IPv4 address, or the IPv6 /64, which one host can control."""
-    try:
-        peer = IPv6Address(address)
-    except ValueError:
-        return address
-    return address if peer.ipv4_mapped is not None else int(peer) >> 64
 
 
 class Authenticator:

@@ -58,11 +58,9 @@ class JournalState:
     poss_resend_below_cause: dict[str, int] = field(default_factory=dict)
     requeued_range: JournalRange | None = None
     applied_resets: dict[str, int] = field(default_factory=dict)
-    cancel_on_disconnect: bool = False
-    mass_requests: bytes = b""
     wire_format: WireFormat = CANONICAL
-    drop_copy_state: bytes = b""
-    mass_requests_seq_num: int = 0
+    application: str = ""
+    application_state: bytes = b""
     announced_resets: dict[str, int] = field(default_factory=dict)
 
     @classmethod
@@ -83,10 +81,8 @@ class JournalState:
             applied_resets=state.applied_resets,
             announced_resets=state.announced_resets,
             wire_format=WireFormat(state.begin_string, state.dialect, state.time_decimals),
-            cancel_on_disconnect=state.cancel_on_disconnect,
-            mass_requests=state.mass_requests,
-            mass_requests_seq_num=state.mass_requests_seq_num,
-            drop_copy_state=state.drop_copy_state,
+            application=state.application,
+            application_state=state.application_state,
         )
 
     def to_record(self, reason: StateChangeReason, partition_epoch: int) -> SessionState:
@@ -110,10 +106,8 @@ class JournalState:
             begin_string=self.wire_format.begin_string,
             dialect=self.wire_format.dialect,
             time_decimals=self.wire_format.decimals,
-            cancel_on_disconnect=self.cancel_on_disconnect,
-            mass_requests=self.mass_requests,
-            mass_requests_seq_num=self.mass_requests_seq_num,
-            drop_copy_state=self.drop_copy_state,
+            application=self.application,
+            application_state=self.application_state,
         )
 
     def apply(self, record: MessagesSent) -> dict[str, int]:
@@ -174,8 +168,8 @@ class SessionJournal:
         self.state = state
         self.position = position
         self.partition_epoch = partition_epoch
-        self.drop_copy_state: Callable[[], bytes] | None = None
-        """Returns the current feed state of a drop copy session."""
+        self.encode_application_state: Callable[[], bytes] | None = None
+        """Set by an application whose state changes too often to keep `state.application_state` up to date."""
         self._unacked: deque[tuple[int, int, dict[str, int]]] = deque()
         """Per record, oldest first: (last MsgSeqNum, next journal position, read position of each stream in it)."""
         if state.next_out - 1 > state.acked_seq_num:
@@ -202,8 +196,8 @@ class SessionJournal:
     def record_state(self, reason: StateChangeReason) -> bytes:
         """Return a record of the current state, and advance `position`."""
         self.position += 1
-        if self.drop_copy_state is not None:
-            self.state.drop_copy_state = self.drop_copy_state()
+        if self.encode_application_state is not None:
+            self.state.application_state = self.encode_application_state()
         return encode(self.state.to_record(reason, self.partition_epoch))
 
     def record_used(self, used: Sequence[SentEntry], feeds: Sequence[str]) -> list[bytes]:
@@ -258,7 +252,6 @@ class SessionJournal:
             settled_inbound_seq_num,
             0,
         )
-        state.mass_requests_seq_num = 0
         state.acked_read, state.acked_position = dict(state.read), self.position
         self._unacked.clear()
         return self.record_state(StateChangeReason.RESET)

@@ -1,1 +1,1 @@
-"""Accepts TCP and TLS connections and drives their FIX sessions."""
+"""Accepts TCP and TLS connections, and provides their socket I/O, timers and flow control."""

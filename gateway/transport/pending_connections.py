@@ -1,10 +1,19 @@
 """Tracks connections that have not authenticated yet, and chooses which one to evict. Sans-I/O."""
 
+from collections.abc import Iterator
+from ipaddress import IPv6Address
 from typing import Generic, TypeVar
 
-from gateway.sessions.credentials import site_of
-
 _Connection = TypeVar("_Connection")
+
+
+def site_of(address: str) -> str | int:
+    """Return the key for per-address limits: the IPv4 address, or the IPv6 /64, which one host can control."""
+    try:
+        peer = IPv6Address(address)
+    except ValueError:
+        return address
+    return address if peer.ipv4_mapped is not None else int(peer) >> 64
 
 
 class PendingConnections(Generic[_Connection]):
@@ -16,6 +25,9 @@ class PendingConnections(Generic[_Connection]):
 
     def __len__(self) -> int:
         return len(self._sites)
+
+    def __iter__(self) -> Iterator[_Connection]:
+        return iter(self._sites)
 
     def add(self, connection: _Connection, address: str) -> int:
         """Register a connection. Return the number now pending from its address."""

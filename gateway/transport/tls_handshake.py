@@ -4,54 +4,66 @@ With `create_server(ssl=...)` the event loop reports a connection only after the
 neither counted by address nor evicted.
 """
 
-from __future__ import annotations
-
 import asyncio
+import socket
 import ssl
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from exchange.telemetry.reasons import reason_of
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.transport.fix_connection import LINGER_S, FixConnection
+from gateway.transport.fix_connection import LINGER_S, FixConnection, Listener
+from gateway.transport.rejected_logons import RejectedLogons
 
-if TYPE_CHECKING:
-    from gateway.transport.acceptor import Acceptor
+_handshakes: set[asyncio.Task[None]] = set()
+"""The loop holds tasks only weakly. `FixConnection.run` could cancel one before a transport has taken its socket."""
 
 
 class TlsHandshake(asyncio.Protocol):
-    """Moves an accepted TCP socket to a TLS transport that serves a FixConnection."""
+    """Moves an accepted TCP socket to a TLS transport that serves `connection`."""
 
-    def __init__(self, acceptor: Acceptor, context: ssl.SSLContext) -> None:
-        self._acceptor = acceptor
+    def __init__(
+        self,
+        connection: FixConnection,
+        listener: Listener,
+        context: ssl.SSLContext,
+        timeout_s: int,
+        rejected: RejectedLogons,
+    ) -> None:
+        self._connection = connection
+        self._listener = listener
         self._context = context
+        self._timeout_s = timeout_s
+        self._rejected = rejected
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        connection = self._acceptor.connection()
         try:
-            if self._acceptor.admit(connection, transport):
+            if self._listener.admit(self._connection, transport):
                 # Not start_tls: uvloop may read the ClientHello from this transport before a task can call it.
-                connection.tls_socket = transport.get_extra_info("socket").dup()
-                self._acceptor.run(connection, self._negotiate(connection))
+                accepted = self._connection.tls_socket = transport.get_extra_info("socket").dup()
+                task = asyncio.get_running_loop().create_task(self._negotiate(accepted))
+                _handshakes.add(task)
+                task.add_done_callback(_handshakes.discard)
         except OSError as error:
-            self._fail(connection, reason_of(error))
+            self._fail(reason_of(error))
         finally:
             cast(asyncio.Transport, transport).abort()
 
-    async def _negotiate(self, connection: FixConnection) -> None:
-        assert connection.tls_socket is not None
+    async def _negotiate(self, accepted: socket.socket) -> None:
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: connection,
-                connection.tls_socket,
+                lambda: self._connection,
+                accepted,
                 ssl=self._context,
-                ssl_handshake_timeout=self._acceptor.limits.logon_timeout_s,
+                ssl_handshake_timeout=self._timeout_s,
                 ssl_shutdown_timeout=LINGER_S,
             )
         except ssl.SSLError as error:
-            self._fail(connection, error.reason or reason_of(error))
+            self._fail(error.reason or reason_of(error))
         except OSError:  # closed by the peer, evicted or timed out
-            self._acceptor.disconnected(connection)
+            self._connection.connection_lost(None)
+        except Exception as error:
+            self._connection.failed(error)
 
-    def _fail(self, connection: FixConnection, reason: str) -> None:
-        self._acceptor.logon_rejected(None, GatewayRejectReason.TLS_FAILED.format(detail=reason))
-        self._acceptor.disconnected(connection)
+    def _fail(self, reason: str) -> None:
+        self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason))
+        self._connection.connection_lost(None)

@@ -16,6 +16,7 @@ from operations.admin.client import AdminClient, Attribution, accept_loss, conne
 from operations.cli import completion
 from operations.cli.parameters import Config, Data, read_password
 from operations.config.loader import load_venue
+from operations.config.ports import PURPOSES
 from operations.config.process_plan import default_data_dir
 from operations.errors import UsageError
 from operations.supervisor.reload import reload as reload_venue
@@ -125,7 +126,7 @@ def add_session(
     home_partition: Annotated[
         str | None, typer.Option(help="Partition that rejects its unknown symbols. Default: the first configured.")
     ] = None,
-    purpose: Annotated[str, typer.Option(help="order_entry or drop_copy.")] = "order_entry",
+    purpose: Annotated[str, typer.Option(help=f"{' or '.join(PURPOSES)}.")] = "order_entry",
     options: Annotated[
         list[str] | None,
         typer.Option("--set", metavar="KEY=VALUE", help="A session key in config syntax. Repeatable."),

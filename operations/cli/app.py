@@ -43,6 +43,7 @@ from operations.cli.admin_commands import admin_app
 from operations.cli.fix_commands import certify, client, dictionary
 from operations.cli.parameters import Config, Data, console, read_password
 from operations.config.loader import load_venue
+from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
 from operations.config.venue import Venue
 from operations.errors import CommandError, NotProvedError, UsageError
@@ -131,17 +132,16 @@ def _check_echo(venue: Venue, echo: bool) -> None:
 def _announce(venue: Venue, data_dir: Path) -> None:
     """Print the endpoints and the data directory once the venue is open."""
     lines = [
-        f"  FIX order entry  {venue.host}:{gateway.order_entry_port}  (TargetCompID {venue.comp_id})"
+        f"  FIX {port.name.replace('_', ' '):<12} {venue.host}:{gateway.ports[port.name]}"
+        for port in FIX_PORTS
         for gateway in venue.processes_in_family("gateway")
-    ]
-    lines += [
-        f"  FIX drop copy    {venue.host}:{gateway.drop_copy_port}"
-        for gateway in venue.processes_in_family("gateway")
-        if gateway.drop_copy_port is not None
+        if port.name in gateway.ports
     ]
     lines = list(dict.fromkeys(lines))  # gateways share ports
+    if lines:
+        lines[0] += f"  (TargetCompID {venue.comp_id})"
     for monitor in venue.processes_in_family("monitor"):
-        address = f"{'http' if venue.tls is None else 'https'}://{venue.host}:{monitor.http_port}"
+        address = f"{'http' if venue.tls is None else 'https'}://{venue.host}:{monitor.ports['http']}"
         lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
         lines += [f"  console          {address}/"]
     lines += [f"  data             {data_dir.resolve()}"]

@@ -20,8 +20,9 @@ from exchange.symbol_partition.projection import SCOPE, kind_of_projection
 from exchange.telemetry.reasons import reason_of
 from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record
+from operations.config.ports import FIX_PORTS, PORTS
 from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
-from operations.config.venue import AUDITOR, PORT_KEYS, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
+from operations.config.venue import AUDITOR, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
 
 
@@ -259,25 +260,26 @@ def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[t
 def _check_ports(venue: Venue, errors: ConfigErrors) -> None:
     taken: dict[int, tuple[str, str]] = {}
     for process in venue.processes.values():
-        for key, owner in PORT_KEYS.items():
-            port = getattr(process, key)
+        for kind in PORTS:
+            key, port = kind.key, process.ports.get(kind.name)
             if port is None:
-                if owner == process.family and key in ("order_entry_port", "http_port"):
+                if kind.family == process.family and kind.required:
                     errors.add(f"process.{process.name}.{key}", "missing; allowed: a port, 1 to 65535")
                 continue
             other, other_key = taken.setdefault(port, (process.name, key))
             # Gateways on one node may share a port, so that a client fails over by reconnecting.
-            if (other, other_key) != (process.name, key) and (owner, other_key) != ("gateway", key):
+            if (other, other_key) != (process.name, key) and (kind.family, other_key) != ("gateway", key):
                 errors.add(f"process.{process.name}.{key}", f"{port} is used by {other}; choose another port")
-        reachable = any(sequencer.streams_port for sequencer in venue.processes_in_family("sequencer"))
+        reachable = any("streams" in sequencer.ports for sequencer in venue.processes_in_family("sequencer"))
         if process.sequencer_transport == "tcp" and (process.family == "sequencer" or not reachable):
             key = f"process.{process.name}.sequencer_transport"
             errors.add(key, '"tcp" is not allowed; allowed: "unix", as no other process has a streams_port')
     gateways = venue.processes_in_family("gateway")
-    has_drop_copies = any(session.purpose == "drop_copy" for session in venue.sessions)
-    if has_drop_copies and gateways and not any(gateway.drop_copy_port for gateway in gateways):
-        message = "missing; allowed: a port, 1 to 65535, as there are drop-copy sessions"
-        errors.add(f"process.{gateways[0].name}.drop_copy_port", message)
+    for kind in FIX_PORTS:
+        is_needed = not kind.required and any(session.purpose == kind.name for session in venue.sessions)
+        if is_needed and gateways and not any(kind.name in gateway.ports for gateway in gateways):
+            message = f"missing; allowed: a port, 1 to 65535, as there are {kind.name.replace('_', '-')} sessions"
+            errors.add(f"process.{gateways[0].name}.{kind.key}", message)
 
 
 def check_durability(venue: Venue, errors: ConfigErrors) -> None:
@@ -325,7 +327,9 @@ def _is_loopback(host: str) -> bool:
 
 def check_streams_tls(venue: Venue, errors: ConfigErrors) -> None:
     """Check that the venue's certificate works for mutual TLS between a sequencer and its TCP clients."""
-    if venue.tls is None or not any(sequencer.streams_port for sequencer in venue.processes_in_family("sequencer")):
+    if venue.tls is None or not any(
+        "streams" in sequencer.ports for sequencer in venue.processes_in_family("sequencer")
+    ):
         return
     try:
         check_streams_certificate(venue.tls)

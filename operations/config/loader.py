@@ -32,6 +32,7 @@ from operations.config.checks import (
     check_streams_tls,
 )
 from operations.config.limits import check_limits, read_limits
+from operations.config.ports import PORTS
 from operations.config.tables import (
     AccountTable,
     CredentialsTables,
@@ -39,6 +40,7 @@ from operations.config.tables import (
     InstrumentTable,
     ParticipantTable,
     PartitionTable,
+    ProcessSettings,
     ProcessTable,
     ProjectionTable,
     SessionTable,
@@ -49,7 +51,6 @@ from operations.config.tables import (
 )
 from operations.config.venue import (
     AUDITOR,
-    PORT_KEYS,
     PROJECTION,
     REPLICA_TAGS,
     SERVICE_KINDS,
@@ -223,7 +224,7 @@ def _read_array(
 
 
 def _parse_process(
-    name: str, table: ProcessTable, projections: Mapping[str, ProjectionTable], errors: ConfigErrors
+    name: str, table: ProcessSettings, projections: Mapping[str, ProjectionTable], errors: ConfigErrors
 ) -> Process | None:
     key = f"process.{name}"
     if not _PROCESS_NAME.fullmatch(name) or name in RESERVED_PROCESS_NAMES:
@@ -242,19 +243,17 @@ def _parse_process(
         errors.add(f"{key}.runs", f"{' and '.join(families)} in one process; allowed: roles of one family")
     if len(families) != 1:
         return None
-    for port_key, owner in PORT_KEYS.items():
-        if getattr(table, port_key) is not None and families[0] != owner:
-            errors.add(f"{key}.{port_key}", f"unused; applies only to a process that runs {owner}")
+    for port in PORTS:
+        if port.name in table.ports and families[0] != port.family:
+            errors.add(f"{key}.{port.key}", f"unused; applies only to a process that runs {port.family}")
     if table.directory is None and families[0] == "committer":
         errors.add(f"{key}.directory", f"missing; allowed: {ProcessTable.model_fields['directory'].description}")
     for committer_key in ("directory", "replicates"):
         if getattr(table, committer_key) is not None and families[0] != "committer":
             errors.add(f"{key}.{committer_key}", "unused; applies only to a process that runs committer")
     return Process(
-        name, families[0], tuple(roles), table.order_entry_port, table.http_port, table.streams_port,
-        table.sequencer_transport, table.directory, table.drop_copy_port,
-        table.replicates,
-    )  # fmt: skip
+        name, families[0], tuple(roles), table.ports, table.sequencer_transport, table.directory, table.replicates
+    )
 
 
 def _parse_role(text: str, projections: Mapping[str, ProjectionTable]) -> Role | None:
@@ -285,7 +284,7 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
         else:
             credentials = credentials.model_copy(update={key: value})
     sessions = [] if venue.echoes else [session.comp_id for session in venue.sessions]
-    listeners = [process.name for process in venue.processes_in_family("sequencer") if process.streams_port is not None]
+    listeners = [process.name for process in venue.processes_in_family("sequencer") if "streams" in process.ports]
     _check_owners("passwords", credentials.passwords, sessions, "a session", errors)
     _check_owners("secrets", credentials.secrets, listeners, "a process with a streams_port", errors)
     for name, text_hash in credentials.passwords.items():
@@ -325,12 +324,12 @@ def _shift_ports(venue: Venue, port_base: int | None) -> Venue:
     errors = ConfigErrors(venue.file)
     processes = {}
     for name, process in venue.processes.items():
-        ports: dict[str, int | None] = {}
-        for key in PORT_KEYS:
-            configured = getattr(process, key)
-            ports[key] = None if configured is None else configured - venue.port_base + base
-            if configured is not None and not 1 <= configured - venue.port_base + base <= 65535:
-                errors.add(f"process.{name}.{key}", f"{ports[key]} with --port-base {base}; allowed: 1 to 65535")
-        processes[name] = replace(process, **ports)  # type: ignore[arg-type]  # the keys are fields by PORT_KEYS
+        ports = {port: number - venue.port_base + base for port, number in process.ports.items()}
+        for port in PORTS:
+            if port.name in ports and not 1 <= ports[port.name] <= 65535:
+                errors.add(
+                    f"process.{name}.{port.key}", f"{ports[port.name]} with --port-base {base}; allowed: 1 to 65535"
+                )
+        processes[name] = replace(process, ports=ports)
     errors.raise_if_any()
     return replace(venue, processes=processes, port_base=base)

@@ -88,7 +88,7 @@ def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
 def peer_config(venue: Venue, data_dir: Path, peer: str) -> ProcessConfig:
     """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER."""
     data_dir = data_dir.resolve()
-    process = Process(peer, peer, (), None, None, None, "unix")
+    process = Process(peer, peer, (), {}, "unix")
     return _process_config(venue, process, data_dir, access_table(venue))
 
 
@@ -183,13 +183,13 @@ def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, Seq
     for sequencer in venue.processes_in_family("sequencer"):
         tcp = {
             "tcp_host": venue.host,
-            "tcp_port": sequencer.streams_port,
+            "tcp_port": sequencer.ports.get("streams"),
             "secret": venue.secrets.get(sequencer.name),
             "tls": venue.tls,
         }
         unix = str(_streams_socket(data_dir, sequencer.name))
         if process.family == "sequencer":
-            listens = tcp if sequencer.streams_port is not None else {}
+            listens = tcp if "streams" in sequencer.ports else {}
             addresses[sequencer.name] = SequencerAddress(unix_path=unix, **listens)  # type: ignore[arg-type]
         elif process.sequencer_transport == "tcp":
             addresses[sequencer.name] = SequencerAddress(**tcp)  # type: ignore[arg-type]
@@ -199,11 +199,10 @@ def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, Seq
 
 
 def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
-    assert process.order_entry_port is not None  # checked by load_venue
     return GatewayEntry(
         comp_id=venue.comp_id,
         host=venue.host,
-        port=process.order_entry_port,
+        ports=process.ports,
         sessions=tuple(
             SessionEntry(
                 session.comp_id,
@@ -217,7 +216,6 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         ),
         symbol_partitions=venue.symbol_partitions,
         user_partitions={participant.name: participant.user_partition for participant in venue.participants},
-        drop_copy_port=process.drop_copy_port,
         tls=venue.tls,
         echoes=venue.echoes,
         reset_on_logon=tuple(session.comp_id for session in venue.sessions if session.reset_on_logon),
@@ -225,11 +223,10 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
 
 
 def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
-    assert process.http_port is not None  # checked by load_venue
     served = {participant.user_partition for participant in venue.participants}
     return MonitorEntry(
         host=venue.host,
-        port=process.http_port,
+        port=process.ports["http"],
         processes=tuple(venue.processes),
         decoder_roles=decoder_roles(venue.processes),
         without_participants=tuple(name for name in venue.user_partitions if name not in served),

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from ipaddress import ip_network
 from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 
 from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions, Units
@@ -13,6 +13,7 @@ from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
 from gateway.fix.dictionary.version import Version
 from gateway.sessions.reset_schedule import ALLOWED
+from operations.config.ports import PORTS, PURPOSES
 
 _DECIMAL = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")
 _PERCENT = re.compile(r"(0|[1-9][0-9]{0,3})(\.[0-9]{1,2})?")
@@ -78,19 +79,28 @@ class PartitionTable(Table):
     home: str = Field(description="the name of the process that runs the sequencer")
 
 
-class ProcessTable(Table):
-    """`[process.NAME]`."""
+class ProcessSettings(Table):
+    """The keys of `[process.NAME]` other than ports."""
 
     runs: list[str] = Field(min_length=1, description='roles such as "sequencer" or "matcher:sym-1:a"')
-    order_entry_port: Port | None = Field(default=None, description="a port, 1 to 65535; gateways only")
-    drop_copy_port: Port | None = Field(default=None, description="a port, 1 to 65535; gateways only")
-    http_port: Port | None = Field(default=None, description="a port, 1 to 65535; monitors only")
-    streams_port: Port | None = Field(default=None, description="a port, 1 to 65535; sequencers only")
     directory: str | None = Field(
         default=None, min_length=1, description="a path in quotes, on a separate disk; committers only"
     )
     replicates: str | None = Field(default=None, description="the name of a sequencer process; committers only")
     sequencer_transport: Literal["unix", "tcp"] = Field(default="unix", description='"unix" (same node) or "tcp"')
+
+    @property
+    def ports(self) -> dict[str, int]:
+        """The port numbers that a ProcessTable sets, by name."""
+        return {port.name: number for port in PORTS if (number := getattr(self, port.key)) is not None}
+
+
+_PORT_FIELDS: dict[str, Any] = {
+    port.key: (Port | None, Field(default=None, description=f"a port, 1 to 65535; {port.family}s only"))
+    for port in PORTS
+}
+ProcessTable = create_model("ProcessTable", __base__=ProcessSettings, **_PORT_FIELDS)
+"""`[process.NAME]`."""
 
 
 class InstrumentTable(Table):
@@ -144,7 +154,7 @@ class SessionTable(Table):
 
     comp_id: Name
     participant: str = Field(description="the name of a participant of this file")
-    purpose: Literal["order_entry", "drop_copy"] = Field(description='"order_entry" or "drop_copy"')
+    purpose: str = Field(pattern=f"^({'|'.join(PURPOSES)})$", description=" or ".join(f'"{it}"' for it in PURPOSES))
     home_partition: SymbolPartitionName
     committed: int | None = Field(default=None, ge=1, le=3, description="settle_level to the number of committers")
     cancel_on_disconnect: bool = Field(default=False, description="true or false")

@@ -28,14 +28,6 @@ PROJECTION = "projection"
 REPLICA_TAGS = ("a", "b")
 """The tags of the two replicas in a pair."""
 
-PORT_KEYS = {
-    "order_entry_port": "gateway",
-    "drop_copy_port": "gateway",
-    "http_port": "monitor",
-    "streams_port": "sequencer",
-}
-"""Maps each port key to the process family that listens on the port."""
-
 
 @dataclass(frozen=True, slots=True)
 class Process:
@@ -44,12 +36,10 @@ class Process:
     name: str
     family: str
     roles: tuple[Role, ...]
-    order_entry_port: int | None
-    http_port: int | None
-    streams_port: int | None
+    ports: Mapping[str, int]
+    """The configured port numbers, by the names in `PORTS`."""
     sequencer_transport: str
     directory: str | None = None
-    drop_copy_port: int | None = None
     replicates: str | None = None
 
 

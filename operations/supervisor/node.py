@@ -18,6 +18,7 @@ from exchange.telemetry.status import NodeStatus, ProcessState
 from exchange.telemetry.status_socket import serve_status
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
+from operations.config.ports import PORTS
 from operations.config.process_plan import (
     entry_module,
     plan_processes,
@@ -25,7 +26,7 @@ from operations.config.process_plan import (
     start_rank,
     stop_rank,
 )
-from operations.config.venue import PORT_KEYS, Venue
+from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.supervisor.child_process import command_line
 from operations.supervisor.restarts import RestartPolicy
@@ -83,8 +84,8 @@ def check_ports_free(venue: Venue, own: Container[int] = ()) -> None:
     """
     errors = ConfigErrors(venue.file)
     for process in venue.processes.values():
-        for key in PORT_KEYS:
-            port = getattr(process, key)
+        for kind in PORTS:
+            key, port = kind.key, process.ports.get(kind.name)
             if port is None or port in own:
                 continue
             with socket.socket() as probe:

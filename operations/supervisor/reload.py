@@ -26,6 +26,7 @@ from operations.admin.activation import activate_installed
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.reference_data import config_key, missing_records
 from operations.config.loader import load_venue
+from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import plan_processes, run_dir
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UnreachableError
@@ -78,7 +79,7 @@ def _ports(current: Mapping[str, ProcessConfig]) -> set[int]:
     ports = {address.tcp_port for config in current.values() for address in config.sequencers.values()}
     for config in current.values():
         if config.gateway is not None:
-            ports |= {config.gateway.port, config.gateway.drop_copy_port}
+            ports.update(config.gateway.ports.values())
         if config.monitor is not None:
             ports.add(config.monitor.port)
     return {port for port in ports if port is not None}
@@ -126,7 +127,7 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
         if config.gateway is not None:
             fixed["tls"] = {key.name: getattr(config.gateway.tls, key.name, None) for key in fields(TlsEntry)}
             fixed["venue"] = {"comp_id": config.gateway.comp_id, "name": config.venue}
-            process |= {"order_entry_port": config.gateway.port, "drop_copy_port": config.gateway.drop_copy_port}
+            process |= {port.key: config.gateway.ports.get(port.name) for port in FIX_PORTS}
             fixed |= {
                 f"session[{session.comp_id}]": _fixed_session_settings(session) for session in config.gateway.sessions
             }

@@ -18,7 +18,7 @@ from typing import Final
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.acceptor import RECEIVED_TYPES
+from gateway.drop_copy.application import RECEIVED_TYPES
 from gateway.drop_copy.application_replay import create_application_replay
 from gateway.drop_copy.dispatcher import AnyReplay
 from gateway.drop_copy.encoder import build_business_reject
@@ -39,8 +39,7 @@ from gateway.messages.order_rejects import CODES
 from gateway.messages.venue_session import VENUE_DICTIONARIES, create_session
 from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
-from gateway.sessions.context import SessionContext
-from gateway.sessions.throttle import Throttle
+from gateway.order_entry.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.fix.wire import ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 from tests.gateway.order_entry.test_converter import Reference
@@ -81,9 +80,8 @@ class Trial:
             LIMITS,
             wire_format=select_wire_format(version.begin_string, random.choice(tuple(Dialect)).value, None),
         )
-        self._context = SessionContext(
-            SessionEntry("CL1", "ACME", "", "sym-1", ""), "user-1", throttle=Throttle(LIMITS)
-        )
+        self._throttle = Throttle(LIMITS)
+        self._session_entry = SessionEntry("CL1", "ACME", "", "sym-1", "")
         self._connection: UnidentifiedConnection | None = None
         self._logon_pending = False
         self._number = 1
@@ -198,7 +196,9 @@ class Trial:
 
     def _enter(self, order: ApplicationMessage, now: Instant) -> None:
         session = self._session
-        outcome, must_log_out = admit(self._entry, self._context, order, session.requested_until, now.monotonic, True)
+        outcome, must_log_out = admit(
+            self._entry, self._session_entry, self._throttle, order, session.requested_until, now.monotonic, True
+        )
         if isinstance(outcome, SessionReject):
             session.reject(order.msg_seq_num, order.fields, outcome.reject_reason, outcome.tag, outcome.detail, now)
         else:

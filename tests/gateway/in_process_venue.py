@@ -52,6 +52,8 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import ProjectionEntry, make_projection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.fix.session.session import Session
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.ports.port import FixPort
 from gateway.run_gateway import Gateway
 from gateway.sessions.context import SessionContext
 from gateway.transport.fix_connection import FixConnection
@@ -266,7 +268,15 @@ class Venue:
             settle_level=1,
             history="keep",
             limits=LimitTable(DEFAULTS | self.limits),
-            gateway=GatewayEntry("ORDINAL", "127.0.0.1", 0, sessions, SYMBOL_PARTITIONS, USER_PARTITIONS, 0, self.tls),
+            gateway=GatewayEntry(
+                "ORDINAL",
+                "127.0.0.1",
+                {"order_entry": 0, "drop_copy": 0},
+                sessions,
+                SYMBOL_PARTITIONS,
+                USER_PARTITIONS,
+                self.tls,
+            ),
         )
 
     async def start_gateway(self) -> None:
@@ -275,11 +285,12 @@ class Venue:
         self.gateway = Gateway(config, config.gateway)
         self.gateway.start()
         async with asyncio.timeout(60):
-            self.port = await self.gateway.open()
+            await self.gateway.open()
+        self.port = self.fix_port().acceptor.port
 
     async def connect(self, comp_id: str = "ACME-1", number: int = 1, receive_buffer: int | None = None) -> FixClient:
         """Connect a client without logging on. `number` is its first MsgSeqNum."""
-        port = self.gateway.drop_copy_acceptor.port if comp_id in COPIES else self.port
+        port = self.fix_port(comp_id).acceptor.port if comp_id in COPIES else self.port
         member = await FixClient.connect(port, comp_id, number, receive_buffer)
         self._members.append(member)
         return member
@@ -312,7 +323,20 @@ class Venue:
 
     def session(self, name: str = "ACME-1") -> SessionContext:
         """Return the gateway's context for a session."""
-        return (self.gateway.drop_copy_acceptor.sessions if name in COPIES else self.gateway.sessions)[name]
+        return self.fix_port(name).registry.sessions[name]
+
+    def fix_port(self, name: str = "ACME-1") -> FixPort:
+        """Return the port that a session uses."""
+        return self.gateway.ports["drop_copy" if name in COPIES else "order_entry"]
+
+    def is_live(self, name: str = "ACME-1") -> bool:
+        """Return whether a session is logged on and has no backlog."""
+        owned = self.session(name).owned
+        return owned is not None and owned.live
+
+    def orders(self, name: str = "ACME-1") -> OrderStreams:
+        """Return the order streams of a session that the gateway owns."""
+        return self.gateway.order_entry.handlers[self.session(name)].orders
 
     def fix(self, name: str = "ACME-1") -> Session:
         """Return the gateway's FIX session for a connected client."""

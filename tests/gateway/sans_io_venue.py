@@ -31,8 +31,8 @@ from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.messages.execution_report import render
 from gateway.messages.venue_session import VENUE_DICTIONARIES
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import recipients
-from gateway.sessions.mass_requests import MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
 
 CENT: Units = (1, 2, 1, 0)

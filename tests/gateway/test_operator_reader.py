@@ -31,7 +31,7 @@ async def add_dune(running: Venue) -> None:
         encode(SessionAdded("DUNE-DC", "DUNE", "drop_copy", PASSWORD_HASH, "ana", "")),
     ]
     await running.command("sym-1", "refdata", added)
-    await until(lambda: "DUNE-1" in running.gateway.sessions)
+    await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
 
 
 @on_uvloop
@@ -46,7 +46,7 @@ async def test_a_session_added_at_run_time_trades_an_instrument_added_at_run_tim
     async with venue() as running:
         acme = await running.logged_on()
         await add_dune(running)
-        assert "DUNE-DC" not in running.gateway.sessions  # it enters no orders
+        assert "DUNE-DC" not in running.fix_port().registry.sessions  # it enters no orders
         dune = await running.logged_on("DUNE-1")
         await dune.order("D1", "sell 10 EPSI 1.05")
         assert [frame.split("|37=")[0] for frame in await dune.frames(1)] == ["35=8|49=ORDINAL|56=DUNE-1|34=2|52=T"]
@@ -62,7 +62,7 @@ async def test_restarted_gateway_loads_added_sessions_before_listening() -> None
         await add_dune(running)
         await running.stop_gateway()
         await running.start_gateway()
-        assert "DUNE-1" in running.gateway.sessions
+        assert "DUNE-1" in running.fix_port().registry.sessions
         await running.logged_on("DUNE-1")
 
 
@@ -93,7 +93,7 @@ async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_a
             "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (DUNE-1)"
         ]
         await running.command("sym-1", "refdata", [dune_1("new")])
-        await until(lambda: "DUNE-1" in running.gateway.sessions)
+        await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
         old = await running.connect("DUNE-1", dune.number)
         await old.log_on()
         assert await old.until_closed() == []
@@ -107,10 +107,10 @@ async def test_restarted_gateway_applies_removals_and_the_latest_password() -> N
     async with venue() as running:
         await add_dune(running)
         await running.command("sym-1", "refdata", [REMOVAL])
-        assert "DUNE-1" not in running.gateway.sessions
+        assert "DUNE-1" not in running.fix_port().registry.sessions
         await running.stop_gateway()
         await running.start_gateway()
-        assert "DUNE-1" not in running.gateway.sessions
+        assert "DUNE-1" not in running.fix_port().registry.sessions
         # The session moves to another home partition. The gateway may read the two partitions in either order.
         await running.command("sym-2", "refdata", [dune_1("new"), REMOVAL, dune_1("newer")])
         await running.stop_gateway()
@@ -124,13 +124,13 @@ async def test_restarted_gateway_applies_removals_and_the_latest_password() -> N
 async def test_logon_fails_if_the_session_is_removed_during_authentication() -> None:
     async with venue() as running:
         await add_dune(running)
-        authenticator = running.gateway.acceptor.credentials
+        authenticator = running.fix_port().authenticator
         original = authenticator.verify
 
         async def verify_and_remove(*logon: Any) -> str:
             fault = await original(*logon)
             await running.command("sym-1", "refdata", [REMOVAL])
-            await until(lambda: "DUNE-1" not in running.gateway.sessions)
+            await until(lambda: "DUNE-1" not in running.fix_port().registry.sessions)
             return fault
 
         authenticator.verify = verify_and_remove  # type: ignore[method-assign]
@@ -176,14 +176,14 @@ async def test_reset_during_a_logon_applies_immediately() -> None:
         client = await running.logged_on()
         assert await client.log_off() == []
         await running.released()
-        original = running.gateway.acceptor.acquirer.acquire
+        original = running.gateway._acquirer.acquire
 
         async def reset_and_acquire(*session: Any) -> Any:
-            running.gateway.acceptor.acquirer.acquire = original  # type: ignore[method-assign]
+            running.gateway._acquirer.acquire = original  # type: ignore[method-assign]
             await reset(running)
             return await original(*session)
 
-        running.gateway.acceptor.acquirer.acquire = reset_and_acquire  # type: ignore[method-assign]
+        running.gateway._acquirer.acquire = reset_and_acquire  # type: ignore[method-assign]
         client = await running.connect(number=client.number)
         await client.log_on()
         assert await client.frames(1) == [RESET_REPLY]
@@ -237,7 +237,7 @@ async def test_confirmed_reset_is_not_announced_again_after_failover() -> None:
         await until(
             lambda: (
                 owned.journal.state.settled_inbound_seq_num == 1
-                and owned.journal_writer.settled == owned.journal.position
+                and owned.store.writer.settled == owned.journal.position
             )
         )
         await running.kill_gateway()
@@ -293,11 +293,11 @@ async def test_logon_with_the_new_password_evicts_a_client_that_ignores_its_logo
         await old.order("D1", "sell 10 ALFA 1.05")
         await old.frames(1)
         await running.command("sym-1", "refdata", [REMOVAL, dune_1("new")])
-        await until(lambda: "DUNE-1" in running.gateway.sessions)
+        await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
         dune = await running.connect("DUNE-1", old.number)
         await dune.log_on("98=0|108=30|554=new|")
         assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
-        assert len(running.gateway.acceptor.connections) == 1  # two would write the same journal
+        assert len(running.fix_port().acceptor.connections) == 1  # two would write the same journal
         assert await old.until_closed() == [REMOVED.format(3)]
         await dune.order("D2", "sell 10 ALFA 1.07")
         assert "|34=5|" in (await dune.frames(1))[0]

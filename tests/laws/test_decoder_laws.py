@@ -24,8 +24,8 @@ from exchange.records.trading.trade_tape import MassResponse, decode_tape
 from exchange.records.trading.user_feed import decode_user_feed
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.messages.execution_report import render
+from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import recipients
-from gateway.sessions.mass_requests import MassRequests
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
 ROOT = Path(__file__).resolve().parents[2]

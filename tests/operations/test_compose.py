@@ -32,7 +32,7 @@ def test_there_is_a_service_for_each_process_and_the_operator() -> None:
 
 def test_each_service_runs_the_process_it_is_named_after() -> None:
     listening = [
-        process.name for process in demo_venue().processes.values() if process.order_entry_port or process.http_port
+        process.name for process in demo_venue().processes.values() if process.ports.keys() & {"order_entry", "http"}
     ]
     for name, command in services().items():
         host = ["--host", "0.0.0.0", "--plain-tcp"] if name in listening else []

@@ -9,8 +9,8 @@ from exchange.records.trading.trade_tape import MassResponse
 from exchange.records.trading.user_feed import decode_user_feed
 from exchange.streams.local.storage.log_reader import open_log
 from gateway.messages.execution_report import render
+from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import ControlReport, recipients
-from gateway.sessions.mass_requests import MassRequests
 from tests.processes.members import HEADER, ReportBody
 
 MASS_SUMMARIES = "mass answers"

@@ -19,7 +19,6 @@ import gateway.order_entry.cancel_on_disconnect
 import gateway.reports.dispatcher
 import gateway.run_gateway
 import gateway.sessions.credentials
-import gateway.transport.acceptor
 import gateway.transport.fix_connection
 from exchange.decoding import driver
 from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
@@ -164,7 +163,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return password == PASSWORD
 
     timed = (
-        driver, clock_driver, gateway.clock, gateway.transport.acceptor, gateway.reports.dispatcher,
+        driver, clock_driver, gateway.clock, gateway.reports.dispatcher,
         gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect,
     )  # fmt: skip
     hosts = (run_sequencer, run_committer, run_decoders, gateway.run_gateway)
@@ -225,10 +224,7 @@ def simulated_venue(committers: int = 0) -> Venue:
     """
     venue = demo_venue()
     names = [f"committer-{number}" for number in range(2, committers + 2)]
-    extra = {
-        name: Process(name, "committer", (Role("committer"),), None, None, None, "unix", directory=name)
-        for name in names
-    }
+    extra = {name: Process(name, "committer", (Role("committer"),), {}, "unix", directory=name) for name in names}
     second = replace(venue.processes["gateway-1"], name="gateway-2")
     return replace(
         venue,

@@ -10,13 +10,14 @@ from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from exchange.streams.local import client
 from exchange.streams.local.appender import Appender
 from exchange.streams.local.stream_writer import OwnedWriter
+from gateway.order_entry.connection_state import SessionConnectionState
+from gateway.order_entry.order_streams import OrderStreams
 from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.history_reader import HistoryReader
-from gateway.reports.replayer import Replayer
 from gateway.sessions.acquirer import SessionAcquirer
-from gateway.sessions.connection_state import SessionConnectionState
-from gateway.sessions.context import OwnedSession
 from gateway.sessions.journal import JournalState, SessionJournal
+from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.replayer import Replayer
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 
@@ -62,7 +63,7 @@ def stale_session_state(_: World) -> Iterator[Replacement]:
 
     async def release_and_cache(self: SessionAcquirer, owned: OwnedSession, *arguments: Any) -> None:
         await release(self, owned, *arguments)
-        cache[self, owned.journal_writer.name] = owned.journal.state
+        cache[self, owned.store.writer.name] = owned.journal.state
 
     async def recover_state(
         self: SessionAcquirer, entry: SessionEntry, *arguments: Any
@@ -94,7 +95,7 @@ def partial_mass_cancel(_: World) -> Iterator[Replacement]:
     async def skip(*_: Any) -> None:
         """Skip the completion."""
 
-    yield SessionAcquirer, "_complete_mass_requests", skip
+    yield OrderStreams, "_complete_mass_requests", skip
 
 
 def partial_cancel_on_disconnect(_: World) -> Iterator[Replacement]:
@@ -145,7 +146,7 @@ def sequenced_twice(_: World) -> Iterator[Replacement]:
     async def skip(*_: Any) -> list[Any]:
         return []
 
-    yield SessionAcquirer, "_read_sequenced_requests", skip
+    yield OrderStreams, "_read_sequenced_requests", skip
 
 
 def no_journal_republish(_: World) -> Iterator[Replacement]:

@@ -82,10 +82,8 @@ class SimulatedVenue:
     def _port(self, purpose: str) -> tuple[str, int]:
         """Return the address that the gateways share for sessions of this purpose."""
         entries = [entry for _, config in self._plan.values() if (entry := config.gateway)]
-        ((host, *ports),) = {(entry.host, entry.port, entry.drop_copy_port) for entry in entries}
-        port = ports[purpose == "drop_copy"]
-        assert port is not None
-        return host, port
+        (address,) = {(entry.host, entry.ports[purpose]) for entry in entries}
+        return address
 
     @property
     def names(self) -> list[str]:
@@ -214,10 +212,9 @@ class SimulatedVenue:
 
 def _is_in_sync(client: FixClient, gateway: Any) -> bool:
     """Return whether the client is live on this gateway, with no backlog and matching sequence numbers."""
-    session = (gateway.drop_copy_acceptor.sessions if isinstance(client, DropCopyClient) else gateway.sessions)[
-        client.name
-    ]
-    if not session.live or session.owned is None:
+    port = gateway.ports["drop_copy" if isinstance(client, DropCopyClient) else "order_entry"]
+    session = port.registry.sessions[client.name]
+    if session.owned is None or not session.owned.live:
         return False
     fix = session.owned.fix
     return (fix.next_in, fix.next_out) == (client.fix.next_out, client.fix.next_in)

@@ -12,7 +12,6 @@ CLOCK_READERS = {
     "exchange.decoding.driver",
     "exchange.hosting.clock_driver",
     "gateway.clock",
-    "gateway.transport.acceptor",
     "gateway.reports.dispatcher",
     "gateway.transport.fix_connection",
     "gateway.order_entry.cancel_on_disconnect",

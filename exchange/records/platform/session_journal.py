@@ -57,10 +57,7 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     `applied_resets`: by cause (gateway.sessions.journal.Resets), the value below which resets have been applied.
     `announced_resets`: resets for which the member was logged out. The next owner applies them regardless of its clock.
     `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.
-    `cancel_on_disconnect`: whether the last connection had cancel on disconnect enabled.
-    `mass_requests`: the encoded open requests (gateway.sessions.mass_requests), up to inbound MsgSeqNum
-    `mass_requests_seq_num`.
-    `drop_copy_state`: the encoded state of a drop copy feed (gateway.drop_copy.feed_state).
+    `application_state`: opaque bytes that belong to `application`, the session's purpose. Empty for a new session.
     """
 
     reason: StateChangeReason
@@ -81,10 +78,8 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     begin_string: str
     dialect: str
     time_decimals: int
-    cancel_on_disconnect: bool
-    mass_requests: bytes
-    mass_requests_seq_num: int
-    drop_copy_state: bytes
+    application: str
+    application_state: bytes
 
 
 class AdministrativeRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=0):

@@ -3,7 +3,7 @@
 from itertools import groupby
 
 from exchange.records.trading.reference_data import SessionOptions
-from gateway.drop_copy.acceptor import DropCopyConnection
+from gateway.clock import instant
 from gateway.sessions.journal_reader import read_runs_from
 from tests.gateway.drop_copy.test_sessions import HEADER, as_resent, trade
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
@@ -11,6 +11,14 @@ from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
 EXTENDED = SessionOptions(dialect="extended")
 STRICT = SessionOptions()
+
+
+def send_feed_heartbeat(running: Venue) -> None:
+    """Make the feed heartbeat of ACME-DC due now."""
+    owned = running.session("ACME-DC").owned
+    owned.handler._feed_heartbeat_at = 0
+    owned.on_time(instant())
+    owned.handler._feed_heartbeat_at = None
 
 
 async def restart(running: Venue, options: SessionOptions, drop_copy: FixClient | None = None) -> FixClient:
@@ -50,7 +58,7 @@ async def test_resend_uses_the_original_dialect() -> None:
         owned = running.session("ACME-DC").owned
         assert owned is not None
         journal = (
-            running.gateway.drop_copy_acceptor.journal_client,
+            running.gateway._clients["session"],
             "ACME-DC",
             owned.journal.position,
             owned.fix.sequence_index,
@@ -143,7 +151,7 @@ async def test_long_replay_does_not_delay_live_drop_copies() -> None:
             assert len(rest) > orders // 10, "the live drop copy must arrive during the replay"
             assert len(before) + len(rest) == orders + attempt + 2
             assert numbers(before + rest) == list(range(numbers(before)[0], numbers(rest)[-1] + 1))
-        await until(lambda: running.session("ACME-DC").live)
+        await until(lambda: running.is_live("ACME-DC"))
 
 
 @on_uvloop
@@ -160,7 +168,7 @@ async def test_reset_redelivers_drop_copies_but_not_replays() -> None:
         await running.released("ACME-DC")
         drop_copy = await running.logged_on("ACME-DC")
         assert await drop_copy.frames(1) == [copied[0].replace("|52=T|", "|52=T|97=Y|")]
-        await until(lambda: running.session("ACME-DC").live)
+        await until(lambda: running.is_live("ACME-DC"))
         assert len(await drop_copy.heartbeat("END")) == 1
 
 
@@ -192,10 +200,8 @@ async def test_feed_heartbeats_continue_during_a_replay() -> None:
         await drop_copy.until(f"|11=A{orders - 1}|")
         await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
         await drop_copy.until("|1349=1000|")
-        session, connection = running.session("ACME-DC"), running.connection("ACME-DC")
-        assert isinstance(connection, DropCopyConnection)
-        assert not session.live
-        connection._send_feed_heartbeat(session)
+        assert not running.is_live("ACME-DC")
+        send_feed_heartbeat(running)
         before = await drop_copy.until("|1426=2|")
         rest = await drop_copy.until("|1426=3|")
         assert len(before) + len(rest) == orders + 2
@@ -211,9 +217,7 @@ async def test_feed_heartbeat_waits_for_the_backlog() -> None:
         await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
         await acme.frames(orders)
         drop_copy = await restart(running, EXTENDED)
-        connection = running.connection("ACME-DC")
-        assert isinstance(connection, DropCopyConnection)
-        connection._send_feed_heartbeat(running.session("ACME-DC"))
+        send_feed_heartbeat(running)
         sent = await drop_copy.frames(orders + 1)
         assert [frame[:5] for frame in sent] == ["35=8|"] * orders + ["35=BY"]
         assert "|1355=sym-1/ACME|1357=1000|" in sent[-1]

@@ -35,8 +35,8 @@ from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.reports.mass_requests import MAX_STATE_BYTES
 from gateway.reports.recipients import ControlReport, recipients
-from gateway.sessions.mass_requests import MAX_STATE_BYTES
 from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import (
     ACCEPTED,

@@ -213,7 +213,7 @@ async def test_projected_drop_copies_survive_failover_and_resend() -> None:
         expected = await trade(running, acme, bolt, 3)  # before the drop-copy session logs on
         drop_copy = await running.logged_on("ALL-DC")
         copied = await drop_copy.frames(len(expected))
-        await until(lambda: running.session("ALL-DC").live)
+        await until(lambda: running.is_live("ALL-DC"))
         await other.order("OTHER", "buy 10 ALFA 9.80")
         expected += await trade(running, acme, bolt, 3, start=3)
         copied += await drop_copy.frames(len(expected) - len(copied))
@@ -290,7 +290,7 @@ async def test_status_responses_are_scoped_and_use_no_appl_seq_num() -> None:
         assert sorted(values(lists, 11)) == ["A1", "A2", "B1"]
         assert sorted(values(lists, 911)) == ["1", "2"]
         assert not re.findall(r"\|(?:628|797)=", "".join(responses + lists)), "a status response is not a drop copy"
-        await until(lambda: running.session("ALL-DC").live)
+        await until(lambda: running.is_live("ALL-DC"))
         assert running.session("ALL-DC").in_flight == 0
         copied += await drop_copy.frames(len(await trade(running, acme, bolt, 2)))
         assert_gapless(copied)
@@ -322,7 +322,7 @@ async def test_pending_status_request_is_dropped_on_disconnect() -> None:
         await until(lambda: running.session("ALL-DC").in_flight == 1)
         running.start_matcher()
         assert values(await drop_copy.until("|790=Q2|"), 790) == ["Q2"]
-        await until(lambda: running.session("ALL-DC").live)
+        await until(lambda: running.is_live("ALL-DC"))
         assert running.session("ALL-DC").in_flight == 0
 
 

@@ -64,7 +64,7 @@ async def test_every_report_is_copied_across_two_user_partitions() -> None:
         drop_copy = await running.logged_on("ALL-DC")
         copied = await drop_copy.frames(len(before))
         assert sorted(map(original, copied)) == sorted(before)
-        await until(lambda: running.session("ALL-DC").live)
+        await until(lambda: running.is_live("ALL-DC"))
         live = await trade(running, acme, bolt, 3, start=3)
         copied += await drop_copy.frames(len(live))
         assert sorted(map(original, copied)) == sorted(before + live)
@@ -132,7 +132,7 @@ async def test_reset_redelivers_unacknowledged_drop_copies_with_poss_resend() ->
 @on_uvloop
 async def test_session_is_rejected_on_the_wrong_port() -> None:
     async with venue() as running:
-        for comp_id, port in (("ACME-DC", running.port), ("ACME-1", running.gateway.drop_copy_acceptor.port)):
+        for comp_id, port in (("ACME-DC", running.port), ("ACME-1", running.fix_port("ACME-DC").acceptor.port)):
             client = await FixClient.connect(port, comp_id)
             await client.log_on()
             assert await client.until_closed() == []
@@ -223,7 +223,9 @@ async def test_status_request_is_answered_once_across_failover() -> None:
         request_seq_num, following = drop_copy.number, drop_copy.number + 2
         await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
         await until(lambda: running.session("ACME-DC").in_flight == 1)
-        await until(lambda: all(writer.settled for writer in running.session("ACME-DC").owned.orders.values()))
+        await until(
+            lambda: all(writer.settled for writer in running.session("ACME-DC").owned.handler._writers.values())
+        )
         await running.kill_gateway()
         await running.start_gateway()
         running.start_partitioner()
@@ -323,11 +325,7 @@ async def test_scope_change_affects_only_later_events() -> None:
         copied = await drop_copy.frames(len(first))
         assert sorted(map(original, copied)) == sorted(first)
         await running.set_scopes({"ACME-DC": ("BOLT",)})
-        await until(
-            lambda: (
-                running.gateway.drop_copy_acceptor.get_dispatcher(running.session("ACME-DC")).feeds()[-1].drop_copies
-            )
-        )
+        await until(lambda: running.session("ACME-DC").owned.handler.dispatcher.feeds()[-1].drop_copies)
         second = [pair for pair in await trade(running, acme, bolt, 2, start=3) if pair[0] == "BOLT-1"]
         later = await drop_copy.frames(len(second))
         assert sorted(map(original, later)) == sorted(second)
@@ -367,13 +365,13 @@ async def test_participant_in_a_new_user_partition_is_copied_from_the_start() ->
     async with venue() as running:
         await running.set_scopes()
         drop_copy = await running.logged_on("ACME-DC")
-        await until(lambda: running.session("ACME-DC").live)
+        await until(lambda: running.is_live("ACME-DC"))
         for partition in SYMBOL_PARTITIONS:
             await running.command(partition, "refdata", [encode(ParticipantAdded("DUNE", "user-3", "ana"))])
         await running.set_scopes({"ACME-DC": ("ACME", "DUNE")})
         added = encode(SessionAdded("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", ""))
         await running.command("sym-1", "refdata", [added])
-        await until(lambda: "DUNE-1" in running.gateway.sessions)
+        await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
         dune = await running.logged_on("DUNE-1")
         await dune.order("D1", "buy 10 ALFA 9.90")
         delivered = [("DUNE-1", report(frame)) for frame in await dune.frames(1)]
@@ -418,6 +416,6 @@ async def test_unpublished_status_requests_are_not_in_flight() -> None:
         drop_copy = await running.logged_on("ACME-DC")
         running.hold_disk("sym-1")  # the order stream for status requests is never claimed
         await drop_copy.send(b"".join(drop_copy.frame("H", f"11=A{n}|55=ALFA|54=1|") for n in range(9)))
-        await until(lambda: "status_requests" in running.connection("ACME-DC")._pause_reasons)
+        await until(lambda: "status_requests" in running.connection("ACME-DC").pause_reasons)
         running.connection("ACME-DC").abort()
         assert running.session("ACME-DC").in_flight == 0

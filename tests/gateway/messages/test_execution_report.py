@@ -35,7 +35,7 @@ from gateway.messages import value_texts
 from gateway.messages.execution_report import render
 from gateway.messages.value_texts import average_price
 from tests.gateway.fix.wire import NINE_O_CLOCK, soh, text
-from tests.gateway.sessions.test_mass_requests import ANSWERS
+from tests.gateway.reports.test_mass_requests import ANSWERS
 from tests.records import amend
 
 TIME = NINE_O_CLOCK + 123_456_789

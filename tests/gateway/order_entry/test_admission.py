@@ -7,20 +7,19 @@ from gateway.fix.codec.messages import SlowPathRequest
 from gateway.fix.limits import Limits
 from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import OrderEntry, SessionReject
-from gateway.sessions.context import SessionContext
-from gateway.sessions.throttle import Throttle
+from gateway.order_entry.throttle import Throttle
 from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
 
 
 def test_throttled_order_keeps_its_poss_resend_flag() -> None:
     throttle = Throttle(Limits(throttle_orders=1, throttle_burst=1))
-    session = SessionContext(SessionEntry("CL1", "ACME", "", "sym-9", ""), "user-1", throttle=throttle)
+    session = SessionEntry("CL1", "ACME", "", "sym-9", "")
     entry = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0))})
     fields = FIELDS["D"] | {"97": "Y", "52": "20260105-09:00:00"}
     order = SlowPathRequest(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
     results = []
     for _ in range(2):
-        record, must_log_out = admit(entry, session, order, 0, 0, True)
+        record, must_log_out = admit(entry, session, throttle, order, 0, 0, True)
         assert not isinstance(record, SessionReject)
         results.append((*record, must_log_out))
     head = (None, NINE_O_CLOCK, 30 * SECOND, True)

@@ -10,7 +10,8 @@ from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import MassCancel
 from exchange.records.trading.reference_data import SessionOptions
-from gateway.sessions.throttle import Throttle
+from gateway.order_entry.throttle import Throttle
+from gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
@@ -88,8 +89,8 @@ async def test_partial_response_is_not_repeated_after_failover() -> None:
         await client.frames(1)
         owned = running.session().owned
         assert owned is not None
-        assert len(msgspec.msgpack.decode(owned.mass_requests.state())) == 1
-        assert owned.mass_requests.next_deadline() is None
+        assert len(msgspec.msgpack.decode(running.orders().mass_requests.state())) == 1
+        assert running.orders().mass_requests.next_deadline() is None
 
 
 @on_uvloop
@@ -111,7 +112,11 @@ async def test_answered_mass_request_is_not_reopened_after_failover() -> None:
         await client.frames(1)
         owned = running.session().owned
         assert owned is not None
-        assert (owned.journal.state.settled_inbound_seq_num, owned.sequenced, owned.mass_requests.state()) == (
+        assert (
+            owned.journal.state.settled_inbound_seq_num,
+            running.orders().sequenced,
+            running.orders().mass_requests.state(),
+        ) == (
             2,
             {3},
             b"",
@@ -129,7 +134,7 @@ async def test_reset_requeues_the_mass_cancel_report_with_poss_resend() -> None:
         await running.released()
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
-        await until(lambda: running.session().live)
+        await until(running.is_live)
         answers = [frame for frame in await client.heartbeat("all") if frame.startswith("35=r|")]
         assert answers == [answer.replace("|52=T|", "|52=T|97=Y|")]
 
@@ -138,7 +143,7 @@ async def answers_of(running: Venue, number: int, logon: str) -> tuple[FixClient
     """Log on without acknowledging anything. Return the client and the ClOrdIDs of its mass cancel reports."""
     client = await running.connect(number=number)
     await client.log_on(logon)
-    await until(lambda: running.session().live)
+    await until(running.is_live)
     return client, values([frame for frame in await client.heartbeat("all") if frame.startswith("35=r|")], 11)
 
 
@@ -232,10 +237,10 @@ async def test_logout_does_not_cancel_orders() -> None:
 async def test_disconnect_cancels_in_a_partition_added_after_logon() -> None:
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
-        acceptor = running.gateway.acceptor
-        acceptor.acquirer.symbol_partitions = ("sym-1",)
+        order_entry = running.gateway.order_entry
+        order_entry._symbol_partitions = ("sym-1",)
         client = await running.logged_on()
-        await acceptor.add_partitions(SYMBOL_PARTITIONS)
+        await order_entry.add_partitions(SYMBOL_PARTITIONS)
         await rest(client, "A1 buy 10 GAMA 9.90")
         client.vanish()
         await running.released()
@@ -287,7 +292,7 @@ async def test_gateway_heartbeats_continue_while_another_partition_is_down(
         session_with(running, cancel_on_disconnect=True)
         await running.logged_on()
         stream = "gateways/gateway-1"
-        running.gateway.acceptor.clients["sym-1"].publication("sym-1", stream, None).closed()
+        running.gateway._clients["sym-1"].publication("sym-1", stream, None).closed()
         received = running.sequencer.appenders["sym-2"].stream(stream)
         so_far = received.end
         await until(lambda: received.end > so_far + 10)
@@ -302,13 +307,14 @@ async def test_partial_mass_cancel_is_completed_before_the_logon_reply() -> None
         request = MassCancel(
             owned.fix.sequence_index, client.number, b"", "M1", 7, None, None, False, SYMBOL_PARTITIONS
         )
-        writer = owned.orders["sym-1"]
+        writer = running.orders().writers["sym-1"]
         writer.stage([encode(request)])
         await writer.wait_settled()
         await running.stop_gateway()
         await running.start_gateway()
-        owned = await running.gateway.acceptor.acquirer.acquire(running.session().entry, {}, {})
-        assert {name: (orders.next, orders.settled) for name, orders in owned.orders.items()} == {
+        port = running.fix_port()
+        await port.registry.acquire(running.session(), FixConnection(port.acceptor, 1), "FIX.4.4")
+        assert {name: (orders.next, orders.settled) for name, orders in running.orders().writers.items()} == {
             "sym-1": (1, 1),
             "sym-2": (1, 1),
         }
@@ -321,12 +327,12 @@ async def test_mass_cancel_completes_despite_a_mid_session_reset_and_failover() 
         await rest(client, "A1 buy 10 ALFA 9.90", "A2 buy 10 GAMA 9.90")
         owned = running.session().owned
         assert owned is not None
-        owned.orders["sym-2"].closed()  # nothing reaches that partition any more
+        running.orders().writers["sym-2"].closed()  # nothing reaches that partition any more
         cancel = client.frame("q", f"11=M1|530=7|60={utc_now()}|")
         client.number = 1
         await client.send(cancel + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
-        await until(lambda: owned.orders["sym-1"].settled == 2)
-        await owned.journal_writer.wait_settled()
+        await until(lambda: running.orders().writers["sym-1"].settled == 2)
+        await owned.store.writer.wait_settled()
         await running.stop_gateway()
         await running.start_gateway()
         client = await running.connect()
@@ -339,7 +345,7 @@ async def test_mass_cancel_completes_despite_a_mid_session_reset_and_failover() 
 @on_uvloop
 async def test_only_requested_resends_bypass_the_throttle() -> None:
     async with venue(throttle_orders=5, throttle_burst=5, throttle_window_ms=60_000) as running:
-        running.session().throttle = Throttle(running.gateway.acceptor.limits)
+        running.gateway.order_entry.throttles[running.session()] = Throttle(running.gateway._limits)
         client = await running.logged_on()
         again = f"43=Y|122={utc_now()}|"
         orders = [client.order_frame(f"A{number}", "buy 1 ALFA 9.90", again) for number in range(10)]

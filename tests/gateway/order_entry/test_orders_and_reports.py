@@ -172,7 +172,7 @@ async def test_backlog_is_sent_at_the_next_logon_before_live_reports() -> None:
         frames = await acme.frames(1_502)
         assert fills_in_order(frames) == list(range(1, 1_503))
         assert numbers(frames) == list(range(5, 1_507))
-        await until(lambda: running.session().live)
+        await until(running.is_live)
 
 
 @on_uvloop
@@ -206,15 +206,15 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
             acme = await running.connect(number=acme.number)
             await acme.log_on()
             keep(held, await acme.until("|150=F|"))
-            assert not running.session().live
+            assert not running.is_live()
             acme.vanish()
         await selling
-        reports = running.gateway.acceptor.dispatchers["user-1"]._feeds["sym-1/ACME"]
+        reports = running.gateway._dispatchers["user-1"]._feeds["sym-1/ACME"]
         await until(lambda: reports.end == 6_001)  # an acceptance and 6,000 fills
         await running.released()
         acme = await running.connect(number=acme.number)
         await acme.log_on()
-        await until(lambda: running.session().live)
+        await until(running.is_live)
         missing = next(number for number in range(5, 10_000) if number not in held)
         await acme.send(acme.frame("2", f"7={missing}|16=0|"))
         keep(held, await acme.heartbeat("END"))
@@ -276,7 +276,7 @@ async def test_unread_reports_are_sent_again_after_a_client_reset() -> None:
 async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.reports.replayer._RECORDS_PER_TURN", 100_000)
+    monkeypatch.setattr("gateway.sessions.replayer._RECORDS_PER_TURN", 100_000)
     async with venue(reader_buffer_bytes=20_000) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")

@@ -1,29 +1,37 @@
 """PossResend(97)=Y on reports after a failover or a sequence reset."""
 
-from exchange.hosting.process_config import SessionEntry
+from collections.abc import AsyncIterator
+
+import pytest
+
 from exchange.records.positions import StreamPosition
 from exchange.records.trading.trade_tape import MassCanceled
-from exchange.streams.local.stream_writer import OwnedWriter
 from gateway.drop_copy.dispatcher import DropCopyDispatcher
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
 from gateway.fix.instant import Instant
 from gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
-from gateway.messages.venue_session import create_session
-from gateway.reports.dispatcher import Batch, Feed, send_reports
-from gateway.sessions.context import OwnedSession, SessionContext
-from gateway.sessions.journal import JournalState, SessionJournal
-from gateway.sessions.mass_requests import MassRequests
-from tests.exchange.streams.local.harness import IdleConnection
+from gateway.reports.dispatcher import Batch, ControlRecord, Feed, send_reports
+from gateway.sessions.context import SessionContext
+from gateway.sessions.journal import JournalState
+from gateway.transport.fix_connection import FixConnection
+from tests.gateway.in_process_venue import Venue, venue
 
 FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})
 
 
-def make_session(state: JournalState) -> SessionContext:
-    journal, writer = SessionJournal(state, 0, 1), OwnedWriter(IdleConnection(), "session", "ACME-1", True)
-    owned = OwnedSession(
-        create_session(b"ORDINAL", b"ACME-1", frozenset()), journal, writer, {}, set(), MassRequests("ACME-1")
-    )
-    return SessionContext(SessionEntry("ACME-1", "ACME", "order_entry", "sym-1", ""), "user-1", owned)
+async def make_session(running: Venue, state: JournalState) -> SessionContext:
+    """Acquire ACME-1 without a client, and give it the PossResend limits of `state`."""
+    port, session = running.fix_port(), running.session()
+    owned = await port.registry.acquire(session, FixConnection(port.acceptor, 1), "FIX.4.4")
+    owned.journal.state.poss_resend_below_cause = state.poss_resend_below_cause
+    owned.journal.state.poss_resend_below_position = state.poss_resend_below_position
+    return session
+
+
+@pytest.fixture
+async def running() -> AsyncIterator[Venue]:
+    async with venue() as started:
+        yield started
 
 
 def sent(session: SessionContext, *reports: tuple[int, int]) -> list[ReportsSent]:
@@ -34,8 +42,8 @@ def sent(session: SessionContext, *reports: tuple[int, int]) -> list[ReportsSent
     return session.owned.fix.drain_sent()  # type: ignore[return-value]
 
 
-def test_poss_resend_after_failover_depends_on_the_cause() -> None:
-    session = make_session(JournalState(poss_resend_below_cause={"sym-1": 40, "sym-2": 90}))
+async def test_poss_resend_after_failover_depends_on_the_cause(running: Venue) -> None:
+    session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40, "sym-2": 90}))
     assert sent(session, (7, 38), (8, 39), (9, 40)) == [
         ReportsSent(1, 5, 3, [7, 8], True),
         ReportsSent(3, 5, 3, [9], False),
@@ -43,24 +51,26 @@ def test_poss_resend_after_failover_depends_on_the_cause() -> None:
     assert session.owned is not None
 
 
-def test_poss_resend_after_a_reset_depends_on_the_stream_position() -> None:
-    session = make_session(JournalState(poss_resend_below_position={"sym-1/ACME": 8}))
+async def test_poss_resend_after_a_reset_depends_on_the_stream_position(running: Venue) -> None:
+    session = await make_session(running, JournalState(poss_resend_below_position={"sym-1/ACME": 8}))
     assert sent(session, (7, 38)) == [ReportsSent(1, 5, 3, [7], True)]
     assert sent(session, (8, 39)) == [ReportsSent(2, 5, 3, [8], False)]
 
 
-def test_poss_resend_on_a_mass_cancel_report_depends_on_the_cause() -> None:
-    session = make_session(JournalState(poss_resend_below_cause={"sym-1": 40}))
+async def test_poss_resend_on_a_mass_cancel_report_depends_on_the_cause(running: Venue) -> None:
+    session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40}))
     assert session.owned is not None
     for cause in (39, 40):
-        session.owned.on_control_record("sym-1/ACME", cause, "sym-1", mass_canceled(cause), Instant(0, 5))
+        session.owned.handler.reports.on_control_record(
+            FEED, ControlRecord(session, cause, mass_canceled(cause)), Instant(0, 5)
+        )
     assert stored_messages(session) == [[b"97=Y", b"37=sym-1-39"], [b"37=sym-1-40", b"11=M40"]]
 
 
-def test_poss_resend_on_a_mass_cancel_drop_copy_depends_on_the_cause() -> None:
-    session = make_session(JournalState(poss_resend_below_cause={"sym-1": 40}))
+async def test_poss_resend_on_a_mass_cancel_drop_copy_depends_on_the_cause(running: Venue) -> None:
+    session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40}))
     scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    copies = DropCopyDispatcher(session, scopes, lambda _: None)
+    copies = DropCopyDispatcher(session, session.owned, scopes, lambda _: None)
     for cause in (39, 40):
         copies.on_records(FEED, cause, [mass_canceled(cause)], [None], Instant(0, 5))
     assert stored_messages(session) == [[b"97=Y", b"115=ACME-1"], [b"115=ACME-1", b"627=1"]]

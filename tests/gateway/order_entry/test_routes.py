@@ -2,8 +2,8 @@
 
 import re
 
-from gateway.sessions.mass_requests import MassRequests
-from gateway.sessions.throttle import Throttle
+from gateway.order_entry.throttle import Throttle
+from gateway.reports.mass_requests import MassRequests
 from tests.gateway.drop_copy.test_sessions import HEADER, HOP
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import on_uvloop, until, venue
@@ -59,8 +59,8 @@ async def test_mass_cancel_routing_fields_survive_failover() -> None:
         client = await running.logged_on()
         running.hold_disk("sym-2")
         await client.send(client.frame("q", f"{HUB}11=M1|530=7|60={utc_now()}|"))
-        await until(lambda: running.session().owned.mass_requests.state() != b"")
-        state = running.session().owned.mass_requests.state()
+        await until(lambda: running.orders().mass_requests.state() != b"")
+        state = running.orders().mass_requests.state()
         requests = MassRequests("ACME-1")
         requests.restore(state, 0)
         assert requests.state() == state
@@ -87,7 +87,7 @@ async def test_drop_copy_names_the_session_and_omits_routing_fields() -> None:
         await running.set_scopes()
         acme, copy = await running.logged_on(), await running.logged_on("ACME-DC")
         for is_live, cl_ord_id in ((False, "A1"), (True, "A2")):
-            await until(lambda is_live=is_live: running.session("ACME-DC").live >= is_live)
+            await until(lambda is_live=is_live: running.is_live("ACME-DC") >= is_live)
             await acme.send(acme.order_frame(cl_ord_id, "buy 10 ALFA 9.90", HUB))
             (report,), (copied,) = strip_header(await acme.frames(1)), await copy.frames(1)
             hop = HOP.match(HEADER.sub("", copied))
@@ -106,7 +106,7 @@ async def answer(client: FixClient, msg_type: str, body: str) -> str:
 @on_uvloop
 async def test_rejects_carry_routing_fields_and_their_length_is_limited() -> None:
     async with venue(throttle_orders=2, throttle_burst=2, throttle_window_ms=60_000) as running:
-        running.session().throttle = Throttle(running.gateway.acceptor.limits)
+        running.gateway.order_entry.throttles[running.session()] = Throttle(running.gateway._limits)
         client = await running.logged_on()
         terms = f"55=ALFA|54=1|60={utc_now()}|38=1|40=2|44=9.90|"
         assert await answer(client, "D", f"50={'T' * 65}|11=A1|{terms}") == (

@@ -31,7 +31,7 @@ async def sealed_reports() -> AsyncIterator[tuple[Venue, FixClient]]:
             await client.frames(1)
         client.vanish()
         await running.released()
-        await running.gateway.acceptor.wait_released()
+        await running.fix_port().registry.wait_released()
         other = await running.logged_on("CRUX-1")
         for number in range(40):
             await other.order(f"C{number}", "buy 10 ALFA 9.90")

@@ -60,7 +60,7 @@ async def test_republished_report_is_not_duplicated_after_failover() -> None:
         await acme.log_on()
         (answer,) = await acme.frames(1)
         running.start_partitioner()
-        await until(lambda: running.session().live)
+        await until(running.is_live)
         await acme.order("A2", "buy 1 ALFA 9.80")
         (report,) = await acme.frames(1)
         assert (numbers([report]), values([report], 11)) == ([numbers([answer])[0] + 1], ["A2"])
@@ -101,7 +101,7 @@ async def test_logon_during_a_sequencer_outage_is_answered_with_the_backlog() ->
         acme = await running.connect(number=acme.number)
         await acme.log_on()
         await acme.order("A2", "buy 1 ALFA 9.80")
-        await until(lambda: [*running.gateway.acceptor.connections][-1]._work)  # the Logon is being checked
+        await until(lambda: [*running.fix_port().acceptor.connections][-1]._tasks)  # the Logon is being checked
         await running.start_sequencer()
         answer, *reports = await acme.frames(3)
         assert answer == "35=A|49=ORDINAL|56=ACME-1|34=4|52=T|98=0|108=30|"
@@ -150,7 +150,7 @@ async def test_reset_during_replay_skips_no_report() -> None:
 async def test_journal_counts_as_incomplete_while_the_sequencer_is_down() -> None:
     async with venue() as running:
         await running.logged_on()
-        owned, acquirer = running.session().owned, running.gateway.acceptor.acquirer
+        owned, acquirer = running.session().owned, running.gateway._acquirer
         assert owned is not None
         state = owned.journal.state.to_record(StateChangeReason.UPDATED, 1)
         assert acquirer._is_journal_complete(state, is_last=True)

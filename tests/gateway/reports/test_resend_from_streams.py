@@ -68,10 +68,10 @@ async def test_live_reports_wait_for_the_resend() -> None:
         sales = b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000))
         await bolt.send(sales)
         reports = await acme.frames(2_001)
-        await until(lambda: running.session().live)
+        await until(running.is_live)
         await acme.send(acme.frame("2", "7=2|16=0|"))
         # The socket blocks during the resend, and new fills must not overtake it.
-        await until(lambda: "outbound_bytes" in running.connection()._pause_reasons)
+        await until(lambda: "outbound_bytes" in running.connection().pause_reasons)
         assert running.fix().resending
         await bolt.send(b"".join(bolt.order_frame(f"C{n}", "sell 1 ALFA 9.90") for n in range(300)))
         await bolt.until("|11=C299|")
@@ -204,7 +204,7 @@ async def test_corrupt_reports_end_the_session_with_a_reason() -> None:
         # No Logout is sent, because the client could not process it in sequence (architecture, sessions).
         assert [frame for frame in await client.until_closed() if frame.startswith("35=5|")] == []
         # REPORTS_UNREADABLE: reports cannot be read from the venue's history any more
-        assert running.gateway.acceptor.rejections()["REPORTS_UNREADABLE"] == 1
+        assert running.fix_port().registry.rejections()["REPORTS_UNREADABLE"] == 1
 
 
 @on_uvloop

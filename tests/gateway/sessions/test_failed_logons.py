@@ -71,9 +71,9 @@ async def test_a_mid_session_logon_may_repeat_cancel_on_disconnect_but_not_chang
 async def test_only_the_first_failed_logon_uses_a_sequence_number_and_journal_records(session: str) -> None:
     async with venue() as running:
         assert await fail_logon(running, session, "554=wrong|") == [REJECTED]
-        for acceptor in (running.gateway.acceptor, running.gateway.drop_copy_acceptor):
-            await acceptor.wait_released()
-        await running.gateway.acceptor.journal_client.state("session")  # a round trip after the last record
+        for port in running.gateway.ports.values():
+            await port.registry.wait_released()
+        await running.gateway._clients["session"].state("session")  # a round trip after the last record
         appenders = [running.sequencer.appenders[name] for name in ("session", "sym-1", "sym-2")]
         ends = [appender.end for appender in appenders]
         for _ in range(9):
@@ -122,7 +122,7 @@ async def test_a_logon_during_a_reload_is_checked_against_the_reloaded_password(
     async with venue() as running, blocked_password_checks(running) as resume:
         client = await running.connect()
         await client.log_on(f"98=0|108=30|554={sent}|")
-        await until(lambda: running.gateway.acceptor.credentials._waiting == 1)
+        await until(lambda: running.fix_port().authenticator._waiting == 1)
         config = running.config()
         if configured is not None:
             first, *others = config.gateway.sessions

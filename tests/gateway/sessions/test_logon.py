@@ -8,10 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.hosting.process_config import SessionEntry
 from exchange.records.trading.reference_data import SessionOptions
-from gateway.sessions.context import OwnedSession
+from gateway.sessions.context import SessionContext
 from gateway.sessions.credentials import is_address_allowed
+from gateway.sessions.handler import SessionHandler
+from gateway.sessions.owned_session import OwnedSession
 from tests.gateway.fix_client import framed, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -126,7 +127,7 @@ async def test_exactly_one_concurrent_logon_succeeds_despite_wrong_passwords() -
         members = [await running.connect() for _ in bodies]
         for member, password in zip(members, bodies, strict=True):
             await member.log_on(f"98=0|108=30|141=Y|554={password}|")
-        await until(lambda: running.gateway.acceptor.logons_rejected == 11)
+        await until(lambda: running.fix_port().rejected_logons.counts.total() == 11)
         answers = await asyncio.gather(*(member.first_frame() for member in members))
         (winner,) = [member for member, text in zip(members, answers, strict=True) if text.startswith("35=A|")]
         assert members.index(winner) >= 8
@@ -190,8 +191,8 @@ async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Eve
     """Block all password threads until the event is set."""
     resume = threading.Event()
     try:
-        for _ in range(running.gateway.acceptor.limits.credential_checks):
-            running.gateway.acceptor.credentials.executor.submit(resume.wait)
+        for _ in range(running.gateway._limits.credential_checks):
+            running.fix_port().authenticator.executor.submit(resume.wait)
         yield resume
     finally:
         resume.set()
@@ -201,10 +202,10 @@ async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Eve
 async def test_logon_burst_neither_times_out_nor_blocks_trading() -> None:
     async with venue(logon_timeout_s=1) as running:
         live = await running.logged_on()
-        sessions, entry = running.gateway.sessions, running.session("BOLT-1").entry
+        entry = running.session("BOLT-1").entry
         names = [f"BOLT-{number}" for number in range(3, 253)]
         for name in names:
-            sessions[name] = running.gateway._create_context(replace(entry, comp_id=name), "user-2")
+            running.gateway._add_session(replace(entry, comp_id=name), "user-2")
         async with blocked_password_checks(running) as resume:
             members = [await running.connect(name) for name in names]
             for member in members:
@@ -226,12 +227,12 @@ async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
             waiting = [await running.connect(name) for name in ("ACME-1", "BOLT-1", "CRUX-1")]
             await waiting[0].log_on()
             await waiting[1].log_on()
-            await until(lambda: running.gateway.acceptor.credentials._waiting == 2)
+            await until(lambda: running.fix_port().authenticator._waiting == 2)
             guesses = [await running.connect("BOLT-1") for _ in range(5)]  # these use no queue slot
             for guess in guesses:
                 await guess.log_on("98=0|108=30|554=WRONG|")
             await waiting[2].log_on()
-            await until(lambda: running.gateway.acceptor.credentials._waiting == 3)
+            await until(lambda: running.fix_port().authenticator._waiting == 3)
             rejected = await running.connect("ACME-2")
             await rejected.log_on()
             assert await rejected.until_closed() == []
@@ -250,9 +251,9 @@ async def test_client_that_disconnects_during_authentication_can_retry() -> None
     async with venue() as running, blocked_password_checks(running) as resume:
         impatient = await running.connect()
         await impatient.log_on()
-        await until(lambda: running.gateway.acceptor.credentials._waiting == 1)
+        await until(lambda: running.fix_port().authenticator._waiting == 1)
         impatient.close()
-        await until(lambda: not running.gateway.acceptor.connections)
+        await until(lambda: not running.fix_port().acceptor.connections)
         client = await running.connect()
         await client.log_on()
         resume.set()
@@ -288,7 +289,7 @@ async def test_shutdown_logs_out_all_clients_and_closes_the_port() -> None:
             assert await client.until_closed() == []
         assert await silent.until_closed() == []
         await stopping
-        assert not running.gateway.acceptor.connections
+        assert not running.fix_port().acceptor.connections
         # Orders sent before the Logout reply were sequenced.
         await until(lambda: running.sequencer.appenders["sym-1"].stream("orders/BOLT/BOLT-1").end == 1)
 
@@ -322,14 +323,15 @@ async def test_connection_rate_limit_does_not_affect_live_sessions() -> None:
 @on_uvloop
 async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile() -> None:
     async with venue() as running:
-        acquirer = running.gateway.acceptor.acquirer
-        claim_order_streams = acquirer.claim_order_streams
+        application = running.gateway.order_entry
+        open_session = application.open_session
 
-        async def claim_and_lose(entry: SessionEntry, owned: OwnedSession) -> None:
-            await claim_order_streams(entry, owned)
-            owned.journal_writer.mark_lost()
+        async def open_and_lose(session: SessionContext, owned: OwnedSession) -> SessionHandler:
+            handler = await open_session(session, owned)
+            owned.store.writer.mark_lost()
+            return handler
 
-        acquirer.claim_order_streams = claim_and_lose  # type: ignore[method-assign]
+        application.open_session = open_and_lose  # type: ignore[method-assign]
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert await client.until_closed() == []
@@ -349,7 +351,7 @@ async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
             assert await client.until_closed() == []
             assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
             assert await dead.until_closed() == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
-            await until(lambda: not first.sessions["ACME-1"].owned)
+            await until(lambda: not first.ports["order_entry"].registry.sessions["ACME-1"].owned)
             client = await running.connect("ACME-1", 2)
             await client.log_on()
             assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=3|52=T|98=0|108=30|"]
@@ -363,7 +365,7 @@ async def test_sequence_numbers_survive_an_unanswered_shutdown_logout() -> None:
     async with venue() as running:
         client = await running.logged_on()
         await running.gateway.stop()
-        left = running.gateway.acceptor.sessions["ACME-1"].releasing
+        left = running.fix_port().registry.sessions["ACME-1"].releasing
         assert left is not None and left.done()  # the process may end now
         await running.stop_gateway()
         assert await client.until_closed() == [

@@ -70,10 +70,10 @@ async def test_changed_password_is_tied_to_the_initial_password_and_participant(
 @on_uvloop
 async def test_password_reverts_when_its_stream_is_lost() -> None:
     async with venue() as running, venue() as without:
-        passwords, entry = Passwords(running.gateway.acceptor.journal_client), running.session().entry
+        passwords, entry = Passwords(running.gateway._clients["session"]), running.session().entry
         await passwords.change(entry, "chosen")
         assert (await passwords.current_entry(entry)).password_hash == "chosen"
-        passwords._client = without.gateway.acceptor.journal_client
+        passwords._client = without.gateway._clients["session"]
         assert await passwords.current_entry(entry) == entry
 
 

@@ -24,7 +24,7 @@ async def client_of(running: Venue, version: Version, number: int = 1, comp_id: 
 
 
 def reasons(running: Venue) -> list[str]:
-    return [str(rejected["reason"]) for rejected in running.gateway.acceptor.rejected_logons]
+    return [str(rejected["reason"]) for rejected in running.fix_port().rejected_logons.recent]
 
 
 @pytest.mark.parametrize("version", Version)
@@ -130,5 +130,5 @@ async def test_second_logon_evicts_an_unresponsive_connection() -> None:
         assert await first.frames(1) == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
         await running.released()
         # PROBE_UNANSWERED: no answer to a TestRequest within 1 s, while another connection wants the session
-        assert running.gateway.acceptor.rejections()["PROBE_UNANSWERED"] == 1
+        assert running.fix_port().registry.rejections()["PROBE_UNANSWERED"] == 1
         await running.reconnect(first, expected=3)

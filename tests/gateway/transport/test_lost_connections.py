@@ -90,9 +90,9 @@ async def churn() -> None:
         journals = sum(isinstance(found, SessionJournal) for found in gc.get_objects())
         try:
             await asyncio.gather(*(reconnect_repeatedly(running, name, random.Random(name)) for name in names))
-            await until(lambda: not running.gateway.acceptor.connections)
+            await until(lambda: not running.fix_port().acceptor.connections)
             await until(lambda: not any(isinstance(found, FixConnection) for found in gc.get_objects()))
-            await running.gateway.acceptor.wait_released()
+            await running.fix_port().registry.wait_released()
             assert sum(isinstance(found, SessionJournal) for found in gc.get_objects()) <= journals + len(names)
         finally:
             gc.enable()
@@ -167,13 +167,13 @@ async def test_orders_after_an_unanswered_logon_are_requested_again() -> None:
 @on_uvloop
 async def test_session_is_released_when_it_disconnects_during_a_reload() -> None:
     async with venue() as running:
-        acceptor = running.gateway.acceptor
-        acceptor.acquirer.symbol_partitions = ("sym-1",)
+        order_entry = running.gateway.order_entry
+        order_entry._symbol_partitions = ("sym-1",)
         acme = await running.logged_on()
         running.hold_disk("sym-1")
         await acme.order("A1", "buy 10 ALFA 9.90")
         await until(lambda: running.session().in_flight)
-        growing = asyncio.create_task(acceptor.add_partitions(SYMBOL_PARTITIONS))
+        growing = asyncio.create_task(order_entry.add_partitions(SYMBOL_PARTITIONS))
         claimed = running.sequencer.appenders["sym-2"]
         await until(lambda: claimed.stream("orders/ACME/ACME-1"))
         acme.vanish()
@@ -192,7 +192,7 @@ async def test_internal_error_closes_the_connection_and_loses_no_order() -> None
         acme = await running.logged_on()
         owned = running.session().owned
         assert owned is not None
-        del owned.orders["sym-2"]
+        del running.orders().writers["sym-2"]
         orders = {"A1": "buy 1 ALFA 9.90", "A2": "buy 1 GAMA 9.90"}
         await acme.send(b"".join(acme.order_frame(*order) for order in orders.items()))
         await acme.until_closed()

@@ -34,7 +34,7 @@ async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
         for client in idle[:7]:
             assert await client.until_closed() == []
         assert reasons(running) == [(None, reason)] * 7
-        connections = running.gateway.acceptor.connections
+        connections = running.fix_port().acceptor.connections
         assert [connection.address for connection in connections] == ["127.0.0.1"] + ["127.0.0.2"] * 3
         for client in (member, *idle):
             client.close()

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from gateway.sessions.connection_state import ConnectionEnd
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.sessions.handler import ConnectionEnd
 from gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
@@ -29,7 +30,7 @@ async def test_slow_reader_receives_its_whole_backlog() -> None:
             # Other clients are not affected.
             assert len(await bolt.frames(1_000)) == 1_000
             most = max(most, unsent(running))
-        assert not running.session().live
+        assert not running.is_live()
         assert LIMIT < most < 4 * LIMIT
         reports = []
         while len(reports) < 8_001:
@@ -37,7 +38,7 @@ async def test_slow_reader_receives_its_whole_backlog() -> None:
             assert unsent(running) < 4 * LIMIT
         assert values(reports, 14) == [str(n) for n in range(8_001)]
         assert numbers(reports) == list(range(2, 8_003))
-        await until(lambda: running.session().live)
+        await until(running.is_live)
 
 
 @on_uvloop
@@ -45,7 +46,7 @@ async def test_reading_pauses_while_the_client_does_not_read_replies() -> None:
     async with venue(outbound_bytes=LIMIT) as running:
         acme = await running.logged_on(receive_buffer=4_096)
         asking = asyncio.create_task(acme.send(b"".join(acme.frame("1", f"112=TEST{n}|") for n in range(20_000))))
-        await until(lambda: "outbound_bytes" in running.connection()._pause_reasons)
+        await until(lambda: "outbound_bytes" in running.connection().pause_reasons)
         most = unsent(running)
         assert most < 16 * LIMIT
         answers = await acme.frames(20_000)
@@ -62,7 +63,7 @@ async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
     await bolt.frames(4_000)
     stuck = running.connection()
     assert unsent(running) > 0
-    stuck.log_out("enough", ConnectionEnd.LOST)
+    running.session().log_out(GatewayRejectReason.SESSION_REMOVED.format(), ConnectionEnd.LOST)
     stuck.resume_reading("outbound_bytes")
     await acme.send(acme.frame("5"))
     await running.released()
@@ -90,7 +91,7 @@ async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
         asking = asyncio.create_task(
             client.send(b"".join(client.frame("q", f"11={name}|530=7|60={utc_now()}|") for name in names))
         )
-        await until(lambda: "in_flight_orders" in running.connection()._pause_reasons)
+        await until(lambda: "in_flight_orders" in running.connection().pause_reasons)
         running.start_matcher()
         answers = await client.frames(5_000)
         await asking
@@ -107,7 +108,7 @@ async def test_lingering_connection_does_not_block_the_next_logon(
         again = await running.connect(number=running.session().numbers[0])
         await again.log_on()
         await again.until("35=A|")
-        assert stuck in running.gateway.acceptor.connections
+        assert stuck in running.fix_port().acceptor.connections
 
 
 @on_uvloop
@@ -115,7 +116,7 @@ async def test_lingering_connection_is_aborted(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 0.01)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
-        await until(lambda: stuck not in running.gateway.acceptor.connections)
+        await until(lambda: stuck not in running.fix_port().acceptor.connections)
 
 
 @on_uvloop
@@ -125,7 +126,7 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
         await running.stop_client("matcher")
         orders = b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(12_000))
         sending = asyncio.create_task(acme.send(orders))
-        await until(lambda: "in_flight_orders" in running.connection()._pause_reasons)
+        await until(lambda: "in_flight_orders" in running.connection().pause_reasons)
         held_at = running.session().in_flight
         assert 100 <= held_at < 6_000
         running.start_matcher()
@@ -133,7 +134,7 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
         await sending
         assert values(reports, 11) == [f"A{n}" for n in range(12_000)]
         assert running.session().in_flight == 0
-        assert running.connection()._pause_reasons == set()
+        assert running.connection().pause_reasons.keys() == set()
 
 
 @on_uvloop
@@ -146,7 +147,7 @@ async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
         running.connection().abort()
         acme = await running.logged_on()
         await acme.send(b"".join(acme.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(200)))
-        await until(lambda: running.connection()._pause_reasons == {"in_flight_orders"})
+        await until(lambda: running.connection().pause_reasons.keys() == {"in_flight_orders"})
         assert running.session().in_flight == 250
         running.start_matcher()
         reports = await acme.frames(450)
@@ -184,7 +185,7 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
     async with venue(unsettled_seq_nums=100) as running:
         client = await running.logged_on()
         running.hold_disk("session")
-        while "unsettled_seq_nums" not in running.connection()._pause_reasons:
+        while "unsettled_seq_nums" not in running.connection().pause_reasons:
             await client.heartbeat("A")
         asking = asyncio.create_task(client.send(b"".join(client.frame("1", f"112=B{n}|") for n in range(1_000))))
         for _ in range(100):
@@ -195,7 +196,7 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         await asking
         answers = await client.frames(1_000)
         assert values(answers, 112) == [f"B{number}" for number in range(1_000)]
-        await until(lambda: not running.connection()._pause_reasons and running.session().live)
+        await until(lambda: not running.connection().pause_reasons and running.is_live())
 
 
 @on_uvloop
@@ -208,14 +209,14 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums() -> None:
             await client.frames(3_000)
         owned = running.session().owned
         assert owned is not None
-        await until(lambda: owned.unsettled_seq_nums == 0 and running.session().live)
+        await until(lambda: owned.store.unsettled_seq_nums == 0 and running.is_live())
         journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
         end = journal.end
         running.disk.released.clear()
         running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         canceled = await client.frames(8_000)
-        assert owned.unsettled_seq_nums <= 8_200
+        assert owned.store.unsettled_seq_nums <= 8_200
         running.disk.held = lambda: False
         running.disk.released.set()
         canceled += await client.until("35=r|")
@@ -232,7 +233,7 @@ async def test_slow_reader_times_out_even_with_orders_in_flight() -> None:
         await running.stop_client("matcher")
         running.start_matcher(("sym-1",))
         await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 GAMA 9.90") for n in range(100)))
-        await until(lambda: running.connection()._pause_reasons == {"in_flight_orders"})
+        await until(lambda: running.connection().pause_reasons.keys() == {"in_flight_orders"})
         await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000)))
-        await until(lambda: running.connection()._pause_reasons == {"in_flight_orders", "outbound_bytes"})
+        await until(lambda: running.connection().pause_reasons.keys() == {"in_flight_orders", "outbound_bytes"})
         await running.released()

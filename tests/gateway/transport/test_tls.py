@@ -35,7 +35,7 @@ def test_minimum_version_is_tls_1_2(tmp_path: Path) -> None:
 async def test_failed_handshake_is_recorded_as_a_rejected_logon() -> None:
     async with venue() as running:
         path = await enable_mutual_tls(running)
-        rejected = running.gateway.acceptor.rejected_logons
+        rejected = running.fix_port().rejected_logons.recent
         with contextlib.suppress(OSError):  # with TLS 1.3 the client learns it when it reads
             reader, writer = await asyncio.open_connection("127.0.0.1", running.port, ssl=client_context(path, None))
             writer.close()

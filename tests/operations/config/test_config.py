@@ -36,7 +36,7 @@ def test_demo_config_matches_its_documentation() -> None:
         "sequencer", "matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "clock-a", "clock-b", "gateway-1",
         "monitor",
     ]  # fmt: skip
-    assert (venue.processes["gateway-1"].order_entry_port, venue.processes["monitor"].http_port) == (9001, 9080)
+    assert (venue.processes["gateway-1"].ports["order_entry"], venue.processes["monitor"].ports["http"]) == (9001, 9080)
     assert venue.day_end == 0
     assert [(i.symbol, i.partition, i.units, i.largest_order, i.band) for i in venue.instruments] == [
         ("ALFA", "sym-1", (1, 2, 1, 0), 1_000_000, None),
@@ -57,7 +57,7 @@ def test_demo_config_matches_its_documentation() -> None:
         ("BOLT-DC", "BOLT", "drop_copy"),
         ("CRUX-DC", "CRUX", "drop_copy"),
     ]
-    assert venue.processes["gateway-1"].drop_copy_port == 9002
+    assert venue.processes["gateway-1"].ports["drop_copy"] == 9002
     assert set(venue.password_hashes) == {session.comp_id for session in venue.sessions}
 
 
@@ -95,7 +95,7 @@ def test_session_reset_schedule_is_validated(tmp_path: Path) -> None:
 
 def test_port_base_moves_every_port() -> None:
     venue = load_venue(DEMO, port_base=9100)
-    assert (venue.processes["gateway-1"].order_entry_port, venue.processes["monitor"].http_port) == (9101, 9180)
+    assert (venue.processes["gateway-1"].ports["order_entry"], venue.processes["monitor"].ports["http"]) == (9101, 9180)
 
 
 def test_a_port_moved_out_of_range_is_rejected() -> None:
@@ -384,7 +384,7 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
 def test_drop_copy_scope_defaults_to_its_participant(tmp_path: Path) -> None:
     venue = load_venue(with_drop_copy(tmp_path, "feed_heartbeat_s = 60"), port_base=9100)
     assert venue.sessions[-1].options == SessionOptions(scope_participants=("ACME",), feed_heartbeat_s=60)
-    assert venue.processes["gateway-1"].drop_copy_port == 9102
+    assert venue.processes["gateway-1"].ports["drop_copy"] == 9102
     later = load_venue(with_drop_copy(tmp_path, 'dialect = "extended"')).sessions[-1]
     assert later.options == SessionOptions(scope_participants=("ACME",), dialect="extended")
     scope = 'scope_accounts = ["A1"]\nscope_sessions = ["BOLT-1"]\n[[account]]\nname = "A1"\nparticipant = "ACME"'
@@ -453,7 +453,7 @@ GATEWAY_2 = '\n[process.gateway-2]\nruns = ["gateway"]\norder_entry_port = 9001\
 
 def test_gateways_share_a_port_only_for_the_same_purpose(tmp_path: Path) -> None:
     venue = load_venue(write_demo(tmp_path, append=GATEWAY_2))
-    assert [gateway.order_entry_port for gateway in venue.processes_in_family("gateway")] == [9001, 9001]
+    assert [gateway.ports["order_entry"] for gateway in venue.processes_in_family("gateway")] == [9001, 9001]
     crossed = GATEWAY_2.replace("order_entry_port = 9001", "order_entry_port = 9003\ndrop_copy_port = 9001")
     assert config_errors(tmp_path, append=crossed) == [
         "venue.toml: process.gateway-2.drop_copy_port: 9001 is used by gateway-1; choose another port",

@@ -18,7 +18,8 @@ from exchange.records.trading.reference_data import InstrumentAdded, Participant
 from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
 from exchange.symbol_partition.matching import connection_tracker
 from exchange.symbol_partition.matching.matcher import Matcher
-from gateway.sessions.connection_state import ConnectionEnd, DisconnectSettings, SessionConnectionState
+from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
+from gateway.sessions.handler import ConnectionEnd
 from tests.records import new_order
 
 ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)

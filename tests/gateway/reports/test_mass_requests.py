@@ -11,7 +11,7 @@ from exchange.records.trading.order_entry import MassCancel, MassRequest, MassSc
 from exchange.records.trading.order_stream import decode_order_stream, is_request
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
-from gateway.sessions.mass_requests import MAX_STATE_BYTES, MassRequests
+from gateway.reports.mass_requests import MAX_STATE_BYTES, MassRequests
 from tests.gateway.fix.wire import NINE_O_CLOCK, text
 from tests.gateway.sans_io_venue import SansIoVenue
 from tests.records import amend

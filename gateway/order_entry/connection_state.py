@@ -8,7 +8,6 @@ takes effect in every partition or in none.
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from enum import Enum
 
 from exchange.records.codec import encode
 from exchange.records.trading.connection_state import (
@@ -18,20 +17,7 @@ from exchange.records.trading.connection_state import (
 )
 from exchange.records.trading.trade_tape import ConnectionStateReported
 from gateway.fix.codec.fields import Fields
-
-
-class ConnectionEnd(Enum):
-    """How a connection ended."""
-
-    LOST = "lost"
-    """The socket failed, the peer timed out, or the gateway disconnected it as too slow or for sending too many orders.
-    """
-    LOGOUT = "logout"
-    """The member sent a Logout."""
-    RESET = "reset"
-    """A sequence reset, scheduled or commanded by the operator."""
-    STOP = "stop"
-    """A planned shutdown of the venue or the gateway."""
+from gateway.sessions.handler import ConnectionEnd
 
 
 @dataclass(frozen=True, slots=True)

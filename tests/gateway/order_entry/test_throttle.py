@@ -2,7 +2,7 @@
 
 from gateway.fix.limits import Limits
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.sessions.throttle import Throttle, Verdict
+from gateway.order_entry.throttle import Throttle, Verdict
 
 ADMITTED, REJECTED, LOGOUT = Verdict.ADMITTED, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
 MS = 1_000_000

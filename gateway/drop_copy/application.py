@@ -1,0 +1,297 @@
+"""The application on the drop-copy port, and the requests that its sessions may send."""
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from exchange.hosting.process_config import SessionEntry
+from exchange.records.codec import encode
+from exchange.records.positions import Nanoseconds
+from exchange.records.trading.order_entry import (
+    MassRequest,
+    MassStatusRequest,
+    StatusRequest,
+    order_stream,
+)
+from exchange.records.trading.order_stream import decode_order_stream, unwrap
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
+from gateway.clock import instant
+from gateway.drop_copy.application_replay import create_application_replay
+from gateway.drop_copy.backlog import DropCopyBacklog
+from gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher
+from gateway.drop_copy.encoder import APPLICATION_TYPES, build_business_reject, resolve_participant, restrict_to_scope
+from gateway.drop_copy.scope_history import ScopeHistory
+from gateway.drop_copy.trade_replay import Replay, create_trade_replay
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.dictionary.tags import (
+    APPLICATION_MESSAGE_REQUEST,
+    APPLICATION_MSG_TYPES,
+    BUSINESS_MESSAGE_REJECT,
+    ORDER_MASS_STATUS_REQUEST,
+    TRADE_CAPTURE_REPORT_REQUEST,
+)
+from gateway.fix.dictionary.version import Version
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.fix.limits import Limits
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import LoggedOn
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.order_entry.converter import OrderEntry, SessionReject
+from gateway.reports.dispatcher import ReportDispatcher
+from gateway.reports.levels import Levels
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.journal_reader import read_records
+from gateway.sessions.owned_session import OwnedSession
+
+RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
+"""Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
+
+_REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: b"568", APPLICATION_MESSAGE_REQUEST: b"1346"}
+"""The request ID tag of each replay request type. Responses echo the ID."""
+
+
+class _StatusRequest(NamedTuple):
+    """A status request for a participant's orders, to publish to each symbol partition in `targets`.
+
+    `key` is its sequence index and MsgSeqNum.
+    """
+
+    key: tuple[int, int]
+    targets: tuple[str, ...]
+    participant: str
+    payload: bytes
+
+
+class DropCopyApplication:
+    """Drop copy for one gateway. `clients` is keyed by partition and `dispatchers` by user partition.
+
+    `scopes_of` returns a session's scopes. `dispatcher_of` returns the reader of a participant's user partition.
+    """
+
+    def __init__(
+        self,
+        clients: Mapping[str, StreamClient],
+        dispatchers: Mapping[str, ReportDispatcher],
+        converter: OrderEntry,
+        levels: Levels,
+        limits: Limits,
+        scopes_of: Callable[[SessionEntry], ScopeHistory],
+        dispatcher_of: Callable[[str], ReportDispatcher | None],
+    ) -> None:
+        self.clients = clients
+        self.converter = converter
+        self.limits = limits
+        self.handlers: dict[SessionContext, DropCopyHandler] = {}
+        self._dispatchers = dispatchers
+        self._levels = levels
+        self._scopes_of = scopes_of
+        self._dispatcher_of = dispatcher_of
+
+    def profile(self, session: SessionContext) -> SessionProfile:
+        """See Application. There are no start positions, because scopes determine where the backlog starts."""
+        is_extended = session.entry.options.dialect == Dialect.EXTENDED
+        accepted_types = RECEIVED_TYPES | {APPLICATION_MESSAGE_REQUEST} if is_extended else RECEIVED_TYPES
+        return SessionProfile(accepted_types, reads_other_participants=True)
+
+    def validate_logon(self, session: SessionContext, now: Instant) -> None:
+        """Accept every authenticated Logon."""
+
+    async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
+        """See Application."""
+        scopes = self._scopes_of(session.entry)
+        if scopes.latest.projections:
+            session.in_flight = 0  # the previous connection's status requests are dropped
+        dispatcher = DropCopyDispatcher(session, owned, scopes, self._dispatcher_of)
+        backlog = DropCopyBacklog(session, owned, dispatcher, self._dispatchers[session.user_partition], self._levels)
+        self.handlers[session] = DropCopyHandler(self, session, owned, dispatcher, backlog)
+        return self.handlers[session]
+
+    def scopes_changed(self) -> None:
+        """Refresh each session's scopes after reference data changes or a user partition is added."""
+        for session, handler in self.handlers.items():
+            handler.set_scopes(self._scopes_of(session.entry))
+
+
+class DropCopyHandler(SessionHandler):
+    """Answers one drop-copy session's requests and schedules its feed heartbeats."""
+
+    def __init__(
+        self,
+        application: DropCopyApplication,
+        session: SessionContext,
+        owned: OwnedSession,
+        dispatcher: DropCopyDispatcher,
+        backlog: DropCopyBacklog,
+    ) -> None:
+        self.reports = backlog
+        self.dispatcher = dispatcher
+        self._application = application
+        self._session = session
+        self._owned = owned
+        self._feed_heartbeat_at: int | None = None
+        self._status_requests: deque[_StatusRequest] = deque()
+        """Status requests not yet published: at most those of one read, because reading pauses meanwhile."""
+        self._writers: dict[str, ExclusivePublication] = {}
+        """The order streams claimed for status requests, by `symbol partition/participant`."""
+        self._last_published: dict[ExclusivePublication, tuple[int, int]] = {}
+        """For each of those streams, the key of its last request when it was claimed."""
+
+    def set_scopes(self, scopes: ScopeHistory) -> None:
+        """Apply new scopes, and catch up with the streams that they add."""
+        self._owned.catch_up()
+        self.dispatcher.feed_state.scopes = scopes
+
+    def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        self._session.check_in_flight()
+        self._schedule_feed_heartbeat(now)
+
+    def on_logout(self, end: ConnectionEnd) -> None:
+        del self._application.handlers[self._session]
+
+    async def wait_settled(self) -> None:
+        for writer in tuple(self._writers.values()):
+            await writer.drain()
+
+    # --- feed heartbeat
+
+    def next_deadline(self) -> int | None:
+        return self._feed_heartbeat_at
+
+    def on_time(self, now: Instant) -> None:
+        """Send a feed heartbeat unless the client is not reading: a missing heartbeat signals a delayed feed."""
+        if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
+            self._schedule_feed_heartbeat(now)
+            if not self._owned.connection.pause_reasons:
+                self.dispatcher.send_feed_heartbeat(now)
+
+    def _schedule_feed_heartbeat(self, now: Instant) -> None:
+        if interval_s := self._session.entry.options.feed_heartbeat_s:
+            self._feed_heartbeat_at = now.monotonic + int(interval_s * NANOSECONDS_PER_SECOND)
+
+    # --- requests
+
+    def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
+        for message in messages:
+            self._on_request(message, now)
+
+    def _on_request(self, message: ApplicationMessage, now: Instant) -> None:
+        if message.msg_type not in APPLICATION_TYPES:
+            self._reject_request(message, GatewayRejectReason.NOT_ON_A_DROP_COPY, now)
+        elif message.msg_type in _REQUEST_IDS:
+            self._on_replay_request(message, now)
+        else:
+            self._on_status_request(message, now)
+
+    def _on_replay_request(self, message: ApplicationMessage, now: Instant) -> None:
+        id_tag, max_bytes = _REQUEST_IDS[message.msg_type], self._application.limits.identifier_bytes
+        if len(message.fields[id_tag]) > max_bytes:
+            detail = f"longer than {max_bytes} bytes"
+            self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, detail, now)
+            return
+        drop_copy = self.dispatcher
+        response = self._create_replay(drop_copy, message)
+        if not isinstance(response, Replay):
+            self._owned.fix.send_stored(*response, now)
+            return
+        drop_copy.begin_replay(response, now)
+        if drop_copy.replay is response:
+            self._owned.catch_up()
+
+    def _create_replay(self, drop_copy: DropCopyDispatcher, message: ApplicationMessage) -> AnyReplay | Message:
+        scopes, in_progress = drop_copy.feed_state.scopes, drop_copy.replay is not None
+        if message.msg_type == APPLICATION_MESSAGE_REQUEST:
+            return create_application_replay(message, scopes, drop_copy.sent_ends(), in_progress)
+        return create_trade_replay(
+            message.fields, scopes, drop_copy.replayable_ends(), in_progress, drop_copy.feed_state.dialect
+        )
+
+    def _reject_request(self, message: ApplicationMessage, reject_reason: GatewayRejectReason, now: Instant) -> None:
+        self._owned.fix.rejections[reject_reason.name] += 1
+        self._owned.fix.send_stored(*build_business_reject(message, reject_reason), now)
+
+    def _on_status_request(self, message: ApplicationMessage, now: Instant) -> None:
+        """Queue an OrderStatusRequest(H) or OrderMassStatusRequest(AF) for the matchers."""
+        scope = self.dispatcher.feed_state.scopes.latest
+        participant = resolve_participant(message.fields, scope)
+        if isinstance(participant, GatewayRejectReason):
+            self._reject_request(message, participant, now)
+            return
+        home, converter = self._session.entry.home_partition, self._application.converter
+        routed = (
+            self._convert_mass_status(message, now)
+            if message.msg_type == ORDER_MASS_STATUS_REQUEST
+            else converter.convert(home, message)
+        )
+        if isinstance(routed, SessionReject):
+            self._owned.reject(message, routed.reject_reason, routed.tag, routed.detail, now)
+            return
+        partitions, request = routed
+        assert isinstance(request, StatusRequest | MassStatusRequest)
+        targets = (partitions,) if isinstance(partitions, str) else partitions
+        payload = encode(restrict_to_scope(participant, scope, request))
+        key = message.sequence_index, message.msg_seq_num
+        self._status_requests.append(_StatusRequest(key, targets, participant, payload))
+        if "status_requests" not in self._owned.connection.pause_reasons:
+            self._owned.connection.pause_reading("status_requests")
+            self._owned.connection.run(self._publish_status_requests())
+
+    def _convert_mass_status(
+        self, message: ApplicationMessage, now: Instant
+    ) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
+        mass_status = self.dispatcher.feed_state.mass_status
+        reject_reason: RejectReason | None = RejectReason.THROTTLED
+        if mass_status.count_status_requests(now.monotonic) < self._application.limits.mass_status_requests:
+            mass_status.add_status_request((message.sequence_index, message.msg_seq_num), now.monotonic)
+            reject_reason = None
+        return self._application.converter.convert_mass_request(
+            self._session.entry.home_partition, message, whole_participant=True, reject_reason=reject_reason
+        )
+
+    async def _publish_status_requests(self) -> None:
+        """Publish the queued status requests, claiming each order stream on first use.
+
+        A request is lost if the gateway fails before publishing it. One that a previous gateway published to all its
+        targets is skipped, because the response is in the session's backlog, unless the session has read projections.
+        """
+        drop_copy = self.dispatcher
+        with suppress(ClaimRejectedError):  # another gateway now owns the session
+            while self._status_requests:
+                request = self._status_requests[0]
+                writers = [await self._order_stream(request, target) for target in request.targets]
+                self._status_requests.popleft()
+                if not drop_copy.feed_state.scopes.had_projections and all(
+                    request.key <= self._last_published[writer] for writer in writers
+                ):
+                    drop_copy.feed_state.mass_status.discard_status_request(request.key)
+                    continue
+                for writer in writers:
+                    writer.stage([request.payload], Nanoseconds(instant().wall))
+                self._session.in_flight += 1  # count it only now: an unpublished request gets no response
+                drop_copy.on_status_request(request.key, request.participant)
+                if not self._owned.live:
+                    self._owned.catch_up()
+        self._owned.connection.resume_reading("status_requests")
+
+    async def _order_stream(self, request: _StatusRequest, target: str) -> ExclusivePublication:
+        key = f"{target}/{request.participant}"
+        if key not in self._writers:
+            client, stream = self._application.clients[target], order_stream(request.participant, self._session.name)
+            writer = await client.claim(target, stream, self._owned.store.writer.fencing_token)
+            self._last_published[writer] = await _read_last_request_key(client, writer)
+            self._writers[key] = writer
+        return self._writers[key]
+
+
+async def _read_last_request_key(client: StreamClient, writer: ExclusivePublication) -> tuple[int, int]:
+    """Return the sequence index and MsgSeqNum of an order stream's last record, or (0, 0) if there is none."""
+    end = int(writer.next)
+    with suppress(LogError):  # removed or corrupt
+        async for payload in read_records(client, writer.partition, writer.name, max(0, end - 1), end):
+            request = unwrap(decode_order_stream(payload))
+            return request.sequence_index, request.msg_seq_num
+    return 0, 0

@@ -1,0 +1,248 @@
+"""The application on the order-entry port. Orders are published once per read, not once per message."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from weakref import WeakKeyDictionary
+
+from exchange.records.codec import encode
+from exchange.records.positions import Nanoseconds
+from exchange.records.trading.order_entry import (
+    MassCancel,
+    MassStatusRequest,
+)
+from exchange.records.trading.order_stream import OrderStreamPayload
+from exchange.streams.api import ClaimRejectedError, StreamClient
+from exchange.telemetry.log import logger
+from gateway.fix.codec.fields import parse_timestamp
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST
+from gateway.fix.instant import Instant
+from gateway.fix.limits import Limits
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import (
+    LoggedOn,
+    LogonReceived,
+)
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.order_entry.admission import Record, admit
+from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
+from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.order_entry.order_reports import OrderReports
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.order_entry.stall_gate import StallGate
+from gateway.order_entry.throttle import Throttle
+from gateway.reports.dispatcher import ReportDispatcher
+from gateway.reports.levels import Levels
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.owned_session import OwnedSession
+
+log = logger()
+
+
+class OrderEntryApplication:
+    """Order entry for one gateway. `clients` is keyed by partition and `dispatchers` by user partition."""
+
+    def __init__(
+        self,
+        gateway: str,
+        clients: Mapping[str, StreamClient],
+        symbol_partitions: tuple[str, ...],
+        dispatchers: Mapping[str, ReportDispatcher],
+        converter: OrderEntry,
+        levels: Levels,
+        limits: Limits,
+    ) -> None:
+        self.converter = converter
+        self.limits = limits
+        self.cancel_on_disconnect = CancelOnDisconnect(gateway, clients, limits.disconnect_outcome_timeout_s)
+        self.handlers: dict[SessionContext, OrderEntryHandler] = {}
+        self.throttles: WeakKeyDictionary[SessionContext, Throttle] = WeakKeyDictionary()
+        """A throttle outlasts connections, and ends when its session is removed."""
+        self.requests = 0
+        """The number of orders and order requests published."""
+        self._clients = clients
+        self._symbol_partitions = symbol_partitions
+        self._dispatchers = dispatchers
+        self._levels = levels
+
+    def profile(self, session: SessionContext) -> SessionProfile:
+        """See Application. A new session starts at the ends of its user streams."""
+        feeds = self._dispatchers[session.user_partition].feeds(session.entry.participant)
+        return SessionProfile(APPLICATION_TYPES | MASS_REQUEST_TYPES, {feed.name: feed.end for feed in feeds})
+
+    def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
+        """Reject a session that is banned for throttle breaches."""
+        throttle = self.throttles.get(session)
+        if throttle is not None and (left_s := throttle.ban_left_s(now.monotonic)):
+            return GatewayRejectReason.BANNED_FOR_BREACHES.format(left_s)
+        return None
+
+    async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
+        """See Application."""
+        orders = OrderStreams(session.entry, owned, self._clients, self.limits.mass_timeout_s)
+        await orders.claim(self._symbol_partitions)
+        await orders.recover()
+        await orders.claim(self._symbol_partitions)  # a reload may have added partitions
+        if session.entry.options.throttle and session not in self.throttles:
+            self.throttles[session] = Throttle(self.limits)
+        dispatcher = self._dispatchers[session.user_partition]
+        self.handlers[session] = OrderEntryHandler(self, session, orders, dispatcher, self._levels)
+        return self.handlers[session]
+
+    async def add_partitions(self, symbol_partitions: tuple[str, ...]) -> None:
+        """Enable order entry to new symbol partitions, including for sessions that are logged on."""
+        self._symbol_partitions = symbol_partitions
+        for session in list(self.handlers):
+            handler = self.handlers.get(session)
+            if handler is None:
+                continue
+            with suppress(ClaimRejectedError):  # another gateway has acquired the session
+                added = await handler.orders.claim(symbol_partitions)
+                if self.handlers.get(session) is handler:
+                    self.cancel_on_disconnect.extend(handler.orders, added)
+
+    def check_stalls(self, timeout_ms: int, now: Instant) -> None:
+        """Notify clients of stalls, and disconnect those that are blocked. Call this every STALL_CHECK_MS."""
+        for handler in list(self.handlers.values()):
+            handler.check_stalls(timeout_ms, now)
+
+
+class OrderEntryHandler(SessionHandler):
+    """Admits one session's requests and publishes them to its order streams."""
+
+    reports: OrderReports
+
+    def __init__(
+        self,
+        application: OrderEntryApplication,
+        session: SessionContext,
+        orders: OrderStreams,
+        dispatcher: ReportDispatcher,
+        levels: Levels,
+    ) -> None:
+        self.orders = orders
+        self.reports = OrderReports(session, orders, dispatcher, levels)
+        self._application = application
+        self._session = session
+        self._owned = orders.owned
+        self._dispatcher = dispatcher
+        self._throttle = application.throttles.get(session)
+        self._gate = StallGate(dispatcher.stalls)
+
+    async def prepare_logon(self, logon: LogonReceived) -> None:
+        await self._application.cancel_on_disconnect.begin(self._session, self.orders, logon.fields, self._dispatcher)
+
+    def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        if event.reset:
+            self.orders.sequenced.clear()
+        self.reports.orders_due = self._session.entry.options.orders_at_logon
+        self._session.check_in_flight()
+
+    def next_deadline(self) -> int | None:
+        return self.orders.mass_requests.next_deadline()
+
+    def on_time(self, now: Instant) -> None:
+        self.reports.send_partial_responses(now)
+
+    def on_logout(self, end: ConnectionEnd) -> None:
+        del self._application.handlers[self._session]
+        self._application.cancel_on_disconnect.end(self.orders, end)
+
+    async def wait_settled(self) -> None:
+        for writer in tuple(self.orders.writers.values()):  # a reload may add partitions during the loop
+            await writer.drain()
+
+    # --- requests
+
+    def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
+        entry, sequenced = self._session.entry, self.orders.sequenced
+        convert, home, account = (
+            self._application.converter.convert,
+            entry.home_partition,
+            entry.options.default_account,
+        )
+        default_account = None if account is None else account.encode("latin-1")
+        is_unrestricted = self._throttle is None and not self._gate.closed_partitions(now.monotonic)
+        staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
+        for message in messages:
+            if sequenced and message.msg_seq_num in sequenced:
+                continue  # deduplicate before admission, which might now give a different result
+            if default_account is not None and message.msg_type == NEW_ORDER_SINGLE:
+                message.fields.setdefault(b"1", default_account)
+            outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
+            if is_unrestricted and type(message) is ApplicationMessage and message.msg_type in APPLICATION_TYPES:
+                outcome = convert(home, message)
+            else:
+                outcome = self._admit(message, now)
+            if isinstance(outcome, SessionReject):
+                self._owned.reject(message, outcome.reject_reason, outcome.tag, outcome.detail, now)
+                continue
+            targets, request = outcome
+            payload = encode(request)
+            for partition in (targets,) if isinstance(targets, str) else targets:
+                if partition in staged:
+                    staged[partition][1].append(payload)
+                else:
+                    staged[partition] = message, [payload]
+        for partition, (first, payloads) in staged.items():
+            self._publish(partition, first, payloads, now)
+        self._session.check_in_flight()
+
+    def _admit(self, message: ApplicationMessage, now: Instant) -> Record | SessionReject:
+        fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
+        has_room = (
+            message.msg_type != ORDER_MASS_STATUS_REQUEST
+            or mass_requests.count_status_requests(now.monotonic) < limits.mass_status_requests
+        )
+        age = None
+        if message.fields.get(b"43") == b"Y":  # it may have waited in the client's engine during a stall
+            age = parse_timestamp(message.fields[b"52"]) - parse_timestamp(message.fields[b"122"])
+        stalled = self._gate.closed_partitions(now.monotonic, age)
+        converter, entry = self._application.converter, self._session.entry
+        outcome, must_log_out = admit(
+            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, has_room, stalled
+        )
+        if message.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
+            _, request = outcome
+            assert isinstance(request, MassCancel | MassStatusRequest)
+            mass_requests.track(request, now.monotonic)
+        if must_log_out:
+            self._owned.end = ConnectionEnd.LOST
+            fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(limits.throttle_breaches), now)
+        return outcome
+
+    def _publish(self, partition: str, first: ApplicationMessage, payloads: list[bytes], now: Instant) -> None:
+        self._session.in_flight += len(payloads)
+        self._application.requests += len(payloads)
+        writer = self.orders.writers[partition]
+        writer.stage(payloads, Nanoseconds(self._dispatcher.stalls.receive_time(partition, now.wall)))
+        self._owned.store.on_published(first.sequence_index, first.msg_seq_num, writer)
+
+    # --- stalled partitions
+
+    def on_input_delayed(self, since: int) -> None:
+        self._gate.on_input_delayed(since)
+
+    def check_stalls(self, timeout_ms: int, now: Instant) -> None:
+        """Announce partitions that have stalled or recovered, and disconnect the client if the connection is blocked.
+
+        A connection is blocked if its journal cannot be written, so that no News can be sent, or if it has reached
+        `in_flight_orders`, so that unread orders would appear new after the stall and trade.
+        """
+        owned, pause_reasons = self._owned, self._owned.connection.pause_reasons
+        if not owned.active or not owned.fix.established:
+            return
+        if news := self._gate.check(owned.fix.has_inbound_gap or "outbound_bytes" in pause_reasons, now.monotonic):
+            for message in news:
+                owned.fix.send_transient(*message, now)
+            owned.flush()
+        blocked_on = None
+        if "in_flight_orders" in pause_reasons:
+            blocked_on = "in_flight_orders", self._session.in_flight
+        elif owned.store.held_bytes:
+            blocked_on = "session journal", owned.store.writer.appended
+        if self._gate.check_blocked(blocked_on, timeout_ms) and blocked_on is not None:
+            log.error("client disconnected because the venue is stalled", session=owned.name, blocked_on=blocked_on[0])
+            owned.connection.abort()

@@ -1,0 +1,138 @@
+"""A session's order streams, and the recovery of its requests after a failover (architecture, sessions: owners)."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+from exchange.hosting.process_config import SessionEntry
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import (
+    MassCancel,
+    MassStatusRequest,
+    SessionRecord,
+    order_stream,
+)
+from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from exchange.records.trading.trade_tape import ConnectionStateReported
+from exchange.streams.api import (
+    ExclusivePublication,
+    HistoryRemovedError,
+    StreamClient,
+)
+from gateway.clock import instant
+from gateway.order_entry.connection_state import SessionConnectionState
+from gateway.order_entry.saved_state import SavedState
+from gateway.reports.mass_requests import MassRequests
+from gateway.sessions.journal import JournalState
+from gateway.sessions.journal_reader import read_records
+from gateway.sessions.owned_session import OwnedSession
+
+_FIRST_READ_COUNT = 1
+
+
+class OrderStreams:
+    """The streams to which one acquired session publishes, one per symbol partition."""
+
+    def __init__(
+        self, entry: SessionEntry, owned: OwnedSession, clients: Mapping[str, StreamClient], mass_timeout_s: int
+    ) -> None:
+        self.owned = owned
+        self.writers: dict[str, ExclusivePublication] = {}
+        self.sequenced: set[int] = set()
+        """MsgSeqNums above `settled_inbound_seq_num` that are already in a stream. They are skipped if resent."""
+        self.mass_requests = MassRequests(entry.comp_id, mass_timeout_s)
+        self.connection_state: SessionConnectionState | None = None
+        """Set if the session uses cancel on disconnect."""
+        self.saved = SavedState.load(owned.journal.state)
+        self._stream = order_stream(entry.participant, entry.comp_id)
+        self._clients = clients
+
+    @property
+    def last_received(self) -> tuple[int, int]:
+        """The sequence index and MsgSeqNum of the last inbound message. Gateway-generated records carry these."""
+        return self.owned.fix.sequence_index, max((self.owned.fix.next_in - 1, *self.sequenced))
+
+    async def claim(self, partitions: Sequence[str]) -> dict[str, ExclusivePublication]:
+        """Claim the stream in each of `partitions` that has none yet, and return those. Raises ClaimRejectedError."""
+        missing = [name for name in partitions if name not in self.writers]
+        fencing_token = self.owned.store.writer.fencing_token
+        claims = (self._clients[name].claim(name, self._stream, fencing_token) for name in missing)
+        added = dict(zip(missing, await asyncio.gather(*claims), strict=True))
+        self.writers |= added
+        return added
+
+    def broadcast(self, payload: bytes) -> None:
+        """Publish a record to every symbol partition."""
+        for writer in self.writers.values():
+            writer.stage([payload])
+
+    def on_connection_state(self, symbol_partition: str, report: ConnectionStateReported) -> None:
+        """Handle a partition's ConnectionStateReported record."""
+        if self.connection_state is not None:
+            self.connection_state.on_report(symbol_partition, report)
+            # If a partition considered this gateway dead and canceled the orders, disconnect so that the others do too.
+            self.owned.must_abort = self.connection_state.is_canceled
+
+    def save_mass_requests(self) -> None:
+        """Include the open mass requests in the journal's later state records."""
+        self.saved.mass_requests, self.saved.as_of = self.mass_requests.state(), self.last_received
+        self.saved.save(self.owned.journal.state)
+
+    async def recover(self) -> None:
+        """Find the requests that the previous owner sequenced, and complete its mass requests."""
+        state, writers = self.owned.journal.state, self.writers
+        recent = {name: await self._read_sequenced_requests(name, writers[name], state) for name in writers}
+        self.sequenced = {request.msg_seq_num for records in recent.values() for request in records}
+        self.mass_requests.restore(self.saved.mass_requests, instant().monotonic)
+        sequence_index, seq_num = self.saved.as_of
+        await self._complete_mass_requests(seq_num if sequence_index == state.sequence_index else 0, recent)
+
+    async def _complete_mass_requests(
+        self, journalled_seq_num: int, recent: Mapping[str, Sequence[SessionRecord]]
+    ) -> None:
+        """Publish partly delivered mass requests to their remaining partitions, ahead of any newer request.
+
+        They must settle before the Logon is answered, because recovery does not look back past a reset. Requests up to
+        `journalled_seq_num` that are not in `mass_requests` have already been answered.
+        """
+        missing: set[str] = set()
+        reached: dict[MassCancel | MassStatusRequest, set[str]] = {}
+        for partition, records in recent.items():
+            for record in records:
+                if isinstance(record, MassCancel | MassStatusRequest):
+                    reached.setdefault(record, set()).add(partition)
+        for request, partitions in sorted(reached.items(), key=lambda entry: entry[0].msg_seq_num):
+            payload = encode(request)
+            if request.msg_seq_num > journalled_seq_num:
+                self.mass_requests.track(request, instant().monotonic)
+            for partition in request.targets:
+                if partition not in partitions:
+                    self.writers[partition].stage([payload])
+                    missing.add(partition)
+        for partition in missing:
+            await self.writers[partition].drain()
+
+    async def _read_sequenced_requests(
+        self, partition: str, writer: ExclusivePublication, state: JournalState
+    ) -> list[SessionRecord]:
+        """Return the requests in an order stream that follow `settled_inbound_seq_num`, searching from the end."""
+        messages: list[SessionRecord] = []
+        end, count = int(writer.next), _FIRST_READ_COUNT
+        while end > 0:
+            start = max(0, end - count)
+            try:
+                records = [
+                    unwrap(decode_order_stream(payload))
+                    async for payload in read_records(self._clients[partition], partition, writer.name, start, end)
+                ]
+            except HistoryRemovedError:
+                if count == 1:
+                    break  # records removed by retention were settled long ago
+                count //= 2
+                continue
+            settled = state.sequence_index, state.settled_inbound_seq_num
+            recent = [record for record in records if (record.sequence_index, record.msg_seq_num) > settled]
+            messages = [*filter(is_request, recent), *messages]
+            if not recent:
+                break
+            end, count = start, count * 8
+        return messages

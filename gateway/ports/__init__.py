@@ -1,0 +1,1 @@
+"""A FIX port: authenticates Logons and connects their sessions to an application."""

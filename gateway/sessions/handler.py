@@ -1,0 +1,59 @@
+"""The callbacks through which an application serves one session."""
+
+from collections.abc import Sequence
+from enum import Enum
+
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.instant import Instant
+from gateway.fix.session.events import LoggedOn, LogonReceived
+from gateway.sessions.replayer import ReportSource
+
+
+class ConnectionEnd(Enum):
+    """How a connection ended."""
+
+    LOST = "lost"
+    """The socket failed, the peer timed out, or the gateway disconnected it as too slow or for sending too many orders.
+    """
+    LOGOUT = "logout"
+    """The member sent a Logout."""
+    RESET = "reset"
+    """A sequence reset, scheduled or commanded by the operator."""
+    STOP = "stop"
+    """A planned shutdown of the venue or the gateway."""
+
+
+class SessionHandler:
+    """An application's side of one acquired session. As in asyncio.Protocol, each callback does nothing by default.
+
+    The callbacks are listed in the order of their first call. A session that is acquired only to reject a Logon or to
+    apply a reset gets just the last two. Output from `on_logon`, `on_messages` and `on_time` is flushed automatically.
+    """
+
+    reports: ReportSource | None = None
+    """The source of messages rendered from user streams, or None if the application sends no such messages."""
+
+    async def prepare_logon(self, logon: LogonReceived) -> None:
+        """Do the work that must precede the reply to a valid Logon."""
+
+    def on_input_delayed(self, since: int) -> None:
+        """Note that input has waited in the socket or behind a sequence gap since a monotonic time."""
+
+    def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        """Start serving the client. Also called after a sequence reset in mid-session."""
+
+    def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
+        """Handle the valid application messages of one read, in sequence. A batch never spans a sequence reset."""
+
+    def next_deadline(self) -> int | None:
+        """Return when `on_time` is next due, in monotonic nanoseconds, or None."""
+        return None
+
+    def on_time(self, now: Instant) -> None:
+        """Handle the deadlines that have passed, if any."""
+
+    def on_logout(self, end: ConnectionEnd) -> None:
+        """Stop serving the client, because the connection has ended, with or without a Logout. Called exactly once."""
+
+    async def wait_settled(self) -> None:
+        """Wait until the effects of all messages received are durable. Called before a reset and before a release."""

@@ -1,0 +1,282 @@
+"""Drives an acquired FIX session: input from the connection to the application, output through the message store.
+
+The sans-I/O session makes all protocol decisions.
+"""
+
+import asyncio
+
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.fields import printable_value
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.instant import Instant
+from gateway.fix.limits import Limits
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import (
+    Event,
+    ExpectedSeqNumAdvanced,
+    LoggedOn,
+    LoggedOut,
+    MessageRejected,
+    RejectReceived,
+    ResendRequested,
+    ResetReceived,
+)
+from gateway.fix.session.session import Session
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.message_store import MessageStore
+from gateway.sessions.replay_pacer import ReplayPacer
+from gateway.sessions.replayer import Replayer, batch_size
+from gateway.transport.fix_connection import FixConnection
+
+_JOURNAL_WINDOW_BYTES = 512 * 1024
+"""Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
+log = logger()
+
+
+class OwnedSession:
+    """A session that this gateway has acquired for one connection. Send messages with `fix`, then call `flush`."""
+
+    def __init__(
+        self, fix: Session, store: MessageStore, connection: FixConnection, limits: Limits, pacer: ReplayPacer
+    ) -> None:
+        self.name = store.writer.name
+        self.fix = fix
+        self.store = store
+        self.journal = store.journal
+        self.connection = connection
+        self.handler = SessionHandler()
+        self.active = False
+        """True from the reply to the Logon until the connection closes."""
+        self.live = False
+        """Whether new messages may be sent as they arise: no resend, backlog, slow client or lagging journal."""
+        self.end: ConnectionEnd | None = None
+        """Why the connection is ending, once that is known."""
+        self.must_abort = False
+        """Set this to have the next `flush` journal its output and abort the connection instead of sending."""
+        self.batch_size = batch_size(limits.unsettled_seq_nums)
+        """The maximum number of backlog messages to send between two calls of `drained`."""
+        self._limits = limits
+        self._pacer = pacer
+        self._replay: asyncio.Task[None] | None = None
+        self._reset_unsettled = False
+        self._pending_close_reason: str | None = None
+
+    def start(self, logon_events: list[Event], now: Instant) -> None:
+        """Take over the connection, once the reply to its Logon is durable."""
+        self.active = True
+        self.connection.handler = self
+        self.store.writer.on_appended = self._write_journalled
+        self._handle_events(logon_events, now)
+        # Process pipelined messages only now: `settled_inbound_seq_num` must not pass unpublished messages.
+        self.on_data(b"", now)
+
+    def stop(self) -> None:
+        """Detach from the connection and notify the application. Later reports become backlog."""
+        self.suspend()
+        self.active, self._replay = False, None
+        writer = self.store.writer
+        writer.on_appended = writer.on_lost = writer.on_wanted = None
+        self.fix.disconnected()
+        self.handler.on_logout(self.end or ConnectionEnd.LOST)
+
+    def close(self) -> None:
+        """Give up ownership of a stopped session."""
+        self.handler = SessionHandler()  # the handler refers back to this object, and the garbage collector is disabled
+        self.store.close()
+
+    # --- input
+
+    def on_data(self, data: bytes, now: Instant) -> None:
+        """See ConnectionHandler."""
+        fix = self.fix
+        self.store.processing_from = fix.next_in
+        self._handle_events(fix.receive(data, now), now)
+        self.store.processing_from = None
+        if fix.has_inbound_gap:
+            self.handler.on_input_delayed(now.monotonic)
+        self.flush()
+
+    def on_time(self, now: Instant) -> None:
+        """See ConnectionHandler."""
+        if self.connection.pause_reasons and self.connection.writable.is_set():
+            self.fix.restart_inbound_timer(now)  # but not for a client that does not read, which may be gone
+        self.handler.on_time(now)
+        self._handle_events(self.fix.on_time(now), now)
+        self.flush()
+
+    def on_eof(self) -> bool:
+        """See ConnectionHandler."""
+        self._pending_close_reason = self._pending_close_reason or "by peer"
+        return self.store.held_bytes > 0
+
+    def _handle_events(self, events: list[Event], now: Instant) -> None:
+        messages: list[ApplicationMessage] = []
+        for event in events:
+            if isinstance(event, ApplicationMessage):
+                messages.append(event)
+                continue
+            if messages:
+                self.handler.on_messages(messages, now)
+                messages = []
+            self._on_session_event(event, now)
+        if messages:
+            self.handler.on_messages(messages, now)
+
+    def _on_session_event(self, event: Event, now: Instant) -> None:
+        name = self.name
+        match event:
+            case ResetReceived():
+                self.connection.pause_reading("reset")
+                self.suspend()
+                self.connection.run(self._reset_in_session())
+            case LoggedOn():
+                log.info("logged on", session=name, reset=event.reset, sequence_index=event.sequence_index)
+                self.catch_up()
+                self.handler.on_logon(event, now)
+            case LoggedOut():
+                log.info("logged out", session=name, text=event.text.decode("ascii", "replace"))
+                self.end = self.end or ConnectionEnd.LOGOUT
+                self.suspend()
+            case ResendRequested():
+                log.info("resend requested", session=name, begin=event.begin, end=event.end)
+                self.catch_up()
+            case ExpectedSeqNumAdvanced():
+                log.warning(
+                    "expected inbound MsgSeqNum changed", session=name, previous=event.previous, expected=event.expected
+                )
+            case MessageRejected():
+                _log_reject(name, event)
+            case RejectReceived():
+                text = event.fields.get(b"58", b"").decode("ascii", "replace")
+                log.warning("reject received", session=name, msg_seq_num=event.msg_seq_num, text=text)
+
+    async def _reset_in_session(self) -> None:
+        """Answer a Logon that resets the sequence numbers in mid-session.
+
+        Recovery does not look back past a reset, so earlier requests must first settle in every partition. Otherwise a
+        mass cancel could remain incomplete (architecture, sessions). As for any Logon, the journal settles before the
+        reply.
+        """
+        await self.handler.wait_settled()
+        self._reset_unsettled = True
+        now = instant()
+        self._handle_events(self.fix.accept_logon(now), now)
+        self.flush()
+        await self.store.writer.drain()
+        self._reset_unsettled = False
+        if self.active:
+            self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
+            self.connection.resume_reading("reset")
+
+    # --- output
+
+    def reject(
+        self, message: ApplicationMessage, reason: SessionRejectReason, tag: bytes, detail: str, now: Instant
+    ) -> None:
+        """Send a session-level Reject(3) and log it. `tag` is RefTagID(371); `detail` may be empty."""
+        _log_reject(self.name, self.fix.reject(message.msg_seq_num, message.fields, reason, tag, detail, now))
+
+    def probe(self) -> None:
+        """Check whether the client is alive, because another connection, on any gateway, wants the session."""
+        if self.active:
+            self.fix.probe(instant())
+            self.flush()
+
+    def flush(self) -> None:
+        """Journal the session's output and send it once those records are sequenced. This may close the connection."""
+        if not self.active:
+            return
+        fix, store, connection, limits = self.fix, self.store, self.connection, self._limits
+        store.store_output()
+        if self.must_abort:
+            connection.abort()
+            return
+        if store.held_bytes > limits.outbound_bytes:
+            connection.pause_reading("journal")  # or replies would accumulate while the journal lags
+        if self._is_journal_lagging():
+            if self.live:
+                self.catch_up()
+            if fix.established and store.unsettled_seq_nums * 5 > limits.unsettled_seq_nums * 4:
+                connection.pause_reading("unsettled_seq_nums")  # each reply consumes a MsgSeqNum; heartbeats continue
+        if fix.close_expected:
+            self._pending_close_reason = fix.close_reason
+        else:
+            for deadline in (fix.next_deadline, self.handler.next_deadline()):
+                if deadline is not None:
+                    connection.set_timer(deadline)
+        self._write_journalled()
+
+    def _write_journalled(self) -> None:
+        """Send the output that the store releases. Complete a pending close once all of it is sent."""
+        if self._reset_unsettled:
+            return
+        self.connection.write(self.store.pop_sendable())
+        if not self.store.held_bytes:
+            self.connection.resume_reading("journal")
+            if self._pending_close_reason is not None:
+                self.connection.close(self._pending_close_reason)
+
+    # --- live delivery and backpressure
+
+    def suspend(self) -> None:
+        """Stop live delivery. Later reports become the session's backlog."""
+        if self.live:
+            self.live = False
+            if self.handler.reports is not None:
+                self.handler.reports.suspend()
+
+    def catch_up(self) -> None:
+        """Suspend live delivery until requested resends and the backlog have been sent."""
+        self.suspend()
+        if self.active and (self._replay is None or self._replay.done()):  # a running replay picks up new work itself
+            self._replay = self.connection.run(Replayer(self, self.handler.reports, self._pacer).run())
+
+    def on_writable(self, is_writable: bool) -> None:
+        """See ConnectionHandler. Reading stops too: unlike reports, replies would accumulate in memory."""
+        if is_writable:
+            self.connection.resume_reading("outbound_bytes")
+            self.catch_up()
+            return
+        log.warning("client reads too slowly", session=self.name, limit="outbound_bytes")
+        self.suspend()
+        self.connection.pause_reading("outbound_bytes")
+        self.handler.on_input_delayed(instant().monotonic)
+
+    async def drained(self) -> None:
+        """Wait until the journal and the socket can accept more output."""
+        if self.store.held_bytes >= min(_JOURNAL_WINDOW_BYTES, self._limits.outbound_bytes // 2):
+            await self.store.empty.wait()
+        await self.connection.writable.wait()
+        if self.active and self._is_journal_lagging():
+            await self.store.writer.drain()
+        self.connection.resume_reading("unsettled_seq_nums")
+
+    def _is_journal_lagging(self) -> bool:
+        """Return whether reports must wait for the journal, because a failover skips only `unsettled_seq_nums`.
+
+        Half of that margin is reserved for reports in progress and for other messages: mostly replies to the client,
+        and the rest for heartbeats.
+        """
+        return self.store.unsettled_seq_nums * 2 > self._limits.unsettled_seq_nums
+
+
+def _log_reject(session: str, rejected: MessageRejected) -> None:
+    """Log a Reject(3) with the tag at fault and its value, also where the Reject has no RefTagID(371)."""
+    fields = rejected.fields
+    implied_tags = {
+        SessionRejectReason.COMP_ID_PROBLEM.reason: b"56" if fields.get(b"49") == session.encode() else b"49",
+        SessionRejectReason.SENDING_TIME_ACCURACY.reason: b"52",
+        SessionRejectReason.INVALID_MSG_TYPE.reason: b"35",
+        SessionRejectReason.VALUE_INCORRECT.reason: b"36",  # only a SequenceReset gets this reason without a tag
+    }
+    tag = rejected.tag or implied_tags.get(rejected.reason, b"")
+    log.warning(
+        "message rejected",
+        session=session,
+        msg_seq_num=rejected.msg_seq_num,
+        msg_type=printable_value(fields, b"35"),
+        tag=int(tag) if tag else None,
+        value=printable_value(fields, tag),
+        reason=rejected.text,
+    )

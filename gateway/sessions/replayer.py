@@ -1,0 +1,219 @@
+"""Sends resends and the report backlog to a session that is not live.
+
+Each connection has at most one replay task, which is cancelled when it closes. Records are read in batches at the speed
+of the socket, so a large replay uses bounded memory and does not block other sessions.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from typing import Protocol
+
+from exchange.records.platform.session_journal import (
+    AdministrativeRun,
+    JournalRange,
+    ReportRun,
+    StateChangeReason,
+    StoredRun,
+)
+from exchange.streams.api import LogError
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
+from gateway.fix.dictionary.wire_format import WireFormat
+from gateway.fix.session.events import ResendRange
+from gateway.fix.session.session import Session
+from gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.messages.news import journal_lost_news
+from gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
+from gateway.sessions.message_store import MessageStore
+from gateway.sessions.removed_messages import RemovedMessages
+from gateway.sessions.replay_pacer import ReplayPacer
+
+log = logger()
+
+_NOT_REQUEUED = NOT_RESENT_AFTER_RESET | {REJECT, BUSINESS_MESSAGE_REJECT}
+"""Not requeued after a reset. A reject refers to a MsgSeqNum, which by then identifies a different message."""
+_RECORDS_PER_TURN = 100
+"""Records replayed for one session between two checks of its socket and of the pacer."""
+
+
+class ReportSource(Protocol):
+    """One session's messages that are rendered from user streams, so that the journal stores only their positions."""
+
+    def has_backlog(self) -> bool:
+        """Return whether a session that is not live has unsent reports."""
+
+    def has_requeued(self) -> bool:
+        """Return whether requeued reports remain. They must precede the stored messages that summarize them."""
+
+    async def send_backlog(self) -> bool:
+        """Send the next batch of the backlog. Return False, without waiting, if there is nothing to do now."""
+
+    async def go_live(self) -> bool:
+        """Start live delivery at once and return True. If that is not possible yet, wait briefly and return False."""
+
+    def suspend(self) -> None:
+        """Stop live delivery and save the read positions."""
+
+    async def render_resend(self, run: ReportRun, position: int, dialect: str) -> Message | None:
+        """Render a report as it was first sent, without PossResend(97). Return None if its record was removed."""
+
+
+class _ReplayedSession(Protocol):
+    """The part of OwnedSession that a replay uses."""
+
+    name: str
+    fix: Session
+    store: MessageStore
+    batch_size: int
+    active: bool
+    live: bool
+
+    def flush(self) -> None: ...
+
+    async def drained(self) -> None: ...
+
+
+def batch_size(unsettled_seq_nums: int) -> int:
+    """Return how many new messages a replay may send at once, given the limit `unsettled_seq_nums`."""
+    return max(1, min(_RECORDS_PER_TURN, unsettled_seq_nums // 4))
+
+
+class Replayer:
+    """Serves one session until it has caught up."""
+
+    def __init__(self, owned: _ReplayedSession, reports: ReportSource | None, pacer: ReplayPacer) -> None:
+        self._owned = owned
+        self._journal = owned.store.journal
+        self._reports = reports
+        self._pacer = pacer
+
+    async def run(self) -> None:
+        """Send requested resends, then the backlog, and then switch to live delivery."""
+        try:
+            await self._pacer.meter(self._catch_up())
+        except LogError as error:
+            log.warning("reports cannot be read", session=self._owned.name, reason=str(error))
+            self._owned.fix.logout(GatewayRejectReason.REPORTS_UNREADABLE.format(), instant())
+            self._owned.flush()
+
+    async def _catch_up(self) -> None:
+        fix, state, reports = self._owned.fix, self._journal.state, self._reports
+        while True:
+            await self._owned.drained()
+            request = fix.next_resend()
+            if request is not None:
+                await self._resend(request)
+            elif not fix.established:
+                return
+            elif state.requeued_range is not None and (reports is None or not reports.has_requeued()):
+                await self._send_requeued(state.requeued_range)
+            elif reports is None or not await reports.send_backlog():
+                if self._owned.active and (reports is None or await reports.go_live()):
+                    self._owned.live = True
+                    return
+                continue
+            await self._finish_batch()
+
+    async def _finish_batch(self) -> None:
+        """Send the batch, then pause if replays have used up their share of the loop."""
+        self._owned.flush()
+        await self._pacer.pause()
+
+    # --- resend requests
+
+    async def _resend(self, request: ResendRange) -> None:
+        """Resend a range of sequence numbers from the journal."""
+        owned = self._owned
+        runs = read_runs_from(
+            self._owned.store.client,
+            self._owned.name,
+            self._journal.position,
+            self._journal.state.sequence_index,
+            request.begin,
+        )
+        sent = 0
+        async with aclosing(self._messages_of(runs, request)) as messages:
+            async for wire_format, message in messages:
+                if not owned.fix.resend(request.generation, *message, instant(), wire_format):
+                    return
+                sent += 1
+                if sent % _RECORDS_PER_TURN == 0:
+                    await self._finish_batch()
+                    await self._owned.drained()
+        owned.fix.end_resend(request.generation, instant())
+
+    async def _messages_of(
+        self, runs: AsyncIterator[SentRun], request: ResendRange
+    ) -> AsyncGenerator[tuple[WireFormat | None, tuple[int, int, bytes, bytes]], None]:
+        """Yield (wire format, (MsgSeqNum, original sending time, MsgType, body)) for each message to resend.
+
+        A range of removed messages is replaced by one News with the range's first sequence number. Its wire format is
+        None, because it was never sent before.
+        """
+        lost: RemovedMessages | None = None
+        async for first, sending_time, run, wire_format in runs:
+            if first > request.end:
+                break
+            if isinstance(run, MissingRun):
+                lost = RemovedMessages(first, sending_time, min(first + run.count - 1, request.end))
+            if isinstance(run, MissingRun | AdministrativeRun):
+                continue
+            for msg_seq_num in range(max(first, request.begin), min(first + run.count, request.end + 1)):
+                if isinstance(run, ReportRun):
+                    position = run.positions[msg_seq_num - first]
+                    retained = await self._render_retained(run, position, wire_format.dialect)
+                    if retained is None:
+                        lost = lost or RemovedMessages(msg_seq_num, sending_time)
+                        lost.add(msg_seq_num, run.stream, position)
+                        continue
+                else:
+                    retained = run.msg_type, run.body
+                if lost is not None:
+                    yield None, lost.message()
+                    lost = None
+                yield wire_format, (msg_seq_num, sending_time, *retained)
+        if lost is not None:
+            yield None, lost.message()
+
+    async def _render_retained(self, run: ReportRun, position: int, dialect: str) -> Message | None:
+        """Render a report as it was first sent. Return None if its record was removed."""
+        report = None if self._reports is None else await self._reports.render_resend(run, position, dialect)
+        if report is None or not run.poss_resend:
+            return report
+        msg_type, body = report
+        return msg_type, POSS_RESEND + body
+
+    # --- requeued messages
+
+    async def _send_requeued(self, requeued: JournalRange) -> None:
+        """Send the stored messages in a journal range under new sequence numbers."""
+        fix, state = self._owned.fix, self._journal.state
+        sent = 0
+        runs = read_runs_between(self._owned.store.client, self._owned.name, requeued.first, requeued.end)
+        async for run, following in runs:
+            if state.requeued_range != requeued or not fix.established:
+                return  # another reset extended the range, or the session ended
+            if isinstance(run, MissingRun):
+                fix.send_stored(*journal_lost_news(), instant())
+            elif isinstance(run, StoredRun) and run.msg_type not in _NOT_REQUEUED:
+                fix.send_stored(run.msg_type, POSS_RESEND + run.body.removeprefix(POSS_RESEND), instant())
+            else:
+                continue
+            sent += 1
+            if sent % self._owned.batch_size == 0:
+                # Journal the messages before any state record that counts them as sent.
+                self._owned.flush()
+                state.requeued_range = requeued = JournalRange(following, requeued.end)
+                await self._finish_batch()
+                await self._owned.drained()
+                while (request := fix.next_resend()) is not None:  # the client queues all messages after a gap
+                    await self._resend(request)
+        if state.requeued_range == requeued:
+            state.requeued_range = None
+            self._owned.flush()  # journal the messages before the state record
+            if fix.established:
+                # Without this record, the next owner would send them again.
+                self._owned.store.writer.stage([self._journal.record_state(StateChangeReason.UPDATED)])

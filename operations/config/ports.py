@@ -1,0 +1,28 @@
+"""The ports on which processes listen. Config keys, validation, the process plan and reload derive from this table."""
+
+from typing import NamedTuple
+
+
+class PortKind(NamedTuple):
+    """A kind of port, and the family of the processes that listen on it. Each must have it if it is `required`."""
+
+    name: str
+    family: str
+    required: bool = False
+
+    @property
+    def key(self) -> str:
+        """The key of the port's number in `[process.NAME]`."""
+        return f"{self.name}_port"
+
+
+PORTS = (
+    PortKind("order_entry", "gateway", required=True),
+    PortKind("drop_copy", "gateway"),
+    PortKind("http", "monitor", required=True),
+    PortKind("streams", "sequencer"),
+)
+
+FIX_PORTS = tuple(port for port in PORTS if port.family == "gateway")
+PURPOSES = tuple(port.name for port in FIX_PORTS)
+"""The values of a session's `purpose`, which names the FIX port that it uses."""
