@@ -11,7 +11,6 @@ import pytest
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from operations.config.process_plan import OPERATOR
-from operations.config.venue import PORT_KEYS
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, wait_until_healthy
 from tests.operations.venues import demo_venue
 
@@ -42,8 +41,8 @@ def test_each_service_runs_the_process_it_is_named_after() -> None:
 def test_published_ports_match_the_config() -> None:
     published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', COMPOSE.read_text())
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
-    ports = [getattr(process, key) for process in demo_venue().processes.values() for key in PORT_KEYS]
-    assert published == exposed.split() == [str(port) for port in ports if port] == ["9001", "9002", "9080"]
+    ports = [port for process in demo_venue().processes.values() for port in process.ports.values()]
+    assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080"]
 
 
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")

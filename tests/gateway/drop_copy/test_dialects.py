@@ -176,7 +176,7 @@ async def test_reset_redelivers_drop_copies_but_not_replays() -> None:
 async def test_resend_gap_fills_feed_heartbeats_but_not_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes()
-        drop_copy = await restart(running, EXTENDED._replace(feed_heartbeat_s=1))
+        drop_copy = await restart(running, SessionOptions(dialect="extended", feed_heartbeat_s=1))
         acme = await running.logged_on()
         await acme.order("A1", "buy 10 ALFA 9.90")
         (copied,) = await drop_copy.frames(1)

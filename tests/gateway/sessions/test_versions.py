@@ -24,7 +24,7 @@ async def client_of(running: Venue, version: Version, number: int = 1, comp_id: 
 
 
 def reasons(running: Venue) -> list[str]:
-    return [str(rejected["reason"]) for rejected in running.fix_port().rejected_logons.recent]
+    return [rejected.reason for rejected in running.fix_port().rejected_logons.recent]
 
 
 @pytest.mark.parametrize("version", Version)

@@ -44,7 +44,7 @@ async def test_failed_handshake_is_recorded_as_a_rejected_logon() -> None:
         with socket.create_connection(("127.0.0.1", running.port)) as plain:
             plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
             await until(lambda: len(rejected) == 2)
-        assert [logon["reason"] for logon in rejected] == [
+        assert [logon.reason for logon in rejected] == [
             "TLS_FAILED: the TLS handshake failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
             "TLS_FAILED: the TLS handshake failed (WRONG_VERSION_NUMBER)",
         ]
