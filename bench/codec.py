@@ -12,9 +12,11 @@ from bench import report_encoders
 from bench.fix_text import VENUE, frame, new_order_body
 from bench.tables import table
 from bench.timing import microseconds_per_call
-from gateway.fix.codec.fields import FieldViolation, split_fields
+from gateway.fix.codec.fields import FieldViolation
 from gateway.fix.codec.framing import Framing
 from gateway.fix.codec.layouts import Layout, Layouts
+from gateway.fix.codec.parser import split_fields
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 
 ORDER_BYTES = 171
 MESSAGE_BYTES_LIMIT = 4096
@@ -95,14 +97,14 @@ def parsers(message: bytes) -> dict[str, Callable[[], Any]]:
 def _learned_layouts(message: bytes) -> list[Layout]:
     """Return the layouts that a session learns from a few such orders."""
     framing = Framing(b"FIX.4.4", MESSAGE_BYTES_LIMIT, 10)
-    layouts = Layouts(b"FIX.4.4", {b"49": b"ACME-1", b"56": VENUE.encode()})
+    layouts = Layouts(VENUE_DICTIONARIES[b"FIX.4.4"], {b"49": b"ACME-1", b"56": VENUE.encode()})
     while not layouts.learned:
         framing.receive(message)
         body = framing.next_frame()
         assert isinstance(body, bytes)
-        fields = split_fields(body)
+        fields = split_fields(body, VENUE_DICTIONARIES[b"FIX.4.4"])
         assert not isinstance(fields, FieldViolation)
-        layouts.observe(fields, b"60")
+        layouts.observe(fields)
     return layouts.learned
 
 

@@ -41,9 +41,10 @@ HOT_MODULES = {
     "exchange/symbol_partition/book": ("instrument", "order_book"),
     "exchange/symbol_partition/matching": ("executor", "handlers/orders", "matcher", "tape_writer"),
     "gateway": ("messages/execution_report", "order_entry/converter", "reports/recipients"),
-    "gateway/fix/codec": ("fields", "framing", "layouts", "message_rules", "messages", "outbound_frames"),
+    "gateway/fix/codec": ("fields", "framing", "layouts", "messages", "outbound_frames", "parser"),
     "gateway/fix/session": (
-        "events", "inbound_gap", "outbound_references", "resends", "session", "transitions", "unidentified_connection",
+        "events", "inbound_gap", "receiver", "resends", "session", "transitions", "unidentified_connection",
+        "heartbeats", "state", "validator", "writer",
     ),
 }  # fmt: skip
 _MYPY_CONFIG = "[mypy]\nstrict = True\n[mypy-msgpack.*]\nignore_missing_imports = True\n"

@@ -25,7 +25,6 @@ from gateway.drop_copy.encoder import APPLICATION_TYPES, build_business_reject, 
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.drop_copy.trade_replay import Replay, create_trade_replay
 from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     APPLICATION_MSG_TYPES,
@@ -38,6 +37,7 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import LoggedOn
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.order_entry.converter import OrderEntry, SessionReject
 from gateway.reports.dispatcher import ReportDispatcher

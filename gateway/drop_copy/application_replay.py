@@ -16,7 +16,6 @@ from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.drop_copy.trade_replay import MatchedRange, ReadRequest, RemovedDuringReplayError, Replay, Steps
 from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.application_sequencing import (
     RETRANSMISSION,
@@ -31,6 +30,7 @@ from gateway.messages.application_sequencing import (
     build_resend_completed,
     parse_application_request,
 )
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.news import LostRange, format_lost_range
 
 _RESEND_FLAG: Final = b"1352=Y\x01"

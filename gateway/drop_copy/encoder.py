@@ -22,7 +22,6 @@ from exchange.records.trading.trade_tape import MassCanceled, Report
 from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     BUSINESS_MESSAGE_REJECT,
@@ -34,6 +33,7 @@ from gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.reports.mass_requests import MAX_STATE_BYTES, MassRequests

@@ -23,8 +23,8 @@ from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.trade_capture import (
     TradeRejectReason,
     TradeRequest,

@@ -1,8 +1,9 @@
 """Replies of the echo venue, which returns the orders and security definitions that it receives. Sans-I/O."""
 
 from gateway.fix.codec.fields import SOH, Fields
+from gateway.fix.codec.groups import Group
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import GROUPS, HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
+from gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
 
 SECURITY_DEFINITION = b"d"
 ECHOED_TYPES = frozenset((NEW_ORDER_SINGLE, SECURITY_DEFINITION))
@@ -21,12 +22,12 @@ def encode_body(fields: Fields) -> bytes:
     PossResend(97) is the only header field kept.
     """
     tags = sorted((tag for tag in fields if tag not in _ENVELOPE_TAGS), key=int)
-    body = b"".join(b"%b=%b\x01" % (tag, _value(tag, fields[tag])) for tag in tags if tag != b"97")
+    body = b"".join(b"%b=%b\x01" % (tag, _value(fields[tag])) for tag in tags if tag != b"97")
     return POSS_RESEND + body if fields.get(b"97") == b"Y" else body
 
 
-def _value(tag: bytes, value: bytes) -> bytes:
-    return value.removesuffix(SOH) if tag in GROUPS else value
+def _value(value: bytes) -> bytes:
+    return value.removesuffix(SOH) if isinstance(value, Group) else value
 
 
 class SeenOrders:

@@ -15,3 +15,7 @@ class Instant(NamedTuple):
 
 
 NANOSECONDS_PER_SECOND = 1_000_000_000
+
+MILLISECONDS = 3
+MICROSECONDS = 6
+"""Timestamp precisions, in decimals of a second."""

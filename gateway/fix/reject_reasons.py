@@ -146,7 +146,7 @@ class SessionRejectReason(RejectCode):
         REJECT, 16, "incorrect NumInGroup count for repeating group", "Set the count to the number of entries.",
     )  # fmt: skip
     UNSUPPORTED_APPL_VERSION = (
-        REJECT, 18, "ApplVerID(1128) must be 9", "Send messages of FIX 5.0 SP2, with 1128=9 or without 1128.",
+        REJECT, 18, "unsupported ApplVerID(1128)", "Send the DefaultApplVerID(1137) of the Logon, or omit 1128.",
     )  # fmt: skip
     RESET_NOT_ALLOWED = (
         REJECT, OTHER, "SequenceReset-Reset is not enabled for this session", "Send a gap fill, or log on with 141=Y.",

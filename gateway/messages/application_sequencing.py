@@ -7,14 +7,10 @@ from collections.abc import Iterable
 from enum import Enum, IntEnum, unique
 from typing import Final, NamedTuple
 
-from gateway.fix.codec.fields import SOH, Fields, parse_unsigned
+from gateway.fix.codec.fields import Fields, parse_unsigned
+from gateway.fix.codec.groups import group_entries
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import (
-    APPL_IDS,
-    APPLICATION_MESSAGE_REPORT,
-    APPLICATION_MESSAGE_REQUEST_ACK,
-    HEADER_TAGS,
-)
+from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REPORT, APPLICATION_MESSAGE_REQUEST_ACK, HEADER_TAGS, Tag
 
 RETRANSMISSION: Final = b"0"
 """The ApplReqType(1347) for a replay. The other supported types request the last sequence numbers."""
@@ -23,7 +19,7 @@ NOT_RESENT_AFTER_RESET: Final = frozenset((APPLICATION_MESSAGE_REQUEST_ACK, APPL
 """Replies that are not resent after a sequence reset. The messages that they announce are delivered separately."""
 
 _REQUEST_TYPES = frozenset((RETRANSMISSION, b"2", b"3"))
-_TAGS = HEADER_TAGS.union((b"1346", b"1347", APPL_IDS, b"453", b"58", b"354", b"355"))
+_TAGS = HEADER_TAGS.union((b"1346", b"1347", Tag.NO_APPL_IDS, b"453", b"58", b"354", b"355"))
 _NUMBER_DIGITS = 18
 _MAX_RANGES = 1_000
 _MAX_APPL_ID_BYTES = 64
@@ -105,16 +101,12 @@ def parse_application_request(
 
 def _parse_ranges(fields: Fields) -> tuple[SequenceRange, ...] | ApplicationRejectReason:
     ranges: list[SequenceRange] = []
-    for field in fields.get(APPL_IDS, b"").split(SOH)[1:-1]:
-        tag, _, value = field.partition(b"=")
-        if tag == b"1355":
-            ranges.append(SequenceRange(value.decode("latin-1")))
-        elif tag == b"1182":
-            ranges[-1] = ranges[-1]._replace(begin=parse_unsigned(value, _NUMBER_DIGITS))
-        elif tag == b"1183":
-            ranges[-1] = ranges[-1]._replace(end=parse_unsigned(value, _NUMBER_DIGITS))
-        else:
+    for entry in group_entries(fields, Tag.NO_APPL_IDS):
+        if entry.keys() - {Tag.REF_APPL_ID, Tag.APPL_BEG_SEQ_NUM, Tag.APPL_END_SEQ_NUM}:
             return ApplicationRejectReason.UNSUPPORTED_CRITERION
+        begin = parse_unsigned(entry.get(Tag.APPL_BEG_SEQ_NUM, b"1"), _NUMBER_DIGITS)
+        end = parse_unsigned(entry.get(Tag.APPL_END_SEQ_NUM, b"0"), _NUMBER_DIGITS)
+        ranges.append(SequenceRange(entry[Tag.REF_APPL_ID].decode("latin-1"), begin, end))
     if len(ranges) > _MAX_RANGES:
         return ApplicationRejectReason.TOO_MANY_RANGES
     if all(len(name) <= _MAX_APPL_ID_BYTES and 0 < begin <= (end or begin) for name, begin, end in ranges):

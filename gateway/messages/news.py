@@ -12,10 +12,10 @@ from exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected,
 from exchange.records.trading.user_feed import Fill
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import NEWS
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.messages.application_sequencing import build_heartbeat_report
+from gateway.messages.dictionary.dialect import Dialect
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
 _MILLISECOND = 1_000_000

@@ -1,12 +1,14 @@
 """Parses TradeCaptureReportRequest(AD), and builds its acknowledgement (AQ) and TradeCaptureReports(AE)."""
 
 import re
+from collections.abc import Sequence
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
 from exchange.records.trading.user_feed import Fill
-from gateway.fix.codec.fields import SOH, TIMESTAMP_UNITS, Fields, parse_timestamp
-from gateway.fix.dictionary.tags import DATES, HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK
+from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
+from gateway.fix.codec.groups import group_entries
+from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import OTHER
 from gateway.messages.execution_report import derive_ord_status, format_optional
@@ -16,7 +18,7 @@ FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
-_CRITERIA = frozenset((b"568", b"569", b"263", b"17", b"880", b"55", DATES, b"58", b"354", b"355"))
+_CRITERIA = frozenset((b"568", b"569", b"263", b"17", b"880", b"55", Tag.NO_DATES, b"58", b"354", b"355"))
 _ACCEPTED, _COMPLETED, _REJECTED = 0, 1, 2
 _SUCCESSFUL = 0
 _EXEC_ID = re.compile(rb"([^\x01]+)-(\d{1,18})-(\d{1,18})").fullmatch
@@ -78,8 +80,8 @@ def parse_trade_request(fields: Fields) -> TradeRequest | TradeRejectReason:
     # Ignoring a filter would return trades that the client did not request.
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):
         return TradeRejectReason.UNSUPPORTED_CRITERION
-    if DATES in fields:
-        span = _parse_time_range(fields[DATES])
+    if Tag.NO_DATES in fields:
+        span = _parse_time_range(group_entries(fields, Tag.NO_DATES))
         if span is None:
             return TradeRejectReason.MALFORMED_DATES
         request = request._replace(since=span[0], until=span[1])
@@ -90,7 +92,7 @@ def parse_trade_request(fields: Fields) -> TradeRequest | TradeRejectReason:
     return request
 
 
-def _parse_time_range(dates: bytes) -> tuple[int, int] | None:
+def _parse_time_range(dates: Sequence[Fields]) -> tuple[int, int] | None:
     """Parse a NoDates group into [since, until), in nanoseconds; None if it is malformed.
 
     Each value spans its own resolution, such as a microsecond, a second or a day. A single date selects that day, and a
@@ -98,8 +100,7 @@ def _parse_time_range(dates: bytes) -> tuple[int, int] | None:
     """
     spans: list[tuple[int, int]] = []
     previous = b""
-    for field in dates.split(SOH)[1:-1]:
-        tag, _, value = field.partition(b"=")
+    for tag, value in (field for entry in dates for field in entry.items()):
         begin = parse_timestamp(value + b"-00:00:00" if tag == b"75" else value)
         if begin < 0:
             return None

@@ -1,19 +1,23 @@
 """Configures the FIX engine for the venue's side of a session."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from gateway.fix.codec.fields import Fields
-from gateway.fix.codec.message_rules import RULES, describe_invalid_option
-from gateway.fix.dictionary.tags import CANCEL_ON_DISCONNECT, NEW_PASSWORD
-from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.dictionary.tags import Tag
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.reject_reasons import Reason
-from gateway.fix.session.session import SequenceState, Session, SessionSettings
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.session.handshake import describe_invalid_option
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.field_table import CANCEL_ON_DISCONNECT
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.order_tags import VALUE_DEPENDENT_TAGS, application_message, validate_extra_tag
+from gateway.messages.dictionary.translation import translation_to
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.messages.gateway_rejects import GatewayRejectReason
-
-VENUE_DICTIONARIES: Final = RULES
-"""The dictionary of inbound messages for each BeginString(8)."""
 
 
 def create_session(
@@ -30,23 +34,56 @@ def create_session(
 ) -> Session:
     """Create a session with the venue's dictionary and policy. See SessionSettings for the arguments."""
     ignored = frozenset(b"%d" % tag for tag in ignored_tags)
-    settings = SessionSettings(ignored, allow_sequence_reset, announce_reset, validate_logon_options)
-    return Session(venue_comp_id, member_comp_id, application_types, numbers, limits, wire_format, settings)
+    translation = translation_to(wire_format)
+    settings = SessionSettings(
+        venue_comp_id,
+        member_comp_id,
+        VENUE_DICTIONARIES[wire_format.begin_string.encode()],
+        application_types=application_types,
+        limits=limits,
+        time_decimals=wire_format.decimals,
+        ignored_tags=ignored,
+        allow_sequence_reset=allow_sequence_reset,
+        announce_reset=announce_reset,
+        send_last_processed=wire_format.dialect == Dialect.EXTENDED,
+        translate=None if translation is None else translation.translate,
+        policy=_VenuePolicy(),
+    )
+    return Session(settings, numbers)
 
 
-def validate_logon_options(fields: Fields, first: Fields | None) -> Reason | None:
-    """Apply the venue's rules to a Logon. For a mid-session Logon, `first` is the connection's first Logon."""
-    if fields.get(b"464") == b"Y":
-        return GatewayRejectReason.TEST_MESSAGE.format()
-    if fields.get(b"464", b"N") != b"N":
-        return describe_invalid_option("TestMessageIndicator", b"464", fields, "N")
-    if fields.get(CANCEL_ON_DISCONNECT, b"N") not in (b"Y", b"N"):
-        return describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, fields, "Y or N")
-    if first is None:
+def wire_format_of(session: Session) -> WireFormat:
+    """Return the wire format that `create_session` was given."""
+    settings = session.settings
+    dialect = Dialect.EXTENDED if settings.send_last_processed else Dialect.STRICT
+    return WireFormat(settings.dictionary.begin_string.decode(), dialect.value, settings.time_decimals)
+
+
+class _VenuePolicy:
+    """The venue's rules for Logons and order tags. See SessionPolicy."""
+
+    value_dependent_tags = VALUE_DEPENDENT_TAGS
+    create_message = staticmethod(application_message)
+
+    def validate_undefined_tag(
+        self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
+    ) -> SessionRejectReason | None:
+        """Leave extension tags in orders to the allow-list."""
+        return validate_extra_tag(dictionary.begin_string, msg_type, tag)
+
+    def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
+        """Apply the venue's rules to a Logon. For a mid-session Logon, `first` is the connection's first Logon."""
+        if fields.get(Tag.TEST_MESSAGE_INDICATOR) == b"Y":
+            return GatewayRejectReason.TEST_MESSAGE.format()
+        if fields.get(Tag.TEST_MESSAGE_INDICATOR, b"N") != b"N":
+            return describe_invalid_option("TestMessageIndicator", Tag.TEST_MESSAGE_INDICATOR, fields, "N")
+        if fields.get(CANCEL_ON_DISCONNECT, b"N") not in (b"Y", b"N"):
+            return describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, fields, "Y or N")
+        if first is None:
+            return None
+        if Tag.NEW_PASSWORD in fields:  # a mid-session Logon is not authenticated
+            return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format(detail="connect again to change it")
+        if fields.get(CANCEL_ON_DISCONNECT) not in (None, first.get(CANCEL_ON_DISCONNECT)):
+            allowed = "the value in the first Logon of the connection"
+            return describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, fields, allowed)
         return None
-    if NEW_PASSWORD in fields:  # a mid-session Logon is not authenticated
-        return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format(detail="connect again to change it")
-    if fields.get(CANCEL_ON_DISCONNECT) not in (None, first.get(CANCEL_ON_DISCONNECT)):
-        allowed = "the value in the first Logon of the connection"
-        return describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, fields, allowed)
-    return None

@@ -44,7 +44,6 @@ from gateway.fix.codec.fields import (
     parse_unsigned,
 )
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.order_tags import ZERO, describe_unsupported_field
 from gateway.fix.codec.routing import ROUTING_TAGS
 from gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
@@ -57,6 +56,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.limits import DEFAULT_LIMITS
 from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
 
 APPLICATION_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)

@@ -5,14 +5,15 @@ from contextlib import suppress
 from exchange.streams.api import ClaimRejectedError
 from exchange.telemetry.log import logger
 from gateway.clock import instant
-from gateway.fix.dictionary.tags import NEW_PASSWORD
+from gateway.fix.dictionary.tags import Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
 from gateway.fix.session.events import LogonReceived
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.venue_session import VENUE_DICTIONARIES
+from gateway.messages.venue_session import wire_format_of
 from gateway.ports.allowed_versions import validate_version
 from gateway.ports.registry import SessionRegistry
 from gateway.sessions.context import SessionContext
@@ -140,12 +141,12 @@ class LogonHandler:
     def _validate(self, session: SessionContext, logon: LogonReceived) -> Reason | None:
         """Apply the application's rules and check NewPassword(925). Return the reject reason, if any."""
         reason = self._registry.application.validate_logon(session, instant())
-        if reason is not None or NEW_PASSWORD not in logon.fields:
+        if reason is not None or Tag.NEW_PASSWORD not in logon.fields:
             return reason
         if not session.entry.options.password_change:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
         min_bytes = self._authenticator.limits.new_password_bytes
-        if len(logon.fields[NEW_PASSWORD]) < min_bytes:
+        if len(logon.fields[Tag.NEW_PASSWORD]) < min_bytes:
             return GatewayRejectReason.PASSWORD_TOO_SHORT.format(min_bytes)
         return None
 
@@ -179,7 +180,7 @@ class LogonHandler:
             return
         session.authentication_failed = False
         events = owned.fix.accept_logon(now)
-        owned.journal.state.wire_format = owned.fix.wire_format
+        owned.journal.state.wire_format = wire_format_of(owned.fix)
         owned.store.record_sent()
         # The state must be durable before the reply, because another gateway may answer the next Logon.
         await owned.store.writer.wait_settled()
@@ -193,9 +194,9 @@ class LogonHandler:
 
         The change takes effect before the reply, so a client that gets no reply should try the new password first.
         """
-        if NEW_PASSWORD in logon.fields:
+        if Tag.NEW_PASSWORD in logon.fields:
             self._connection.stop_timer()
-            password_hash = await self._authenticator.hash_new_password(logon.fields[NEW_PASSWORD])
+            password_hash = await self._authenticator.hash_new_password(logon.fields[Tag.NEW_PASSWORD])
             self._restart_timer()
             await self._passwords.change(session.entry, password_hash)
             log.info("password changed", session=session.name)

@@ -21,9 +21,10 @@ from exchange.streams.api import (
 )
 from exchange.telemetry.log import logger
 from gateway.clock import instant
-from gateway.fix.dictionary.wire_format import WireFormat, select_wire_format
 from gateway.fix.limits import Limits
-from gateway.fix.session.session import SequenceState, Session
+from gateway.fix.session.session import Session
+from gateway.fix.session.state import SequenceState
+from gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
 from gateway.messages.venue_session import create_session
 from gateway.sessions.handler import SessionHandler
 from gateway.sessions.journal import JournalState, Resets, SessionJournal, recover

@@ -22,9 +22,9 @@ from exchange.records.platform.session_journal import (
     StoredRun,
     decode_journal_record,
 )
-from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
-from gateway.fix.session.session import SequenceState
+from gateway.fix.session.state import SequenceState
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _MAX_RUNS_BYTES = 65_536
 """Maximum bytes of runs per record. A longer run gets a record of its own."""

@@ -17,7 +17,7 @@ from exchange.records.platform.session_journal import (
 from exchange.records.positions import StreamPosition
 from exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
 from gateway.clock import instant
-from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _RETRY_S = 0.02
 """Retry interval for records that must first be republished by their owner or recovered by the sequencer."""

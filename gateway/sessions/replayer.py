@@ -20,12 +20,14 @@ from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
-from gateway.fix.dictionary.wire_format import WireFormat
 from gateway.fix.session.events import ResendRange
 from gateway.fix.session.session import Session
 from gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.news import journal_lost_news
+from gateway.messages.venue_session import wire_format_of
 from gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from gateway.sessions.message_store import MessageStore
 from gateway.sessions.removed_messages import RemovedMessages
@@ -136,8 +138,9 @@ class Replayer:
         )
         sent = 0
         async with aclosing(self._messages_of(runs, request)) as messages:
-            async for wire_format, message in messages:
-                if not owned.fix.resend(request.generation, *message, instant(), wire_format):
+            async for wire_format, (msg_seq_num, sending_time, msg_type, body) in messages:
+                message = translate_message(wire_format or wire_format_of(owned.fix), msg_type, body)
+                if not owned.fix.resend(request.generation, msg_seq_num, sending_time, *message, instant()):
                     return
                 sent += 1
                 if sent % _RECORDS_PER_TURN == 0:

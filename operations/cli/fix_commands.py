@@ -12,9 +12,9 @@ from rich.console import RenderableType
 
 from exchange.streams.tls import client_context
 from exchange.telemetry.reasons import system_reason_of
-from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import Port
 from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import Port
 from operations.cli.parameters import console
 from operations.errors import CheckFailedError, UsageError
 from operations.fix_tools.certify import Certification, TranscriptResult, play_all, render_record

@@ -108,7 +108,7 @@ class _Connection:
             if self.framing.garbled:
                 raise _StepFailed("received a garbled message: BodyLength(9) or CheckSum(10) is wrong")
             if self.framing.failure:
-                raise _StepFailed(self.framing.failure)
+                raise _StepFailed(self.framing.failure.text)
             try:
                 data = await self.reader.read(_READ_BYTES)
             except ConnectionResetError:

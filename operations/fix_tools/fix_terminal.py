@@ -5,25 +5,27 @@ import ssl
 import sys
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 
 from rich.console import RenderableType
 from rich.text import Text
 
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
-from gateway.fix.session.memory_session import MemorySession
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.instant import MICROSECONDS
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.initiator import Initiator
 from operations.errors import CheckFailedError, connection_error
 from operations.fix_tools.terminal_language import InvalidCommandError, Terminal
 from operations.history.record_text import printable
 
 _HEART_BT_INT_S = 30
-_RESEND_CHUNK = 100
 _APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B"))
 
 Display = Callable[[RenderableType], None]
@@ -57,16 +59,16 @@ async def run_terminal(logon: LogonSettings, display: Display) -> None:
 
     Raises UnreachableError if the connection fails, and CheckFailedError if the venue ends the session.
     """
-    loop = asyncio.get_running_loop()
     connection = _Connection(logon, display)
-    try:
-        await loop.create_connection(lambda: connection, logon.host, logon.port, ssl=logon.tls)
-    except OSError as error:
-        raise connection_error(logon.host, logon.port, error) from error
+    async with connection.open():
+        await _run_commands(connection, f"{logon.session}> ")
+
+
+async def _run_commands(connection: "_Connection", prompt: str) -> None:
     await connection.wait_for(connection.logged_on)
     interactive = sys.stdin.isatty()
     try:
-        with _open_input(f"{logon.session}> ") as next_line:
+        with _open_input(prompt) as next_line:
             while not connection.ended.is_set():
                 line = await _read_unless_ended(next_line(), connection.ended)
                 if line is None or line.strip().lower() in ("quit", "exit"):
@@ -118,44 +120,47 @@ async def _read_unless_ended(next_line: Coroutine[Any, Any, str | None], ended: 
     return None
 
 
-class _Connection(asyncio.Protocol):
-    """Connects the sans-I/O FIX session to a socket and displays its events."""
+class _Connection:
+    """Sends commands through a FIX initiator and displays its events."""
 
     def __init__(self, logon: LogonSettings, display: Display) -> None:
         self._logon = logon
         self._display = display
-        self._loop = asyncio.get_running_loop()
-        self._fix = MemorySession(logon.session.encode(), logon.target.encode(), _APPLICATION_TYPES)
+        comp_ids = logon.session.encode(), logon.target.encode()
+        settings = SessionSettings(
+            *comp_ids, DataDictionary(b"FIX.4.4"), _APPLICATION_TYPES, time_decimals=MICROSECONDS
+        )
+        self._initiator = Initiator(settings, self._on_events)
         # The venue rejects duplicate ClOrdIDs, so each run uses a new prefix.
         self._terminal = Terminal(f"{logon.session}-{time.time_ns() // 1_000_000:x}")
-        self._sent: list[tuple[bytes, bytes]] = []
-        self._transport: asyncio.Transport | None = None
-        self._timer: asyncio.TimerHandle | None = None
         self._close_reason = ""
         self.logged_on = asyncio.Event()
         self.answered = asyncio.Event()
         self.ended = asyncio.Event()
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[None]:
+        """Connect, and run the session in the background. Raises UnreachableError if the connection fails."""
+        logon = self._logon
+        try:
+            await self._initiator.connect(logon.host, logon.port, logon.tls)
+        except OSError as error:
+            raise connection_error(logon.host, logon.port, error) from error
+        running = asyncio.create_task(self._run())
+        try:
+            yield
+        finally:
+            running.cancel()
+            with suppress(asyncio.CancelledError):
+                await running
+
+    async def _run(self) -> None:
         name, password = self._logon.session.encode(), self._logon.password.encode()
-        self._fix.start(_now(), _HEART_BT_INT_S, username=name, password=password, reset=True)
-        self._write()
-
-    def data_received(self, data: bytes) -> None:
-        events = self._fix.receive(data, _now())
-        self._write()
-        for event in events:
-            self._on_event(event)
-        self._write()
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self._close_reason = self._close_reason or self._fix.close_reason
-        self._transport = None
-        if self._timer is not None:
-            self._timer.cancel()
-        self._fix.disconnected()
-        self.ended.set()
+        try:
+            reason = await self._initiator.run(_HEART_BT_INT_S, username=name, password=password, reset=True)
+            self._close_reason = self._close_reason or reason
+        finally:
+            self.ended.set()
 
     async def wait_for(self, reached: asyncio.Event) -> None:
         """Wait for an event. Raises CheckFailedError if the session ends first."""
@@ -174,8 +179,7 @@ class _Connection(asyncio.Protocol):
         """Send Logout and wait for the reply. Raises CheckFailedError if the session has already ended."""
         if self.ended.is_set():
             await self.wait_for(asyncio.Event())
-        self._fix.logout(None, _now(), acknowledge=True)
-        self._write()
+        self._initiator.logout(acknowledge=True)
         await self.ended.wait()
 
     def execute(self, line: str) -> None:
@@ -190,9 +194,7 @@ class _Connection(asyncio.Protocol):
             self._display(command)
             return
         self.answered.clear()
-        self._sent.append(command)
-        self._fix.send_application(*command, 0, len(self._sent) - 1, _now())
-        self._write()
+        self._initiator.send(*command)
 
     def print_live_orders(self) -> None:
         """Print this terminal's orders that remain live, if any."""
@@ -200,6 +202,10 @@ class _Connection(asyncio.Protocol):
         if live is not None:
             self._display("these orders stay live; to cancel one from a later run: cancel ORDERID SYMBOL buy|sell")
             self._display(live)
+
+    async def _on_events(self, events: Sequence[Event], _: SequenceState) -> None:
+        for event in events:
+            self._on_event(event)
 
     def _on_event(self, event: Event) -> None:
         if isinstance(event, LoggedOn):
@@ -209,8 +215,6 @@ class _Connection(asyncio.Protocol):
             self._show(self._terminal.report, event.fields)
         elif isinstance(event, RejectReceived):
             self._show(self._terminal.rejected, event.fields)
-        elif isinstance(event, ResendRequested):
-            self._resend()
         elif isinstance(event, LoggedOut):
             self._close_reason = printable(event.text.decode("latin-1"))
 
@@ -218,31 +222,3 @@ class _Connection(asyncio.Protocol):
         self._display(describe(fields))
         if not self._terminal.has_pending:
             self.answered.set()
-
-    def _resend(self) -> None:
-        while items := self._fix.next_resend_chunk(_RESEND_CHUNK):
-            for item in items:
-                self._fix.resend_item(item, *self._sent[item.reference.position], _now())
-
-    def _write(self) -> None:
-        if self._transport is None:
-            return
-        data = self._fix.data_to_send()
-        if data:
-            self._transport.write(data)
-        if self._fix.close_expected:
-            self._transport.close()
-        elif self._fix.next_deadline is not None:
-            if self._timer is not None:
-                self._timer.cancel()
-            delay = (self._fix.next_deadline - time.monotonic_ns()) / NANOSECONDS_PER_SECOND
-            self._timer = self._loop.call_later(max(0, delay), self._on_time)
-
-    def _on_time(self) -> None:
-        for event in self._fix.on_time(_now()):
-            self._on_event(event)
-        self._write()
-
-
-def _now() -> Instant:
-    return Instant(time.monotonic_ns(), time.time_ns())

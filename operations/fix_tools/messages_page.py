@@ -4,8 +4,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 from typing import Final
 
-from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import (
+from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import (
     APPLICATION_MESSAGES,
     HEADER,
     TRAILER,
@@ -17,7 +18,6 @@ from gateway.fix.dictionary.message_table import (
     messages,
     parts,
 )
-from gateway.fix.dictionary.version import Version
 
 _INTRODUCTION = """\
 # Messages
@@ -35,7 +35,7 @@ Other tags are accepted if they are informational, and rejected otherwise: see
 [rules.md](../members/rules.md#other-tags).
 `ordinal dictionary` prints this page as a data dictionary for QuickFIX.
 
-The page is generated from [`message_table.py`](../../gateway/fix/dictionary/message_table.py) by
+The page is generated from [`message_table.py`](../../gateway/messages/dictionary/message_table.py) by
 `python -m operations.fix_tools.messages_page > docs/reference/messages.md`.
 """
 _FRAME = """\

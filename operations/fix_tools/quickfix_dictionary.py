@@ -4,8 +4,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 from xml.etree import ElementTree
 
-from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import (
+from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import (
     APPLICATION_MESSAGES,
     HEADER,
     TRAILER,
@@ -16,7 +17,6 @@ from gateway.fix.dictionary.message_table import (
     messages,
     parts,
 )
-from gateway.fix.dictionary.version import Version
 
 _NAMES: Final = {
     Version.FIX_4_2: ("FIX42", {"type": "FIX", "major": "4", "minor": "2", "servicepack": "0"}),

@@ -23,25 +23,29 @@ from gateway.drop_copy.application_replay import create_application_replay
 from gateway.drop_copy.dispatcher import AnyReplay
 from gateway.drop_copy.encoder import build_business_reject
 from gateway.drop_copy.trade_replay import Replay, create_trade_replay
-from gateway.fix.codec.fields import FieldViolation, split_fields
+from gateway.fix.codec.fields import FieldViolation
 from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.data_dictionary import DataDictionary
 from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
 from gateway.fix.dictionary.version import Version
-from gateway.fix.dictionary.wire_format import select_wire_format
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
 from gateway.fix.session.events import Event, ResetReceived
-from gateway.fix.session.session import SequenceState
+from gateway.fix.session.state import SequenceState
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import select_wire_format
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import CODES
-from gateway.messages.venue_session import VENUE_DICTIONARIES, create_session
+from gateway.messages.venue_session import create_session, wire_format_of
 from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
 from gateway.order_entry.throttle import Throttle
 from tests.fuzzing.frames import Member
-from tests.gateway.fix.wire import ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
+from tests.gateway.fix.wire import FIX44, ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 from tests.gateway.order_entry.test_converter import Reference
 from tests.records import new_order
 
@@ -128,7 +132,8 @@ class Trial:
     def _serve_resends(self, now: Instant) -> None:
         session = self._session
         while request := session.next_resend():
-            session.resend(request.generation, request.begin, now.wall, b"8", _REPORT, now)
+            report = translate_message(wire_format_of(session), b"8", _REPORT)
+            session.resend(request.generation, request.begin, now.wall, *report, now)
             session.end_resend(request.generation, now)
 
     def _disconnect(self) -> None:
@@ -226,7 +231,7 @@ class Trial:
             return "rejected"
         if self._numbers() != before[1]:
             return "read"
-        if self._logon_pending or connection.framing.unread_bytes or session._gap.highest:
+        if self._logon_pending or connection.framing.unread_bytes or session.has_inbound_gap:
             return "pending"
         is_ignored = b"\x0143=Y\x01" in frame or b"\x0135=4\x01" in frame or not session.established
         is_known = is_ignored or connection.framing._in_garbage or self._came_early(frame)
@@ -235,9 +240,9 @@ class Trial:
 
     def _came_early(self, frame: bytes) -> bool:
         """Return whether this frame repeats a message that arrived earlier with a MsgSeqNum that was too high."""
-        parsed = split_fields(frame[frame.index(b"\x0135=") + 1 : -len(b"10=000|")])
+        parsed = split_fields(frame[frame.index(b"\x0135=") + 1 : -len(b"10=000|")], FIX44)
         fields = parsed.fields if isinstance(parsed, FieldViolation) else parsed
-        return self._session._gap.is_duplicate(int(fields[b"34"]), fields)
+        return self._session._state.gap.is_duplicate(int(fields[b"34"]), fields)
 
     def check(self) -> int:
         """Assert that the other session is unaffected. Return the fuzzed session's size in bytes."""
@@ -254,7 +259,7 @@ class Trial:
         return held
 
 
-_SHARED: Final = (type, ModuleType, FunctionType, BuiltinFunctionType)
+_SHARED: Final = (type, ModuleType, FunctionType, BuiltinFunctionType, DataDictionary)
 """Types whose size does not depend on a member's input."""
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import Port
 from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import Port
 from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
 
 Dictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary]

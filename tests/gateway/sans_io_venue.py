@@ -25,11 +25,12 @@ from exchange.records.trading.user_feed import decode_user_feed
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.wire_format import WireFormat
-from gateway.fix.session.memory_session import MemorySession
+from gateway.fix.session.session import Session
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.execution_report import render
-from gateway.messages.venue_session import VENUE_DICTIONARIES
+from gateway.messages.venue_session import create_session
 from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
 from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import recipients
@@ -104,7 +105,7 @@ class SansIoVenue:
             else:
                 message = render(record, partition, name)
             if message is not None:
-                self._sessions[name].send_application(*message, 0, 0, at(0))
+                self._sessions[name].send_stored(*message, at(0))
 
     def bring_up(self) -> None:
         """Restart the partition that is down, and process its queued records."""
@@ -117,7 +118,7 @@ class SansIoVenue:
         self.now += seconds * 1_000_000_000
         for name, requests in self.mass_requests.items():
             for message in requests.overdue(self.now):
-                self._sessions[name].send_application(*message, 0, 0, at(0))
+                self._sessions[name].send_stored(*message, at(0))
 
     def send(self, name: str, msg_type: str, body: str) -> list[str]:
         """Send a message from a member, and return the messages that it has received."""
@@ -162,11 +163,11 @@ def _fields_of(reject: SessionReject) -> tuple[object, bytes, str]:
     return reject.reject_reason, reject.tag, reject.detail
 
 
-def _logged_on(name: str, begin_string: str) -> MemorySession:
-    session = MemorySession(
+def _logged_on(name: str, begin_string: str) -> Session:
+    session = create_session(
         b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, wire_format=WireFormat(begin_string)
     )
-    connection = UnidentifiedConnection(VENUE_DICTIONARIES, session._limits, at(0))
+    connection = UnidentifiedConnection(VENUE_DICTIONARIES, session.settings.limits, at(0))
     body = f"35=A|49={name}|56=XCHG|34=1|52={stamp(0)}|98=0|108=30|141=Y|"
     if begin_string == "FIXT.1.1":
         body += "1137=9|"

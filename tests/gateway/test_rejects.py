@@ -289,8 +289,8 @@ def small_venue() -> Venue:
     """Return a venue with small limits that has sent three reports, with MsgSeqNum 2 to 4."""
     venue = Venue(Limits(message_bytes=400, garbled_messages=1, resend_requests=1))
     venue.log_on()
-    for position in range(3):
-        venue.session.send_application(b"8", b"17=E\x01", 0, position, at(0))
+    for _ in range(3):
+        venue.session.send_stored(b"8", b"17=E\x01", at(0))
     venue.take()
     return venue
 

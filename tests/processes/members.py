@@ -16,7 +16,9 @@ from gateway.clock import instant
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
-from gateway.fix.session.memory_session import MemorySession
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.session import Session
+from tests.gateway.fix.wire import member_settings
 
 HEART_BT_INT_S = 5
 REPORTS = frozenset((b"8", b"9", b"r", b"j"))
@@ -53,8 +55,8 @@ class Member(asyncio.Protocol):
 
     def lose_store(self) -> None:
         """Discard the store, so that the next Logon resets both sequence numbers."""
-        self.fix = MemorySession(self.comp_id.encode(), VENUE.encode(), REPORTS)
-        self._sent: list[tuple[bytes, bytes]] = []
+        self.fix = Session(member_settings(self.comp_id, VENUE, REPORTS))
+        self._sent = MemoryStore(self.fix)
         self._reset = True
 
     @property
@@ -134,9 +136,7 @@ class Member(asyncio.Protocol):
         elif isinstance(event, RejectReceived):
             self.errors.append(f"Reject: {event.fields}")
         elif isinstance(event, ResendRequested):
-            while items := self.fix.next_resend_chunk(100):
-                for item in items:
-                    self.fix.resend_item(item, *self._sent[item.reference.position], instant())
+            self._sent.serve_resends(instant())
 
     def on_report(self, fields: Mapping[bytes, bytes]) -> None:
         """Record a report."""
@@ -149,8 +149,7 @@ class Member(asyncio.Protocol):
 
     def send(self, msg_type: bytes, body: bytes) -> None:
         """Send an application message, and keep it for a resend."""
-        self._sent.append((msg_type, body))
-        self.fix.send_application(msg_type, body, 0, len(self._sent) - 1, instant())
+        self.fix.send_stored(msg_type, body, instant())
 
 
 class DropCopyMember(Member):

@@ -7,15 +7,18 @@ sequence numbers. An "unconfirmed" store does the same, and its client omits Tes
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import cast
 
 from gateway.fix.codec.fields import Fields
-from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.tags import HEARTBEAT, LOGON, RESEND_REQUEST
 from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, ResendRequested
-from gateway.fix.session.memory_session import MemorySession
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.session import Session
+from tests.gateway.fix.wire import member_settings
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess
 
@@ -31,29 +34,6 @@ ReportBody = tuple[tuple[bytes, bytes], ...]
 def body_of(fields: Mapping[bytes, bytes]) -> ReportBody:
     """Strip the header and trailer, so that reports compare equal regardless of MsgSeqNum."""
     return tuple(sorted(item for item in fields.items() if item[0] not in _HEADER))
-
-
-class _Engine(MemorySession):
-    """A client's FIX engine. `confirmed` is the last MsgSeqNum that it has acknowledged to the venue."""
-
-    def __init__(self, name: str, venue: str, reports: frozenset[bytes], confirms: bool, logon_fields: bytes) -> None:
-        super().__init__(name.encode(), venue.encode(), reports, limits=_LENIENT)
-        self.confirmed = 0
-        self._confirms = confirms
-        self._logon_fields = logon_fields
-
-    def _reset_seq_nums(self) -> int:
-        self.confirmed = 0
-        return super()._reset_seq_nums()
-
-    def _send(self, msg_type: bytes, body: bytes, now: Instant) -> None:
-        if msg_type == LOGON:
-            body += self._logon_fields
-        if msg_type == HEARTBEAT and not self._confirms:
-            body = b""
-        if (msg_type == HEARTBEAT and body) or msg_type == RESEND_REQUEST:
-            self.confirmed = self.next_in - 1
-        super()._send(msg_type, body, now)
 
 
 class FixClient(asyncio.Protocol):
@@ -93,15 +73,30 @@ class FixClient(asyncio.Protocol):
         self._lose_store()
 
     def _lose_store(self) -> None:
-        self.fix = _Engine(self.name, self._venue, self.REPORTS, self.store != "unconfirmed", self._logon_fields)
+        settings = member_settings(self.name, self._venue, self.REPORTS, _LENIENT)
+        self.fix = Session(replace(settings, translate=self._on_outbound))
+        self._sent = MemoryStore(self.fix)
+        self._confirmed = 0
+        """The last MsgSeqNum that the client has acknowledged to the venue."""
         self._reset = True
         self._must_reset = False
         self._discard_volatile_state()
 
     def _discard_volatile_state(self) -> None:
-        """Discard the sent messages, and the unacknowledged reports, which the venue must resend."""
+        """Discard the unacknowledged reports, which the venue must resend."""
         self._unacked.clear()
-        self._sent: list[tuple[bytes, bytes]] = []
+
+    def _on_outbound(self, msg_type: bytes, body: bytes) -> Message:
+        """Track what the client acknowledges, and omit TestReqID if its store is "unconfirmed"."""
+        if msg_type == LOGON:
+            if b"\x01141=Y\x01" in body:
+                self._confirmed = 0
+            body += self._logon_fields
+        if msg_type == HEARTBEAT and self.store == "unconfirmed":
+            body = b""
+        if (msg_type == HEARTBEAT and body) or msg_type == RESEND_REQUEST:
+            self._confirmed = self.fix.next_in - 1
+        return msg_type, body
 
     def _persist_unacked(self) -> None:
         """Make unacknowledged reports durable before a reset, if the store is "kept"."""
@@ -175,7 +170,7 @@ class FixClient(asyncio.Protocol):
 
     def _persist_acked(self) -> None:
         """Make acknowledged reports durable."""
-        confirmed = [report for report, number in self._unacked.items() if number <= self.fix.confirmed]
+        confirmed = [report for report, number in self._unacked.items() if number <= self._confirmed]
         self._durable.update(confirmed)
         for report in confirmed:
             del self._unacked[report]
@@ -201,15 +196,12 @@ class FixClient(asyncio.Protocol):
         elif isinstance(event, LoggedOut):
             self._must_reset |= self._parses_logout_text and event.text.startswith(b"SESSION_RESET")
         elif isinstance(event, ResendRequested):
-            while items := self.fix.next_resend_chunk(100):
-                for item in items:
-                    self.fix.resend_item(item, *self._sent[item.reference.position], self.now())
+            self._sent.serve_resends(self.now())
 
     def _send(self, msg_type: bytes, body: bytes) -> int:
         """Send an application message and return its MsgSeqNum."""
         self.requests += 1
-        self._sent.append((msg_type, body))
-        return self.fix.send_application(msg_type, body, 0, len(self._sent) - 1, self.now())
+        return self.fix.send_stored(msg_type, body, self.now())
 
     def _on_message(self, number: int, fields: Fields) -> None:
         """Handle an application message from the venue."""

@@ -63,6 +63,7 @@ def test_only_the_log_module_imports_structlog() -> None:
 
 
 ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoders", "gateway.run_gateway"} | {
+    "gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
     "operations.fix_tools.messages_page",
     "operations.fix_tools.rejects_page",
     "operations.audit.run_auditor",

@@ -1,39 +1,22 @@
-"""Parses a message body into {tag: value}, and parses timestamps and decimal numbers.
-
-The fast path splits on delimiters. Data fields, groups, repeated tags and empty values need the slow path, which reads
-field by field and reports violations. Both paths give the same result for any message that the fast path accepts.
-"""
+"""Parses and encodes field values: integers, timestamps and decimal numbers."""
 
 from calendar import timegm
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, DATES, GROUPS
+from gateway.fix.dictionary.tags import CREDENTIAL_TAGS
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
-"""Raw tags and values. The value of a group's count tag holds the count, an SOH and the raw entries."""
+"""Raw tags and values. The value of a group's count tag is a gateway.fix.codec.groups.Group."""
 
 SOH = b"\x01"
 
-_LAST_TAG = 956
-"""The highest tag in FIX 4.4 (vol. 6, fields by tag). Higher tags use the slow path."""
-SIMPLE_TAGS = (
-    frozenset(b"%d" % tag for tag in range(1, _LAST_TAG + 1))
-    .difference(DATA_TAGS, GROUPS)
-    .difference((b"8", b"9", b"10"))
-)
-"""Tags whose value ends at the next SOH and that introduce no data field or group."""
-_TEXT = bytes(byte for byte in range(256) if byte not in b"=\x01")
-_DELIMITERS = b"=\x01"
-_FRAMING_TAGS = (b"8", b"9", b"35")
-_MAX_VIOLATIONS = 64
-"""Parsing stops after this many violations, because each costs more than a valid field."""
 MAX_ECHO_BYTES = 64
 """A reject text or log line repeats at most this many bytes of a value."""
-_TAG_DIGITS = 9
-"""The maximum length of a tag. FIX engines store tags and RefTagID(371) in 32 bits."""
+SEQ_NUM_DIGITS = 18
+"""The maximum length of a sequence number."""
 
 
 class FieldViolation(NamedTuple):
@@ -48,129 +31,18 @@ class FieldViolation(NamedTuple):
     fields: Fields
 
 
-def split_fields(body: bytes) -> Fields | FieldViolation:
-    """Parse a frame's body, which starts at 35= and ends with SOH.
-
-    Never raises: an invalid message yields a FieldViolation (FIX 4.4 vol. 2, Reject).
-    """
-    parts = body.replace(b"=", SOH).split(SOH)
-    part = iter(parts)
-    fields = dict(zip(part, part))  # noqa: B905 (one iterator twice pairs neighbours; the last part is empty)
-    if (
-        # The pairing above is correct only if = and SOH strictly alternate.
-        body.translate(None, _TEXT) == _DELIMITERS * len(fields)
-        and all(fields.values())
-        and SIMPLE_TAGS.issuperset(fields)
-    ):
-        return fields
-    return _read_fields(body)
+def encode_fields(*fields: tuple[bytes, bytes | int | None]) -> bytes:
+    """Encode (tag, value) pairs. A value that is None or empty is omitted, because FIX forbids empty fields."""
+    return b"".join(
+        b"%b=%b\x01" % (tag, b"%d" % value if isinstance(value, int) else value)
+        for tag, value in fields
+        if value is not None and value != b""
+    )
 
 
-class _InvalidFieldError(Exception):  # internal control flow; callers get a FieldViolation
-    def __init__(self, reject_reason: SessionRejectReason | None, tag: bytes, detail: str = "") -> None:
-        super().__init__(tag)
-        self.reject_reason = reject_reason
-        self.tag = tag
-        self.detail = detail
-
-
-def _read_fields(body: bytes) -> Fields | FieldViolation:
-    """Parse field by field (the slow path), reading data fields by length and groups by count."""
-    fields: Fields = {}
-    violation: FieldViolation | None = None
-    violations = at = 0
-    while at < len(body) and violations < _MAX_VIOLATIONS:
-        next_field = body.find(SOH, at) + 1 or len(body)
-        try:
-            at = _add_field(body, at, fields)
-        except _InvalidFieldError as error:
-            # Report the first violation, but keep parsing to find MsgSeqNum(34). Garbling takes precedence, unless an
-            # invalid data length means that data is being misread as fields.
-            found = FieldViolation(error.reject_reason, error.tag, error.detail, fields)
-            if violation is None or (error.reject_reason is None and violation.tag not in DATA_TAGS):
-                violation = found
-            at = next_field
-            violations += 1
-    return fields if violation is None else violation
-
-
-def _add_field(body: bytes, at: int, fields: Fields) -> int:
-    """Add the field at offset `at`, with its data field or group. Return the offset of the next field."""
-    tag, value, at = _read_field(body, at)
-    if tag in fields or tag == b"8" or tag == b"9":
-        # A second BeginString, BodyLength or MsgType garbles the message (FIX 4.4 vol. 2, message integrity).
-        raise _InvalidFieldError(None if tag in _FRAMING_TAGS else SessionRejectReason.TAG_REPEATED, tag)
-    fields[tag] = value
-    if tag == b"10":
-        raise _InvalidFieldError(SessionRejectReason.TAG_OUT_OF_ORDER, tag)
-    if tag in DATA_TAGS:
-        data_tag, data, at = _read_data(body, at, tag, value)
-        if data_tag in fields:
-            raise _InvalidFieldError(SessionRejectReason.TAG_REPEATED, data_tag)
-        fields[data_tag] = data
-    elif tag in GROUPS:
-        begin, at = at, _skip_group(body, at, tag, value)
-        fields[tag] = value + SOH + body[begin:at]
-    return at
-
-
-def _read_field(body: bytes, at: int) -> tuple[bytes, bytes, int]:
-    """Return (tag, value, offset of the next field). Raises _InvalidFieldError; the caller then skips the field."""
-    end = body.find(SOH, at)
-    if end < 0:
-        end = len(body)
-    tag, equals, value = body[at:end].partition(b"=")
-    if not equals or not tag.isdigit() or tag[0] == 0x30 or len(tag) > _TAG_DIGITS:
-        raise _InvalidFieldError(SessionRejectReason.INVALID_TAG_NUMBER, tag if _fits_ref_tag_id(tag) else b"")
-    if not value:
-        raise _InvalidFieldError(SessionRejectReason.TAG_WITHOUT_VALUE, tag)
-    return tag, value, end + 1
-
-
-def _fits_ref_tag_id(tag: bytes) -> bool:
-    """Whether an invalid tag is a number that fits in RefTagID(371)."""
-    return tag.removeprefix(b"-").isdigit() and len(tag) <= _TAG_DIGITS
-
-
-def _read_data(body: bytes, at: int, length_tag: bytes, length: bytes) -> tuple[bytes, bytes, int]:
-    """Read the data field after a length field: exactly `length` bytes, then SOH (FIX 4.4 vol. 1, data)."""
-    expected = DATA_TAGS[length_tag] + b"="
-    if not body.startswith(expected, at):
-        raise _InvalidFieldError(SessionRejectReason.TAG_OUT_OF_ORDER, length_tag, "its data field does not follow")
-    begin = at + len(expected)
-    end = begin + parse_unsigned(length, 9)
-    if end < begin or body[end : end + 1] != SOH:
-        raise _InvalidFieldError(SessionRejectReason.INCORRECT_DATA_FORMAT, length_tag, "not the length of the data")
-    return expected[:-1], body[begin:end], end + 1
-
-
-def _skip_group(body: bytes, at: int, count_tag: bytes, count: bytes) -> int:
-    """Validate a group and return its end offset. Each entry starts with the delimiter tag and repeats no tag."""
-    first_tag, members = GROUPS[count_tag]
-    expected = parse_unsigned(count, 5)
-    if expected < 0:
-        raise _InvalidFieldError(SessionRejectReason.INCORRECT_DATA_FORMAT, count_tag, "not a whole number")
-    seen: set[bytes] = set()
-    entries = 0
-    while at < len(body):
-        tag = body[at : body.find(b"=", at)]
-        if tag not in members:
-            break
-        tag, value, at = _read_field(body, at)
-        if tag == first_tag or (count_tag == DATES and (not entries or tag in seen)):
-            entries += 1
-            seen.clear()
-        elif not entries or tag in seen:
-            raise _InvalidFieldError(SessionRejectReason.GROUP_FIELDS_OUT_OF_ORDER, tag)
-        seen.add(tag)
-        if tag in GROUPS:
-            at = _skip_group(body, at, tag, value)
-        elif tag in DATA_TAGS:
-            data_tag, _, at = _read_data(body, at, tag, value)
-            seen.add(data_tag)
-    if entries != expected:
-        raise _InvalidFieldError(SessionRejectReason.GROUP_COUNT_MISMATCH, count_tag)
-    return at
+def parse_seq_num(fields: Fields, tag: bytes) -> int:
+    """Return the value of a sequence number field; -1 if it is absent or invalid."""
+    return parse_unsigned(fields.get(tag, b""), SEQ_NUM_DIGITS)
 
 
 def printable_value(fields: Fields, tag: bytes) -> str | None:

@@ -66,6 +66,7 @@ class Framing:
     __slots__ = (
         "_at",
         "_buffer",
+        "_frame_at",
         "_garbled_messages",
         "_in_garbage",
         "_message_bytes",
@@ -88,7 +89,7 @@ class Framing:
         self._garbled_messages = garbled_messages
         self._prefixes: dict[int, bytes] = {}
         self._buffer = b""
-        self._at = 0
+        self._at = self._frame_at = 0
         self._pending: list[bytes] = []
         self._pending_bytes = 0
         self._missing_bytes = 0
@@ -104,6 +105,11 @@ class Framing:
     def unread_bytes(self) -> int:
         """The number of buffered bytes not yet parsed."""
         return len(self._buffer) - self._at + self._pending_bytes
+
+    @property
+    def last_frame(self) -> bytes:
+        """The whole frame whose body `next_frame` has just returned, from 8= to the SOH after CheckSum."""
+        return self._buffer[self._frame_at : self._at]
 
     def receive(self, data: bytes) -> None:
         """Buffer bytes. Chunks are joined only once their frame is complete."""
@@ -131,7 +137,7 @@ class Framing:
                     and buffer[end - 1] == 1
                     and not self.failure
                 ):
-                    self._at = frame_end
+                    self._frame_at, self._at = at, frame_end
                     self._in_garbage = False
                     return buffer[body_at:end]
         return self._next_frame_slowly()
@@ -212,7 +218,7 @@ class Framing:
                     self._missing_bytes = frame_end - len(self._buffer)
                     break
                 if self._is_valid(at, body_at, end):
-                    self._at = frame_end
+                    self._frame_at, self._at = at, frame_end
                     body = self._buffer[body_at:end]
                     return body if begin_string == self.begin_string else OtherBeginString(begin_string, body)
             elif candidate is None:

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
-from gateway.fix.codec.fields import SIMPLE_TAGS, Fields
-from gateway.fix.codec.message_rules import ANY_VALUE, value_pattern
+from gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
 from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage
-from gateway.fix.codec.order_tags import VALUE_DEPENDENT_TAGS
 from gateway.fix.codec.routing import ROUTING_TAGS
+from gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
+from gateway.fix.dictionary.tags import Tag
 
 _LEARNED_AFTER = 4
 """A layout is learned after this many messages."""
@@ -23,8 +23,7 @@ _MAX_LAYOUTS = 8
 _MAX_TAGS = 64
 """The maximum number of tags in a layout. Groups and data fields are never learned: their lengths need checking."""
 _MAX_CANDIDATES = 64
-_PATTERNS = {b"34": rb"\d{1,18}", b"52": ANY_VALUE, b"60": ANY_VALUE}
-"""Patterns for MsgSeqNum and the timestamps, which the session checks in every message."""
+_ANY_VALUE = rb"[^\x01]+"
 
 
 class Layout(NamedTuple):
@@ -42,24 +41,39 @@ class Layout(NamedTuple):
 
 
 class Layouts:
-    """The layouts of one session. `fixed` holds the header fields that are the same in every message."""
+    """The layouts of one session.
 
-    __slots__ = ("_begin", "_counts", "_fixed", "learned")
+    `fixed` holds the header fields that are the same in every message. For each of `value_dependent_tags`, a layout
+    matches only the value from which it was learned.
+    """
 
-    def __init__(self, begin_string: bytes, fixed: Mapping[bytes, bytes]) -> None:
-        self._begin = b"8=" + re.escape(begin_string) + rb"\x019=\d{1,6}\x01"
+    __slots__ = ("_begin", "_counts", "_dictionary", "_fixed", "_value_dependent_tags", "learned")
+
+    def __init__(
+        self,
+        dictionary: DataDictionary,
+        fixed: Mapping[bytes, bytes],
+        value_dependent_tags: frozenset[bytes] = frozenset(),
+    ) -> None:
+        self._begin = b"8=" + re.escape(dictionary.begin_string) + rb"\x019=\d{1,6}\x01"
+        self._dictionary = dictionary
+        self._value_dependent_tags = value_dependent_tags
         self._fixed = fixed
         self._counts: dict[tuple[bytes, ...], int] = {}
         self.learned: list[Layout] = []
 
-    def observe(self, fields: Fields, timestamp_tag: bytes) -> None:
+    def observe(self, fields: Fields) -> None:
         """Count a fast-path message that was parsed field by field. `fields` must be in wire order."""
-        if len(self.learned) >= _MAX_LAYOUTS or len(fields) > _MAX_TAGS or not SIMPLE_TAGS.issuperset(fields):
+        if (
+            len(self.learned) >= _MAX_LAYOUTS
+            or len(fields) > _MAX_TAGS
+            or not self._dictionary.simple_tags.issuperset(fields)
+        ):
             return
-        tags = (fields[b"35"], *fields)
+        tags = (fields[Tag.MSG_TYPE], *fields)
         count = self._counts[tags] = self._counts.get(tags, 0) + 1
         if count == _LEARNED_AFTER and not self._is_learned(tags):
-            self._learn(fields, timestamp_tag)
+            self._learn(fields)
         elif len(self._counts) > _MAX_CANDIDATES:
             self._counts.clear()
 
@@ -67,16 +81,26 @@ class Layouts:
         # A message with a known layout may still be parsed field by field, for example during a gap.
         return any((layout.msg_type, *layout.tags) == tags for layout in self.learned)
 
-    def _learn(self, fields: Fields, timestamp_tag: bytes) -> None:
-        msg_type, tags = fields[b"35"], tuple(fields)
-        known = {**self._fixed, b"35": msg_type} | {tag: fields[tag] for tag in VALUE_DEPENDENT_TAGS if tag in fields}
+    def _learn(self, fields: Fields) -> None:
+        msg_type, tags = fields[Tag.MSG_TYPE], tuple(fields)
+        known = {**self._fixed, Tag.MSG_TYPE: msg_type} | {
+            tag: fields[tag] for tag in self._value_dependent_tags if tag in fields
+        }
+        timestamp_tag = Tag.SENDING_TIME
         patterns: list[bytes] = []
         for tag in tags:
-            pattern = re.escape(known[tag]) if tag in known else _PATTERNS.get(tag) or value_pattern(tag)
-            if pattern is None:
-                return  # another timestamp, which would have to be checked each time
-            patterns.append(pattern)
+            field = None if tag in self._dictionary.header_tags else self._dictionary.fields.get(tag)
+            if tag in known:
+                patterns.append(re.escape(known[tag]))
+            elif tag == Tag.MSG_SEQ_NUM:
+                patterns.append(rb"\d{1,%d}" % SEQ_NUM_DIGITS)
+            else:
+                patterns.append(field.pattern.pattern if field and field.pattern else _ANY_VALUE)
+            if field and field.type == TIMESTAMP:
+                if timestamp_tag != Tag.SENDING_TIME:
+                    return  # the fast path checks only one timestamp in the body
+                timestamp_tag = tag
         parts = [b"%b=(%b)\x01" % part for part in zip(tags, patterns, strict=True)]
-        pick = itemgetter(tags.index(b"34"), tags.index(b"52"), tags.index(timestamp_tag))
+        pick = itemgetter(tags.index(Tag.MSG_SEQ_NUM), tags.index(Tag.SENDING_TIME), tags.index(timestamp_tag))
         event = ApplicationMessage if ROUTING_TAGS.isdisjoint(tags) else RoutedMessage
         self.learned.append(Layout(event, msg_type, tags, re.compile(self._begin + b"".join(parts)).match, pick))

@@ -24,13 +24,13 @@ class RoutedMessage(ApplicationMessage):
 
 
 class SlowPathRequest(ApplicationMessage):
-    """A request that needs further checks: a resent order, an order with an unsupported tag, or a mass request.
+    """A message that the session's policy has flagged for further checks. Its layout is never learned.
 
-    See gateway.fix.codec.order_tags. Handling it as an ordinary message would skip those checks.
+    Handling it as an ordinary message would skip those checks.
     """
 
     __slots__ = ()
 
 
 Message = tuple[bytes, bytes]
-"""The MsgType and body of a message that the gateway generates."""
+"""The MsgType and body of an outbound message."""

@@ -7,7 +7,7 @@ from zlib import adler32
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.framing import CHECKSUM_CHUNK_BYTES, TRAILERS, checksum
 from gateway.fix.dictionary.tags import SEQUENCE_RESET
-from gateway.fix.dictionary.wire_format import MICROSECONDS
+from gateway.fix.instant import MICROSECONDS
 
 _PREFIX_CACHE_SIZE = 4_096
 

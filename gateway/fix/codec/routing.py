@@ -3,12 +3,20 @@
 from typing import Final
 
 from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import Tag
 
 _REVERSED_TAGS: Final = (
-    (b"57", b"50"), (b"50", b"57"), (b"143", b"142"), (b"142", b"143"),
-    (b"128", b"115"), (b"129", b"116"), (b"145", b"144"),
-    (b"115", b"128"), (b"116", b"129"), (b"144", b"145"),
-)  # fmt: skip
+    (Tag.TARGET_SUB_ID, Tag.SENDER_SUB_ID),
+    (Tag.SENDER_SUB_ID, Tag.TARGET_SUB_ID),
+    (Tag.TARGET_LOCATION_ID, Tag.SENDER_LOCATION_ID),
+    (Tag.SENDER_LOCATION_ID, Tag.TARGET_LOCATION_ID),
+    (Tag.DELIVER_TO_COMP_ID, Tag.ON_BEHALF_OF_COMP_ID),
+    (Tag.DELIVER_TO_SUB_ID, Tag.ON_BEHALF_OF_SUB_ID),
+    (Tag.DELIVER_TO_LOCATION_ID, Tag.ON_BEHALF_OF_LOCATION_ID),
+    (Tag.ON_BEHALF_OF_COMP_ID, Tag.DELIVER_TO_COMP_ID),
+    (Tag.ON_BEHALF_OF_SUB_ID, Tag.DELIVER_TO_SUB_ID),
+    (Tag.ON_BEHALF_OF_LOCATION_ID, Tag.DELIVER_TO_LOCATION_ID),
+)
 """Pairs of a reply tag and the request tag that supplies its value."""
 ROUTING_TAGS: Final = frozenset(source for _, source in _REVERSED_TAGS)
 

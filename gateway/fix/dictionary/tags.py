@@ -1,9 +1,7 @@
-"""The FIX message types and tags that a session needs for parsing."""
+"""Names for standard FIX message types and tags."""
 
 from typing import Final
 
-from gateway.fix.dictionary.group_table import DATA_FIELDS, GROUP_MEMBERS
-from gateway.fix.dictionary.standard_tags import expand_ranges, split_rows
 from gateway.fix.dictionary.version import Version
 
 HEARTBEAT: Final = b"0"
@@ -31,8 +29,68 @@ APPLICATION_MESSAGE_REQUEST: Final = b"BW"
 APPLICATION_MESSAGE_REQUEST_ACK: Final = b"BX"
 APPLICATION_MESSAGE_REPORT: Final = b"BY"
 
-NEW_PASSWORD: Final = b"925"
-CANCEL_ON_DISCONNECT: Final = b"8013"
+ADMIN_MSG_TYPES: Final = frozenset((HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, REJECT, SEQUENCE_RESET, LOGOUT, LOGON))
+
+
+class Tag:
+    """Tag numbers as they appear on the wire."""
+
+    BEGIN_SEQ_NO: Final = b"7"
+    BEGIN_STRING: Final = b"8"
+    BODY_LENGTH: Final = b"9"
+    CHECK_SUM: Final = b"10"
+    END_SEQ_NO: Final = b"16"
+    MSG_SEQ_NUM: Final = b"34"
+    MSG_TYPE: Final = b"35"
+    NEW_SEQ_NO: Final = b"36"
+    POSS_DUP_FLAG: Final = b"43"
+    REF_SEQ_NUM: Final = b"45"
+    SENDER_COMP_ID: Final = b"49"
+    SENDER_SUB_ID: Final = b"50"
+    SENDING_TIME: Final = b"52"
+    TARGET_COMP_ID: Final = b"56"
+    TARGET_SUB_ID: Final = b"57"
+    TEXT: Final = b"58"
+    TRANSACT_TIME: Final = b"60"
+    TRADE_DATE: Final = b"75"
+    POSS_RESEND: Final = b"97"
+    ENCRYPT_METHOD: Final = b"98"
+    HEART_BT_INT: Final = b"108"
+    TEST_REQ_ID: Final = b"112"
+    ON_BEHALF_OF_COMP_ID: Final = b"115"
+    ON_BEHALF_OF_SUB_ID: Final = b"116"
+    ORIG_SENDING_TIME: Final = b"122"
+    GAP_FILL_FLAG: Final = b"123"
+    DELIVER_TO_COMP_ID: Final = b"128"
+    DELIVER_TO_SUB_ID: Final = b"129"
+    RESET_SEQ_NUM_FLAG: Final = b"141"
+    SENDER_LOCATION_ID: Final = b"142"
+    TARGET_LOCATION_ID: Final = b"143"
+    ON_BEHALF_OF_LOCATION_ID: Final = b"144"
+    DELIVER_TO_LOCATION_ID: Final = b"145"
+    LAST_MSG_SEQ_NUM_PROCESSED: Final = b"369"
+    REF_TAG_ID: Final = b"371"
+    REF_MSG_TYPE: Final = b"372"
+    SESSION_REJECT_REASON: Final = b"373"
+    BUSINESS_REJECT_REASON: Final = b"380"
+    MAX_MESSAGE_SIZE: Final = b"383"
+    TEST_MESSAGE_INDICATOR: Final = b"464"
+    MASS_CANCEL_REQUEST_TYPE: Final = b"530"
+    USERNAME: Final = b"553"
+    PASSWORD: Final = b"554"
+    NO_DATES: Final = b"580"
+    MASS_STATUS_REQ_TYPE: Final = b"585"
+    NEXT_EXPECTED_MSG_SEQ_NUM: Final = b"789"
+    NEW_PASSWORD: Final = b"925"
+    APPL_VER_ID: Final = b"1128"
+    DEFAULT_APPL_VER_ID: Final = b"1137"
+    APPL_BEG_SEQ_NUM: Final = b"1182"
+    APPL_END_SEQ_NUM: Final = b"1183"
+    NO_APPL_IDS: Final = b"1351"
+    REF_APPL_ID: Final = b"1355"
+
+
+LAST_FIX_4_4_TAG: Final = 956
 CREDENTIAL_TAGS: Final = frozenset(b"89 91 96 553 554 925 1402 1404".split())
 """Tags that may carry credentials. Their values are never logged."""
 POSS_RESEND: Final = b"97=Y\x01"
@@ -53,20 +111,18 @@ APPLICATION_MSG_TYPES: Final = {
 }
 """The application MsgType(35) values that each version defines, supported or not (FIX 4.4 vol. 2)."""
 
-DATA_TAGS: Final[dict[bytes, bytes]] = dict(pair.split(b":") for pair in DATA_FIELDS.encode().split())
+_DATA_FIELDS: Final = """
+90:91 93:89 95:96 212:213 348:349 350:351 352:353 354:355 356:357 358:359 360:361 362:363 364:365 445:446 618:619
+621:622 1184:1185 1277:1278 1280:1281 1282:1283 1397:1398 1401:1402 1403:1404 1468:1469 1525:1527 1578:1579 1620:1621
+1664:1665 1678:1697 1733:1734 1871:1872 1874:1875 2072:2073 2074:2075 2111:2112 2179:2180 2287:2288 2351:2352 2372:2371
+2481:2482 2494:2493 2522:2521 2637:2638 2651:2652 2665:2666 2715:2716 2718:2719 2721:2722 2797:2798 2802:2801 2809:2808
+2815:2814 40004:40005 40008:40009 40978:40979 40980:40981 40982:40983 40984:40985 40986:40987 40988:40989 41083:41084
+41101:41102 41107:41108 41256:41257 41320:41321 41324:41325 41458:41459 41476:41477 41482:41483 41653:41654 41710:41711
+41806:41807 41811:41812 41873:41874 41969:41970 42025:42026 42171:42172 42451:42452 42652:42653 42947:42948 43109:42684
+43110:42486 43111:42982
+"""
+DATA_TAGS: Final[dict[bytes, bytes]] = dict(pair.split(b":") for pair in _DATA_FIELDS.encode().split())
 """Maps a length tag to the data tag that must follow it. Data is read by length and may contain SOH (vol. 1, data)."""
-
-GROUPS: Final[dict[bytes, tuple[bytes, frozenset[bytes]]]] = {
-    count.encode(): (members[0].encode(), frozenset(b"%d" % tag for tag in expand_ranges(members)))
-    for count, *members in split_rows(GROUP_MEMBERS)
-}
-"""Maps the count tag of each inbound group to its delimiter tag and all its member tags (vol. 2)."""
-
-DATES: Final = b"580"
-"""NoDates. An entry may start with any member, because clients that filter by time omit TradeDate(75)."""
-
-APPL_IDS: Final = b"1351"
-"""NoApplIDs of FIX 5.0 SP2."""
 
 HEADER_TAGS: Final = frozenset(
     (

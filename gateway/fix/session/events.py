@@ -96,8 +96,24 @@ class RejectReceived(NamedTuple):
     fields: Fields
 
 
+class MessageReceived(NamedTuple):
+    """An inbound message of any type, valid or not, if `report_messages` is set. It precedes the events that it causes.
+
+    `frame` is the bytes received, from 8= to the SOH after CheckSum. `msg_seq_num` is -1 if it is unreadable. Messages
+    that are `in_sequence` consumed their MsgSeqNum, and are reported once each, in sequence order. The others include
+    duplicates, a SequenceReset-Reset, and queued messages that a gap fill skipped.
+    """
+
+    sequence_index: int
+    msg_seq_num: int
+    in_sequence: bool
+    frame: bytes
+    fields: Fields
+
+
 Event = (
     ApplicationMessage
+    | MessageReceived
     | ResetReceived
     | LoggedOn
     | LoggedOut

@@ -3,26 +3,32 @@
 from typing import NamedTuple
 
 from gateway.fix.codec.fields import Fields, FieldViolation
+from gateway.fix.dictionary.tags import Tag
 
-_TRANSMISSION_TAGS = frozenset((b"9", b"10", b"43", b"52", b"97", b"122"))
+_TRANSMISSION_TAGS = frozenset(
+    (Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.POSS_DUP_FLAG, Tag.SENDING_TIME, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME)
+)
 """Tags that may differ between two transmissions of the same message."""
 
 
-class QueuedMessage(NamedTuple):
-    """A message queued after a gap. If `handled`, it was answered on arrival and only consumes its MsgSeqNum."""
+class InboundMessage(NamedTuple):
+    """A parsed message on its way through the session.
 
-    parsed: Fields | FieldViolation
-    handled: bool
+    `violation` is the parser's. `frame` is empty unless the session reports messages. If `handled`, the message was
+    answered on arrival and is queued only to consume its MsgSeqNum.
+    """
 
-    @property
-    def fields(self) -> Fields:
-        """The parsed fields, even if the message is invalid."""
-        return self.parsed.fields if isinstance(self.parsed, FieldViolation) else self.parsed
+    fields: Fields
+    violation: FieldViolation | None = None
+    frame: bytes = b""
+    handled: bool = False
 
     @property
     def size(self) -> int:
-        """The size of the fields on the wire, in bytes."""
-        return 2 * len(self.fields) + sum(map(len, self.fields)) + sum(map(len, self.fields.values()))
+        """The size on the wire, in bytes."""
+        return len(self.frame) or 2 * len(self.fields) + sum(map(len, self.fields)) + sum(
+            map(len, self.fields.values())
+        )
 
 
 class InboundGap:
@@ -48,7 +54,7 @@ class InboundGap:
         self._capacity = capacity
         self._capacity_bytes = capacity_bytes
         self._queued_bytes = 0
-        self._queue: dict[int, QueuedMessage] = {}
+        self._queue: dict[int, InboundMessage] = {}
         self._processed_digests: dict[int, int] = {}
         self._last_expected = 0
         self._requested_from = self._highest_queued = 0
@@ -63,7 +69,7 @@ class InboundGap:
         self.progress_at = 0
         """When the request was sent or the gap last shrank, in monotonic nanoseconds."""
 
-    def enqueue(self, msg_seq_num: int, message: QueuedMessage) -> None:
+    def enqueue(self, msg_seq_num: int, message: InboundMessage) -> None:
         """Queue a message. If the queue is full, drop the message; it is requested again later."""
         if not self.highest:
             self._processed_digests.clear()
@@ -75,7 +81,7 @@ class InboundGap:
             self._queue[msg_seq_num] = message
             self._queued_bytes += size
 
-    def pop(self, msg_seq_num: int) -> QueuedMessage | None:
+    def pop(self, msg_seq_num: int) -> InboundMessage | None:
         """Remove and return the queued message with this MsgSeqNum, if any."""
         message = self._queue.pop(msg_seq_num, None)
         if message is not None:
@@ -96,10 +102,11 @@ class InboundGap:
         if expected > self.requested_until:
             self.requested_until = 0
 
-    def discard_before(self, expected: int) -> None:
-        """Discard the queued messages that a gap fill or reset to `expected` has skipped."""
-        for msg_seq_num in [number for number in self._queue if number < expected]:
-            self._queued_bytes -= self._queue.pop(msg_seq_num).size  # never processed, so no digest is kept
+    def discard_before(self, expected: int) -> list[InboundMessage]:
+        """Remove and return the queued messages that a gap fill or reset to `expected` has skipped."""
+        skipped = [self._queue.pop(number) for number in sorted(self._queue) if number < expected]
+        self._queued_bytes -= sum(message.size for message in skipped)  # never processed, so no digest is kept
+        return skipped
 
     def start_request(self, expected: int, now: int) -> bool:
         """Mark a ResendRequest from `expected` as outstanding if one is due, and return whether it is.

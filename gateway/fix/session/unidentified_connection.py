@@ -2,11 +2,11 @@
 
 from collections.abc import Mapping
 
-from gateway.fix.codec.fields import FieldViolation, parse_timestamp, parse_unsigned, split_fields
+from gateway.fix.codec.fields import FieldViolation, parse_seq_num, parse_timestamp
 from gateway.fix.codec.framing import Framing, OtherBeginString
-from gateway.fix.codec.message_rules import DEFAULT_APPL_VER_ID, FIXT, MessageRules
-from gateway.fix.dictionary.tags import LOGON
-from gateway.fix.dictionary.wire_format import CANONICAL
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
+from gateway.fix.dictionary.tags import LOGON, Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import Reason, SessionRejectReason
@@ -23,10 +23,10 @@ class UnidentifiedConnection:
     close the connection. Bytes after the Logon stay buffered for the session.
     """
 
-    def __init__(self, dictionaries: Mapping[bytes, MessageRules], limits: Limits, now: Instant) -> None:
-        self._begin_strings = dictionaries
+    def __init__(self, dictionaries: Mapping[bytes, DataDictionary], limits: Limits, now: Instant) -> None:
+        self._dictionaries = dictionaries
         self.close_reason: Reason | None = None
-        self.framing = Framing(CANONICAL.begin_string.encode(), limits.message_bytes, limits.garbled_messages)
+        self.framing = Framing(next(iter(dictionaries)), limits.message_bytes, limits.garbled_messages)
         self.next_deadline = now.monotonic + limits.logon_timeout_s * NANOSECONDS_PER_SECOND
         """The logon deadline, in monotonic nanoseconds."""
         self._logon_timeout_s = limits.logon_timeout_s
@@ -50,7 +50,7 @@ class UnidentifiedConnection:
         """Adopt the first frame's FIX version and return its body; empty if the version is unsupported."""
         if isinstance(frame, bytes):
             return frame
-        if frame.begin_string not in self._begin_strings:
+        if frame.begin_string not in self._dictionaries:
             return b""
         self.framing.set_begin_string(frame.begin_string)
         return frame.body
@@ -59,26 +59,26 @@ class UnidentifiedConnection:
         """Return the parsed Logon, or the reason why it is invalid."""
         if not body:
             return "unsupported BeginString(8)"
-        fields = split_fields(body)
+        fields = split_fields(body, self._dictionaries[self.framing.begin_string])
         if isinstance(fields, FieldViolation):
             return "garbled" if fields.reject_reason is None else fields.reject_reason.name
-        if fields[b"35"] != LOGON:
+        if fields[Tag.MSG_TYPE] != LOGON:
             return "MsgType(35) is not A"
-        msg_seq_num = parse_unsigned(fields.get(b"34", b""), 18)
-        if msg_seq_num < 1 or b"49" not in fields or b"56" not in fields:
+        msg_seq_num = parse_seq_num(fields, Tag.MSG_SEQ_NUM)
+        if msg_seq_num < 1 or Tag.SENDER_COMP_ID not in fields or Tag.TARGET_COMP_ID not in fields:
             return "no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34)"
-        if abs(parse_timestamp(fields.get(b"52", b"")) - now.wall) > _MAX_LOGON_SKEW:
+        if abs(parse_timestamp(fields.get(Tag.SENDING_TIME, b"")) - now.wall) > _MAX_LOGON_SKEW:
             return "SendingTime(52) is missing, malformed or over a day off"
-        if self.framing.begin_string == FIXT and DEFAULT_APPL_VER_ID not in fields:
+        if self.framing.begin_string == FIXT and Tag.DEFAULT_APPL_VER_ID not in fields:
             return "no DefaultApplVerID(1137)"
         return LogonReceived(
             self.framing.begin_string,
-            fields[b"49"],
-            fields[b"56"],
-            fields.get(b"553"),
-            fields.get(b"554"),
+            fields[Tag.SENDER_COMP_ID],
+            fields[Tag.TARGET_COMP_ID],
+            fields.get(Tag.USERNAME),
+            fields.get(Tag.PASSWORD),
             msg_seq_num,
-            fields.get(b"141") == b"Y",
+            fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y",
             fields,
         )
 

@@ -19,10 +19,11 @@ from gateway.drop_copy.application_replay import (
 )
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
-from gateway.fix.codec.fields import FieldViolation, split_fields
+from gateway.fix.codec.fields import FieldViolation
 from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.codec.parser import split_fields
 from gateway.messages.application_sequencing import ApplicationRejectReason
+from gateway.messages.dictionary.dialect import Dialect
 from tests.gateway.drop_copy.test_encoder import (
     COPIED,
     NOT_COPIED,
@@ -33,7 +34,7 @@ from tests.gateway.drop_copy.test_encoder import (
     validate_extended,
 )
 from tests.gateway.drop_copy.test_trade_replay import STREAMS
-from tests.gateway.fix.wire import soh, text
+from tests.gateway.fix.wire import FIX44, soh, text
 from tests.gateway.messages.test_execution_report import CANCEL_REJECTED, FILL, REJECTED, TIME
 from tests.records import amend
 
@@ -44,7 +45,7 @@ Streams = Mapping[str, Sequence[bytes]]
 
 def request(body: str) -> ApplicationMessage:
     """Build a parsed ApplicationMessageRequest with MsgSeqNum 9 and sequence index 3."""
-    fields = split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|{body}"))
+    fields = split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|{body}"), FIX44)
     assert not isinstance(fields, FieldViolation), fields
     return ApplicationMessage(9, b"BW", fields, 3)
 
@@ -199,7 +200,8 @@ def test_invalid_request_is_rejected_entirely(query: str, reject_reason: Applica
 @pytest.mark.parametrize("group", ["1351=2|1355=sym-1/ACME|", "1351=1|1182=1|1355=sym-1/ACME|", "1351=x|"])
 def test_malformed_group_is_a_session_level_error(group: str) -> None:
     assert isinstance(
-        split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|1347=0|{group}")), FieldViolation
+        split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|1347=0|{group}"), FIX44),
+        FieldViolation,
     )
 
 

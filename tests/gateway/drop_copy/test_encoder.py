@@ -31,8 +31,8 @@ from gateway.drop_copy.feed_state import DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.codec.outbound_frames import FrameEncoder
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.reports.mass_requests import MAX_STATE_BYTES

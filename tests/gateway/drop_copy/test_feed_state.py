@@ -13,7 +13,7 @@ from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.dialect import Dialect
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.news import RunningTotals
 from gateway.reports.recipients import RejectReport
 from tests.laws.programs import user_program

@@ -19,7 +19,7 @@ from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, ScopePr
 from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.dialect import Dialect
+from gateway.messages.dictionary.dialect import Dialect
 from tests.gateway.drop_copy.test_application_replay import run_replay
 from tests.gateway.drop_copy.test_sessions import as_resent, original, totals, trade
 from tests.gateway.fix.wire import text

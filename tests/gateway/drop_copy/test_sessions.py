@@ -18,7 +18,7 @@ from exchange.records.trading.reference_data import (
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.feed_state import DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.fix.dictionary.dialect import Dialect
+from gateway.messages.dictionary.dialect import Dialect
 from tests.exchange.symbol_partition.matching.test_mass_requests import MassRequestPartition
 from tests.exchange.symbol_partition.tape import BUY
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values

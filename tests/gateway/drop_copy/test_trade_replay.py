@@ -14,15 +14,18 @@ from exchange.records.positions import StreamEnd
 from exchange.records.trading.user_feed import Liquidity, NotDelivered
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.trade_replay import RECORDS_PER_READ, TradeReplay, create_trade_replay
-from gateway.fix.codec.fields import Fields, FieldViolation, split_fields
-from gateway.fix.codec.message_rules import RULES
+from gateway.fix.codec.fields import Fields, FieldViolation
 from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.dialect import Dialect
+from gateway.fix.codec.parser import split_fields
 from gateway.fix.dictionary.version import Version
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.validator import MessageValidator
+from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.trade_capture import TradeRejectReason
+from gateway.messages.venue_session import create_session
 from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, validate_stock
-from tests.gateway.fix.codec.test_translation import check, translate
-from tests.gateway.fix.wire import soh, text
+from tests.gateway.fix.wire import FIX44, soh, text
+from tests.gateway.messages.dictionary.test_translation import check, translate
 from tests.gateway.messages.test_execution_report import ACCEPTED, FILL, LAST_FILL, TIME
 from tests.records import amend
 
@@ -40,7 +43,7 @@ STREAMS = {"sym-1/ACME": list(map(encode, FEED)), "sym-2/ACME": [encode(FILL)], 
 
 def request(body: str) -> Fields:
     """Build the parsed fields of a TradeCaptureReportRequest."""
-    fields = split_fields(soh(f"35=AD|49=DC|56=XCHG|34=2|52=20260105-09:00:00|568=R1|{body}"))
+    fields = split_fields(soh(f"35=AD|49=DC|56=XCHG|34=2|52=20260105-09:00:00|568=R1|{body}"), FIX44)
     assert not isinstance(fields, FieldViolation)
     return fields
 
@@ -116,7 +119,10 @@ OF_SYM_2 = "sym-2/ACME 1 sym-2-57-1"
     ],
 )
 def test_trades_are_found_by_time_by_exec_id_and_by_symbol(query: str, trades: list[str]) -> None:
-    assert RULES[b"FIX.4.4"].validate(b"AD", request(query)) is None
+    assert (
+        MessageValidator(create_session(b"XCHG", b"DC", frozenset()).settings).validate(InboundMessage(request(query)))
+        is None
+    )
     status = f"748={len(trades)}|749=0|750={0 if trades else 1}|"
     expected = [f"568=R1|{query[:6]}{status}", *trades]
     if trades:

@@ -1,14 +1,15 @@
 """The echo venue returns each message, and ignores resent duplicate orders."""
 
 from gateway.echo.replies import REMEMBERED_ORDERS, SeenOrders, echo_reply
-from gateway.fix.codec.fields import split_fields
 from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.codec.parser import split_fields
+from tests.gateway.fix.wire import FIX44
 
 HEADER = "49=US|56=THEM|34=2|52=20260105-09:00:00|"
 
 
 def message(text: str, sequence_index: int = 1) -> ApplicationMessage:
-    fields = split_fields(text.replace("|", "\x01").encode())
+    fields = split_fields(text.replace("|", "\x01").encode(), FIX44)
     assert isinstance(fields, dict)
     return ApplicationMessage(2, fields[b"35"], fields, sequence_index)
 

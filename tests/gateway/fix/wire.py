@@ -1,20 +1,24 @@
 """Test helpers: FIX text with `|` for SOH, an independent frame encoder, and a session on a manual clock."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
-from gateway.fix.instant import Instant
+from gateway.fix.instant import MICROSECONDS, Instant
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.reject_reasons import Reason
-from gateway.fix.session.events import Event, LoggedOn
-from gateway.fix.session.memory_session import MemorySession
-from gateway.fix.session.session import SequenceState, SessionSettings
+from gateway.fix.session.events import Event, LoggedOn, ResetReceived
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.venue_session import VENUE_DICTIONARIES, validate_logon_options
+from gateway.messages.venue_session import create_session
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
 """2026-01-05 09:00:00 UTC in nanoseconds."""
 
+FIX44 = VENUE_DICTIONARIES[b"FIX.4.4"]
 ORDER_ENTRY = frozenset({b"D", b"F", b"G", b"H"})
 ORDER = "11=A1|55=ABC|54=1|60=20260105-09:00:00|38=10|40=2|44=9.90|"
 
@@ -78,21 +82,29 @@ def code_of(reject_text: str) -> str:
     return reject_text.partition(":")[0]
 
 
+def member_settings(name: str, venue: str, types: frozenset[bytes], limits: Limits = DEFAULT_LIMITS) -> SessionSettings:
+    """Return the settings of a FIX 4.4 client that accepts the given application messages."""
+    return SessionSettings(name.encode(), venue.encode(), FIX44, types, limits, MICROSECONDS)
+
+
+class ResendItem(NamedTuple):
+    """The arguments of Session.resend."""
+
+    generation: int
+    msg_seq_num: int
+    sending_time: int
+    msg_type: bytes
+    body: bytes
+
+
 class Venue:
     """An acceptor session that records its output. Input is fed `piece` bytes at a time, or all at once if 0."""
 
     def __init__(
         self, limits: Limits = DEFAULT_LIMITS, piece: int = 0, sequence_index: int = 0, capacity: int = 100_000
     ) -> None:
-        self.session = MemorySession(
-            b"XCHG",
-            b"CL1",
-            ORDER_ENTRY,
-            SequenceState(sequence_index),
-            limits,
-            capacity=capacity,
-            settings=SessionSettings(validate_logon=validate_logon_options),
-        )
+        self.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index), limits)
+        self.store = MemoryStore(self.session, capacity)
         self.limits = limits
         self.piece = piece
         self.wrote = b""
@@ -103,12 +115,32 @@ class Venue:
         return [data[begin : begin + step] for begin in range(0, len(data), step)]
 
     def feed(self, data: bytes, seconds: float = 0) -> list[Event]:
-        """Receive bytes on the established connection."""
+        """Receive bytes on the established connection. Accept resets, and gap-fill ranges with nothing to resend."""
         events: list[Event] = []
         for piece in self.pieces(data):
             events += self.session.receive(piece, at(seconds))
-            self.wrote += self.session.data_to_send()
+            while events and isinstance(events[-1], ResetReceived):
+                events[-1:] = self.session.accept_logon(at(seconds)) + self.session.receive(b"", at(seconds))
+        self._gap_fill_empty_ranges(at(seconds))
+        self.wrote += self.session.data_to_send()
         return events
+
+    def pending(self) -> list[ResendItem]:
+        """Return the messages that remain to be resent in the current range."""
+        request = self.session.next_resend()
+        if request is None:
+            return []
+        return [ResendItem(request.generation, *message) for message in self.store.find(request.begin, request.end)]
+
+    def resend(self, item: ResendItem, now: Instant) -> bool:
+        """Resend one message, as a driver does that loads them one by one."""
+        is_sent = self.session.resend(*item, now)
+        self._gap_fill_empty_ranges(now)
+        return is_sent
+
+    def _gap_fill_empty_ranges(self, now: Instant) -> None:
+        while (request := self.session.next_resend()) and not self.pending():
+            self.session.end_resend(request.generation, now)
 
     def connect(self, data: bytes, seconds: float = 0, accept: bool = True) -> list[Event]:
         """Open a connection that starts with `data`. Accept the Logon, or reject its password."""

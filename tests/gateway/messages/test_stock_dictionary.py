@@ -11,9 +11,9 @@ from xml.etree import ElementTree
 import pytest
 import quickfix
 
-from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
 from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
 from gateway.messages.execution_report import render
 from tests.gateway.conftest import FILES
 from tests.gateway.fix.wire import Venue, at, from_client, soh, with_text
@@ -26,12 +26,11 @@ def run_session_lifecycle() -> list[str]:
     venue = Venue()
     report = render(ACCEPTED, "sym-1", "CL1")
     venue.connect(from_client("A", 1, "98=0|108=30|141=Y|"))
-    venue.session.send_application(*report, 0, 0, at(1))
+    venue.session.send_stored(*report, at(1))
     venue.feed(from_client("1", 2, "112=T1|", 1), 1)
     venue.feed(from_client("V", 3, "262=M1|", 1), 1)
     venue.feed(from_client("2", 4, "7=1|16=0|", 1), 1)
-    (item,) = venue.session.next_resend_chunk(9)
-    venue.session.resend_item(item, *report, at(1))
+    venue.store.serve_resends(at(1))
     venue.on_time(40)
     venue.feed(from_client("0", 6, "", 40), 40)
     venue.session.logout(with_text("VENUE_STOPS: log on again later"), at(41))

@@ -5,13 +5,14 @@ from collections.abc import Iterator
 import pytest
 import quickfix
 
-from gateway.fix.codec.fields import split_fields
-from gateway.fix.codec.order_tags import ORDER_TAGS
-from gateway.fix.dictionary.tags import DATA_TAGS, GROUPS
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import DATA_TAGS
 from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.group_table import GROUPS
+from gateway.messages.dictionary.order_tags import ORDER_TAGS
 from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.fix.codec.test_order_tags import fields_of
-from tests.gateway.fix.wire import Venue, framed, from_client, soh, stamp
+from tests.gateway.fix.wire import FIX44, Venue, framed, from_client, soh, stamp
+from tests.gateway.messages.dictionary.test_order_tags import fields_of
 from tests.gateway.messages.test_stock_dictionary import Members, stock_of
 from tests.gateway.sans_io_venue import SansIoVenue
 
@@ -155,10 +156,10 @@ def test_the_group_and_data_tables_match_the_stock_dictionaries() -> None:
                 count, tags = b"%d" % tag, [b"%d" % member for member in members]
                 groups[count] = tags[0], frozenset(tags).union(groups[count][1] if count in groups else ())
             body = "".join(sample(tag, members) for tag, members in top_level(definition) if tag not in (8, 9))
-            parsed = split_fields(soh(body))
+            parsed = split_fields(soh(body), FIX44)
             assert isinstance(parsed, dict)
             assert set(map(int, parsed)) == definition.keys() - {8, 9}, "no group absorbs a field of the message"
-    assert groups == GROUPS
+    assert groups == {count: (group.delimiter, group.tags) for count, group in GROUPS.items()}
     assert data_tags == set(DATA_TAGS.values())
 
 

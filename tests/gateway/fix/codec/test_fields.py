@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from exchange.records.decimal_text import decimal_text
 from gateway.fix.codec import fields as fields_module
+from gateway.fix.codec import parser
 from gateway.fix.codec.fields import (
     Fields,
     FieldViolation,
@@ -16,18 +17,18 @@ from gateway.fix.codec.fields import (
     parse_timestamp,
     parse_units,
     parse_unsigned,
-    split_fields,
     timestamp_text,
     whole_seconds,
 )
-from tests.gateway.fix.wire import NINE_O_CLOCK, framed, soh, text
+from gateway.fix.codec.parser import split_fields
+from tests.gateway.fix.wire import FIX44, NINE_O_CLOCK, framed, soh, text
 
 SECOND = 1_000_000_000
 
 
 def fields(body: str) -> dict[str, str] | tuple[int | None, str, dict[str, str]]:
     """Return a body's fields, or (reason, tag, fields parsed) if it is invalid."""
-    parsed = split_fields(soh(body))
+    parsed = split_fields(soh(body), FIX44)
     if isinstance(parsed, FieldViolation):
         return reason_of(parsed), text(parsed.tag), {text(tag): text(value) for tag, value in parsed.fields.items()}
     return {text(tag): text(value) for tag, value in parsed.items()}
@@ -129,7 +130,7 @@ def test_group_entries_are_stored_under_count_tag() -> None:
     ],
 )
 def test_malformed_group_is_rejected(body: str, reason: int, tag: str) -> None:
-    parsed = split_fields(soh(body))
+    parsed = split_fields(soh(body), FIX44)
     assert isinstance(parsed, FieldViolation)
     assert (reason_of(parsed), text(parsed.tag)) == (reason, tag)
     assert parsed.fields[b"35"] == b"D"
@@ -152,7 +153,10 @@ def test_date_entries_may_start_with_either_tag(dates: str) -> None:
 
 
 def test_values_keep_their_raw_bytes() -> None:
-    assert split_fields(b"35=D\x0158=l\x92ordre \xe2\x82\xac\x01") == {b"35": b"D", b"58": b"l\x92ordre \xe2\x82\xac"}
+    assert split_fields(b"35=D\x0158=l\x92ordre \xe2\x82\xac\x01", FIX44) == {
+        b"35": b"D",
+        b"58": b"l\x92ordre \xe2\x82\xac",
+    }
 
 
 _TAGS = ["35", "34", "38", "58", "453", "448", "447", "95", "96", "212", "213", "8", "9", "10", "0", "x", "", "9999"]
@@ -169,13 +173,13 @@ _BODY = st.lists(
 @given(_BODY)
 @example("35=D|58=x=38|100|")
 def test_fast_and_slow_paths_agree(body: str) -> None:
-    fast: Fields | FieldViolation = split_fields(soh(body))
-    assert fast == fields_module._read_fields(soh(body))
+    fast: Fields | FieldViolation = split_fields(soh(body), FIX44)
+    assert fast == parser._read_fields(soh(body), FIX44)
 
 
 @given(st.binary(max_size=300))
 def test_parser_never_raises(data: bytes) -> None:
-    assert isinstance(split_fields(b"35=" + data + b"\x01"), (dict, FieldViolation))
+    assert isinstance(split_fields(b"35=" + data + b"\x01", FIX44), (dict, FieldViolation))
 
 
 @pytest.mark.parametrize(

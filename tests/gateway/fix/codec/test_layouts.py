@@ -11,7 +11,7 @@ from gateway.fix.codec import layouts
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.layouts import Layouts
 from gateway.fix.limits import DEFAULT_LIMITS
-from tests.gateway.fix.wire import ORDER, Venue, framed, from_client, soh, stamp
+from tests.gateway.fix.wire import FIX44, ORDER, Venue, framed, from_client, soh, stamp
 
 CANCEL = "41=A1|11=C1|55=ABC|54=1|60=20260105-09:00:00|"
 STATUS = "11=A1|55=ABC|54=1|"
@@ -78,7 +78,7 @@ UNUSUAL_BUT_VALID = (
 
 
 class NeverLearns(Layouts):
-    def observe(self, fields: Fields, timestamp_tag: bytes) -> None:
+    def observe(self, fields: Fields) -> None:
         pass
 
 
@@ -86,13 +86,13 @@ def primed(learning: bool) -> Venue:
     """Return a session that has received enough messages to learn several layouts, if `learning` is set."""
     venue = Venue()
     if not learning:
-        venue.session._layouts = NeverLearns(b"FIX.4.4", {})
+        venue.session._receiver._layouts = NeverLearns(FIX44, {})
     venue.log_on()
     number = 2
     for msg_type, body in (*BODIES[:LEARNED], *UNUSUAL_BUT_VALID) * 5:
         assert len(venue.feed(from_client(msg_type, number, body))) == 1
         number += 1
-    assert len(venue.session._layouts.learned) == (6 if learning else 0)
+    assert len(venue.session._receiver._layouts.learned) == (6 if learning else 0)
     return venue
 
 
@@ -185,11 +185,11 @@ def test_learned_layout_enforces_message_size_limit() -> None:
 
 def test_layouts_are_learned_after_threshold_up_to_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layouts, "_MAX_CANDIDATES", 2)
-    learning = Layouts(b"FIX.4.4", {b"49": b"CL1", b"56": b"XCHG"})
+    learning = Layouts(FIX44, {b"49": b"CL1", b"56": b"XCHG"})
 
     def see(*tags: str) -> int:
         fields: Fields = {b"35": b"D", b"49": b"CL1", b"34": b"2", b"52": b"now"} | {tag.encode(): b"1" for tag in tags}
-        learning.observe(fields, b"52")
+        learning.observe(fields)
         return len(learning.learned)
 
     assert [see("60") for _ in range(5)] == [0, 0, 0, 1, 1]
@@ -210,8 +210,8 @@ def test_layouts_are_learned_after_threshold_up_to_limit(monkeypatch: pytest.Mon
 
 
 def test_message_with_too_many_tags_is_not_learned() -> None:
-    learning = Layouts(b"FIX.4.4", {})
+    learning = Layouts(FIX44, {})
     fields: Fields = {b"35": b"D", b"34": b"2", b"52": b"now"} | {b"%d" % tag: b"1" for tag in range(100, 162)}
     for _ in range(10):
-        learning.observe(fields, b"52")
+        learning.observe(fields)
     assert learning.learned == []

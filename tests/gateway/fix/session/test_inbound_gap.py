@@ -1,11 +1,11 @@
 """Tests the out-of-sequence queue and the tracking of our ResendRequest."""
 
 from gateway.fix.codec.fields import FieldViolation
-from gateway.fix.session.inbound_gap import InboundGap, QueuedMessage
+from gateway.fix.session.inbound_gap import InboundGap, InboundMessage
 
 
-def message(number: int) -> QueuedMessage:
-    return QueuedMessage({b"34": b"%d" % number}, handled=False)
+def message(number: int) -> InboundMessage:
+    return InboundMessage({b"34": b"%d" % number}, handled=False)
 
 
 def test_no_request_without_gap() -> None:
@@ -73,6 +73,6 @@ def test_byte_limit_drops_messages_until_queue_drains() -> None:
     assert (gap.pop(4), gap.pop(6)) == (message(4), None)
     gap.enqueue(7, message(7))
     gap.discard_before(6)
-    gap.enqueue(8, QueuedMessage(FieldViolation(None, b"", "", {b"34": b"8"}), handled=False))
+    gap.enqueue(8, InboundMessage({b"34": b"8"}, FieldViolation(None, b"", "", {b"34": b"8"}), handled=False))
     gap.enqueue(9, message(9))
     assert [gap.pop(number) is None for number in (5, 7, 8, 9)] == [True, False, False, True]

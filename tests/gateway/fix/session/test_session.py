@@ -17,11 +17,10 @@ from gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from gateway.fix.session.memory_session import Reference
-from gateway.fix.session.session import SequenceState
 from gateway.fix.session.transitions import IllegalTriggerError
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.messages.venue_session import VENUE_DICTIONARIES, create_session
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.venue_session import create_session
 from tests.gateway.fix.wire import (
     ORDER,
     ORDER_ENTRY,
@@ -69,7 +68,7 @@ def test_logon_order_report_logout(venue: Venue) -> None:
     venue.log_on()
     assert venue.session.established
     assert venue.feed(from_client("D", 2, ORDER) + from_client("D", 3, ORDER)) == [order(2), order(3)]
-    assert venue.session.send_application(b"8", REPORT, 0, 41, at(0)) == 2
+    assert venue.session.send_stored(b"8", REPORT, at(0)) == 2
     assert venue.take() == [sent("8", 2, text(REPORT))]
     assert venue.feed(from_client("5", 4, "58=bye|", 1), 1) == [LoggedOut(b"bye")]
     assert venue.take() == [sent("5", 3, "", 1)]
@@ -92,8 +91,8 @@ def test_new_session_starts_at_1_with_or_without_reset() -> None:
 def test_wrong_password_closes_silently_when_reports_are_unacked(venue: Venue) -> None:
     venue.log_on()
     venue.feed(b"".join(from_client("0", number) for number in (2, 3, 4)))
-    for position in range(8):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in range(8):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.take()
     venue.session.disconnected()
     assert venue.numbers() == (5, 10)
@@ -107,10 +106,8 @@ def test_wrong_password_closes_silently_when_reports_are_unacked(venue: Venue) -
     assert venue.connect(from_client("A", 5, "98=0|108=30|553=u1|554=right|")) == [LoggedOn(7, False, 30, 0)]
     assert venue.take() == [sent("A", 10, "98=0|108=30|")]
     assert venue.feed(from_client("2", 6, "7=1|16=0|")) == [ResendRequested(1, 10)]
-    items = venue.session.next_resend_chunk(100)
-    assert [(item.msg_seq_num, item.reference) for item in items] == [
-        (number, Reference(0, number - 2)) for number in range(2, 10)
-    ]
+    items = venue.pending()
+    assert [(item.msg_seq_num, item.body) for item in items] == [(number, REPORT) for number in range(2, 10)]
 
 
 def test_rejected_logon_consumes_only_an_outbound_seq_num(venue: Venue) -> None:
@@ -196,7 +193,7 @@ def test_no_message_precedes_the_logon_reply(venue: Venue) -> None:
     assert venue.session.next_deadline == at(5).monotonic
     venue.on_time(4)
     assert venue.session.receive(from_client("1", 2, "112=x|", 4), at(4)) == []
-    venue.session.send_application(b"8", REPORT, 0, 41, at(4))
+    venue.session.send_stored(b"8", REPORT, at(4))
     assert venue.take() == []
     assert venue.session.accept_logon(at(4)) == [LoggedOn(8, True, 1, 0)]
     assert venue.session.receive(b"", at(4)) == []
@@ -285,8 +282,7 @@ RESET_TO_1 = "98=0|108=30|141=Y|"
 
 def venue_after_reset() -> Venue:
     """Return a venue that reset its sequence numbers and then answered a Logon with the old MsgSeqNum 57."""
-    venue = Venue()
-    venue.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index=2))  # type: ignore[assignment]
+    venue = Venue(sequence_index=2)
     assert venue.connect(from_client("A", 57, "98=0|108=30|")) == [LoggedOn(3, True, 30, 0)]
     assert venue.take() == [sent("A", 1, RESET_TO_1)]
     assert venue.numbers() == (1, 2)
@@ -298,7 +294,7 @@ def test_logon_confirming_a_venue_reset_gets_no_reply() -> None:
     assert venue.feed(from_client("A", 1, RESET_TO_1) + from_client("D", 2, ORDER)) == [order(2, sequence_index=3)]
     assert (venue.take(), venue.numbers()) == ([], (3, 2))
     # After the confirmation, the same Logon is a client-initiated reset.
-    assert venue.feed(from_client("A", 1, RESET_TO_1)) == [ResetReceived()]
+    assert venue.feed(from_client("A", 1, RESET_TO_1)) == [LoggedOn(4, True, 30, 0)]
 
 
 def test_unconfirmed_reset_is_announced_again() -> None:
@@ -519,7 +515,7 @@ def test_non_ascii_bytes_pass_through(venue: Venue) -> None:
         (event,) = venue.feed(framed(body))
         assert isinstance(event, ApplicationMessage)
         assert event.fields[b"58"] == value
-        venue.session.send_application(b"8", b"58=" + value + b"\x01", 0, number, at(0))
+        venue.session.send_stored(b"8", b"58=" + value + b"\x01", at(0))
         assert venue.take() == [sent("8", number, f"58={value.decode('latin-1')}|")]
 
 
@@ -705,7 +701,7 @@ def test_invalid_sequence_reset_is_rejected(
 
 def test_reset_mode_is_rejected_unless_enabled() -> None:
     venue = Venue()
-    venue.session._allow_sequence_reset = False
+    venue.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, allow_sequence_reset=False)
     venue.log_on()
     content = "RESET_NOT_ALLOWED: SequenceReset-Reset is not enabled for this session"
     assert venue.feed(from_client("4", 2, "36=50|")) == [MessageRejected(2, b"4", 99, None, content)]
@@ -714,7 +710,7 @@ def test_reset_mode_is_rejected_unless_enabled() -> None:
 
 def test_unsupported_appl_ver_id_is_rejected(venue: Venue) -> None:
     venue.log_on()
-    content = "UNSUPPORTED_APPL_VERSION: ApplVerID(1128) must be 9"
+    content = "UNSUPPORTED_APPL_VERSION: unsupported ApplVerID(1128) (allowed: 9)"
     assert venue.feed(from_client("D", 2, "1128=8|" + ORDER)) == [MessageRejected(2, b"D", 18, b"1128", content)]
 
 
@@ -833,7 +829,10 @@ def test_logout_waits_for_reply_before_closing(venue: Venue) -> None:
     assert venue.session.next_deadline == at(3).monotonic
     venue.session.logout(with_text("again"), at(1))
     assert venue.take() == []
-    assert venue.feed(from_client("D", 2, ORDER) + from_client("2", 3, "7=1|16=0|")) == [order(2)]
+    assert venue.feed(from_client("D", 2, ORDER) + from_client("2", 3, "7=1|16=0|")) == [
+        order(2),
+        ResendRequested(1, 2),
+    ]
     assert venue.take() == [sent("4", 1, "43=Y|122=20260105-09:00:00.000000|123=Y|36=3|")]
     assert venue.feed(from_client("5", 4) + from_client("D", 5, ORDER)) == [LoggedOut(b"")]
     assert (venue.take(), venue.session.close_expected) == ([], True)
@@ -889,13 +888,13 @@ def test_messages_sent_while_disconnected_can_be_resent(venue: Venue) -> None:
     venue.log_on()
     venue.session.disconnected()
     assert venue.session.next_deadline is None
-    assert [venue.session.send_application(b"8", REPORT, 0, n, at(0)) for n in (41, 42)] == [2, 3]
+    assert [venue.session.send_stored(b"8", REPORT, at(0)) for n in (41, 42)] == [2, 3]
     assert venue.take() == []
     assert venue.connect(from_client("A", 2, "98=0|108=30|", 9), 9) == [LoggedOn(7, False, 30, 0)]
     assert venue.take() == [sent("A", 4, "98=0|108=30|", 9)]
     assert venue.feed(from_client("2", 3, "7=2|16=3|", 9), 9) == [ResendRequested(2, 3)]
-    for item in venue.session.next_resend_chunk(9):
-        assert venue.session.resend_item(item, b"8", REPORT, at(9))
+    for item in venue.pending():
+        assert venue.resend(item, at(9))
     assert venue.take() == [
         sent("8", number, "43=Y|122=20260105-09:00:00.000000|" + text(REPORT), 9) for number in (2, 3)
     ]
@@ -903,11 +902,11 @@ def test_messages_sent_while_disconnected_can_be_resent(venue: Venue) -> None:
 
 def test_reset_reports_sent_messages_as_unacked(venue: Venue) -> None:
     venue.log_on()
-    venue.session.send_application(b"8", REPORT, 0, 40, at(0))
+    venue.session.send_stored(b"8", REPORT, at(0))
     venue.take()
-    venue.session.send_application(b"8", REPORT, 0, 41, at(0))  # encoded but never written
+    venue.session.send_stored(b"8", REPORT, at(0))  # encoded but never written
     venue.session.disconnected()
-    venue.session.send_application(b"8", REPORT, 1, 42, at(0))
+    venue.session.send_stored(b"8", REPORT, at(0))
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 0)]
     assert venue.take() == [sent("A", 1, "98=0|108=30|141=Y|")]
     assert venue.numbers() == (2, 2)
@@ -917,12 +916,13 @@ def test_reset_reports_sent_messages_as_unacked(venue: Venue) -> None:
 
 def test_mid_session_reset_reports_sent_messages_as_unacked(venue: Venue) -> None:
     venue.log_on()
-    for position in range(5):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in range(5):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.take()
     connection_reset = from_client("A", 1, "98=0|108=30|141=Y|")
-    assert venue.session.receive(connection_reset, at(0)) == [LoggedOn(8, True, 30, 0)]
-    venue.session.send_application(b"8", REPORT, 0, 41, at(0))
+    assert venue.session.receive(connection_reset, at(0)) == [ResetReceived()]
+    assert venue.session.accept_logon(at(0)) == [LoggedOn(8, True, 30, 0)]
+    venue.session.send_stored(b"8", REPORT, at(0))
     venue.session.disconnected()
     assert venue.connect(connection_reset) == [LoggedOn(9, True, 30, 0)]
 
@@ -930,13 +930,13 @@ def test_mid_session_reset_reports_sent_messages_as_unacked(venue: Venue) -> Non
 def test_periodic_test_request_obtains_acknowledgement(venue: Venue) -> None:
     venue.log_on(10)
     for second in range(0, 9, 2):
-        venue.session.send_application(b"8", REPORT, 0, second, at(second))
+        venue.session.send_stored(b"8", REPORT, at(second))
         venue.feed(from_client("0", 2 + second // 2, "", second), second)
     venue.take()
     assert venue.session.next_deadline == at(10).monotonic
     venue.on_time(10)
     assert venue.take() == [sent("1", 7, "112=TEST-1|", 10)]
-    venue.session.send_application(b"8", REPORT, 0, 10, at(11))
+    venue.session.send_stored(b"8", REPORT, at(11))
     venue.feed(from_client("0", 7, "112=TEST-1|", 11), 11)
     venue.session.disconnected()
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|", 11), 11) == [LoggedOn(8, True, 30, 7)]
@@ -945,7 +945,7 @@ def test_periodic_test_request_obtains_acknowledgement(venue: Venue) -> None:
 @pytest.mark.parametrize("content", ["112=TEST-2|", "112=TEST-0|", "112=TEST-|", "112=mine|", "", "369=4|", "369=x|"])
 def test_unrelated_heartbeat_is_not_an_acknowledgement(venue: Venue, content: str) -> None:
     venue.log_on()
-    venue.session.send_application(b"8", REPORT, 0, 40, at(0))
+    venue.session.send_stored(b"8", REPORT, at(0))
     venue.on_time(30)
     venue.feed(from_client("0", 2, content, 30), 30)
     venue.session.disconnected()
@@ -954,8 +954,8 @@ def test_unrelated_heartbeat_is_not_an_acknowledgement(venue: Venue, content: st
 
 def test_last_msg_seq_num_processed_acknowledges_messages(venue: Venue) -> None:
     venue.log_on()
-    for position in (40, 41, 42):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in (40, 41, 42):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.feed(from_client("5", 2, "369=3|"))
     venue.session.disconnected()
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 3)]
@@ -964,8 +964,8 @@ def test_last_msg_seq_num_processed_acknowledges_messages(venue: Venue) -> None:
 @pytest.mark.parametrize(("content", "acked_seq_num"), [("369=3|", 3), ("789=4|", 3), ("789=5|", 4), ("789=1|", 0)])
 def test_logon_can_acknowledge_messages(venue: Venue, content: str, acked_seq_num: int) -> None:
     venue.log_on()
-    for position in (40, 41, 42):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in (40, 41, 42):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.session.disconnected()
     assert venue.connect(from_client("A", 2, f"{content}98=0|108=30|"))[0] == LoggedOn(7, False, 30, 0)
     venue.session.disconnected()
@@ -974,16 +974,16 @@ def test_logon_can_acknowledge_messages(venue: Venue, content: str, acked_seq_nu
 
 def test_next_expected_seq_num_replaces_resend_requests(venue: Venue) -> None:
     venue.log_on()
-    for position in range(3):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in range(3):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.take()
     venue.session.disconnected()
     assert venue.connect(from_client("A", 5, "98=0|108=30|789=3|")) == [
         LoggedOn(7, False, 30, 0), ResendRequested(3, 5),
     ]  # fmt: skip
     assert venue.take() == [sent("A", 5, "98=0|108=30|789=2|")]
-    for item in venue.session.next_resend_chunk(9):
-        venue.session.resend_item(item, b"8", REPORT, at(0))
+    for item in venue.pending():
+        venue.resend(item, at(0))
     dup = "43=Y|122=20260105-09:00:00.000000|"
     assert venue.take() == [
         sent("8", 3, dup + text(REPORT)), sent("8", 4, dup + text(REPORT)), sent("4", 5, f"{dup}123=Y|36=6|"),
@@ -1021,8 +1021,8 @@ def test_logout_can_acknowledge_messages(venue: Venue) -> None:
 def test_first_resend_request_acknowledges_earlier_messages(venue: Venue) -> None:
     """A peer may request each gap separately, so a later request does not acknowledge an earlier range."""
     venue.log_on()
-    for position in range(40, 50):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in range(40, 50):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.feed(from_client("2", 2, "7=4|16=5|") + from_client("2", 3, "7=8|16=0|"))
     venue.session.disconnected()
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|")) == [LoggedOn(8, True, 30, 3)]
@@ -1031,30 +1031,30 @@ def test_first_resend_request_acknowledges_earlier_messages(venue: Venue) -> Non
 def test_test_request_reply_during_resend_is_not_an_acknowledgement(venue: Venue) -> None:
     """A new TestRequest follows one heartbeat interval after the resend. Its reply acknowledges all messages."""
     venue.log_on(10)
-    for position in (40, 41):
-        venue.session.send_application(b"8", REPORT, 0, position, at(0))
+    for _ in (40, 41):
+        venue.session.send_stored(b"8", REPORT, at(0))
     venue.on_time(10)
     venue.feed(from_client("2", 2, "7=2|16=0|", 10) + from_client("0", 3, "112=TEST-1|", 10), 10)
-    for item in venue.session.next_resend_chunk(9):
+    for item in venue.pending():
         venue.feed(from_client("0", venue.session.next_in, "", 20), 20)
         venue.on_time(20)
-        venue.session.resend_item(item, b"8", REPORT, at(20))
+        venue.resend(item, at(20))
     venue.take()
     venue.feed(from_client("0", venue.session.next_in, "", 30), 30)
     venue.on_time(30)
     assert venue.take() == [sent("1", venue.session.next_out - 1, "112=TEST-2|", 30)]
-    assert venue.session._acks.acked_seq_num == 1
+    assert venue.session.acked_seq_num == 1
     venue.feed(from_client("0", venue.session.next_in, "112=TEST-2|", 30), 30)
-    assert venue.session._acks.acked_seq_num == venue.session.next_out - 1
+    assert venue.session.acked_seq_num == venue.session.next_out - 1
 
 
 def test_test_request_from_before_reset_acknowledges_no_new_messages(venue: Venue) -> None:
     venue.log_on()
-    venue.session.send_application(b"8", REPORT, 0, 40, at(0))
+    venue.session.send_stored(b"8", REPORT, at(0))
     venue.on_time(30)
     venue.feed(from_client("A", 1, "98=0|108=30|141=Y|", 30), 30)
-    for position in (40, 41, 42):
-        venue.session.send_application(b"8", REPORT, 0, position, at(30))
+    for _ in (40, 41, 42):
+        venue.session.send_stored(b"8", REPORT, at(30))
     venue.feed(from_client("0", 2, "112=TEST-1|", 30), 30)
     venue.session.disconnected()
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|", 30), 30) == [LoggedOn(9, True, 30, 0)]
@@ -1062,19 +1062,19 @@ def test_test_request_from_before_reset_acknowledges_no_new_messages(venue: Venu
 
 def test_connection_state_does_not_survive_reconnect(venue: Venue) -> None:
     venue.log_on()
-    venue.session.send_application(b"8", REPORT, 0, 41, at(0))
+    venue.session.send_stored(b"8", REPORT, at(0))
     venue.take()
     venue.feed(from_client("D", 5, ORDER) + from_client("2", 6, "7=1|16=0|") + from_client("D", 7, ORDER)[:50])
-    venue.session.send_application(b"8", REPORT, 0, 42, at(0))
-    (item,) = venue.session.next_resend_chunk(1)
+    venue.session.send_stored(b"8", REPORT, at(0))
+    (item,) = venue.pending()[:1]
     venue.wrote = b""
     venue.session.disconnected()
     assert venue.connect(from_client("A", 2, "98=0|108=30|")) == [LoggedOn(7, False, 30, 0)]
     assert not venue.session.resending
-    assert not venue.session.resend_item(item, b"8", REPORT, at(0))
+    assert not venue.resend(item, at(0))
     assert venue.take() == [sent("A", 5, "98=0|108=30|")]
     assert venue.feed(from_client("D", 3, ORDER)) == [order(3)]
-    assert venue.session.next_resend_chunk(1) == []
+    assert venue.pending()[:1] == []
 
 
 def test_session_uses_configured_limits() -> None:
@@ -1092,7 +1092,7 @@ def test_session_uses_configured_limits() -> None:
 def test_all_frames_have_correct_body_length_and_checksum(venue: Venue) -> None:
     venue.log_on()
     for number in range(2, 1_002):
-        venue.session.send_application(b"8", b"58=%b\x01" % (b"x" * (number % 600)), 0, number, at(number / 1_000))
+        venue.session.send_stored(b"8", b"58=%b\x01" % (b"x" * (number % 600)), at(number / 1_000))
     wrote = venue.session.data_to_send()
     assert frames(wrote) == [
         text(from_venue("8", number, f"58={'x' * (number % 600)}|", number / 1_000)) for number in range(2, 1_002)

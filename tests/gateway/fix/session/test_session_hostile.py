@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fix.codec.fields import Fields, FieldViolation
+from gateway.fix.codec.fields import Fields
 from gateway.fix.instant import Instant
 from gateway.fix.session.events import Event, LoggedOn, ResendRequested
 from tests.gateway.fix.wire import ORDER, Venue, at, framed, from_client, soh
@@ -69,17 +69,17 @@ def run(venue: Venue, stream: list[bytes], wait: int) -> tuple[list[Event], byte
     """Feed the stream, advance the clock and serve resends. Return the outcome."""
     events: list[Event] = []
     venue.log_on()
-    for position in range(3):
-        venue.session.send_application(b"8", b"17=E\x01", 0, position, at(0))
+    for _ in range(3):
+        venue.session.send_stored(b"8", b"17=E\x01", at(0))
     for step, data in enumerate(stream):
         now = step * wait
         events += venue.feed(data, now)
         assert venue.session.next_deadline is None or venue.session.next_deadline >= 0
         venue.session.on_time(at(now))
         for _ in range(200):
-            items = venue.session.next_resend_chunk(2)
+            items = venue.pending()
             for item in items:
-                venue.session.resend_item(item, b"8", b"17=E\x01", at(now))
+                venue.resend(item, at(now))
             if not items:
                 break
         assert not venue.session.resending
@@ -92,9 +92,9 @@ class _SlowPathVenue(Venue):
 
     def __init__(self) -> None:
         super().__init__()
-        self.session._is_fast_path = self._never  # type: ignore[method-assign]
+        self.session._receiver._validator.is_fast_path = self._never  # type: ignore[method-assign]
 
-    def _never(self, fields: Fields | FieldViolation, now: Instant) -> bool:
+    def _never(self, fields: Fields, expected: int, now: Instant) -> bool:
         return False
 
 

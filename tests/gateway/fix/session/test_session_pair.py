@@ -7,11 +7,13 @@ from hypothesis import strategies as st
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.limits import DEFAULT_LIMITS, Limits
 from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
-from gateway.fix.session.memory_session import MemorySession, Reference, ResendItem
-from gateway.fix.session.session import SequenceState
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.session import Session
+from gateway.fix.session.state import SequenceState
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.messages.venue_session import VENUE_DICTIONARIES
-from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, soh, text, with_text
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.venue_session import create_session
+from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, member_settings, soh, text, with_text
 
 BODY = soh("11=A1|55=ABC|54=1|60=20260105-09:00:00|38=10|40=2|44=9.90|")
 
@@ -21,8 +23,9 @@ class Pair:
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         self.limits = limits
-        self.member = MemorySession(b"CL1", b"XCHG", frozenset({b"8", b"9", b"j"}), SequenceState(), limits)
-        self.venue = MemorySession(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(), limits)
+        self.member = Session(member_settings("CL1", "XCHG", frozenset({b"8", b"9", b"j"}), limits))
+        self.venue = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(), limits)
+        self.stores = MemoryStore(self.venue), MemoryStore(self.member)
         self.at_member: list[Event] = []
         self.at_venue: list[Event] = []
         self.wire: list[str] = []
@@ -51,19 +54,13 @@ class Pair:
                 return
             self.at_venue += self.venue.receive(to_venue, at(seconds))
             self.at_member += self.member.receive(to_member, at(seconds))
-            for session, msg_type in ((self.venue, b"8"), (self.member, b"D")):
-                while items := session.next_resend_chunk(3):
-                    for item in items:
-                        session.resend_item(item, msg_type, body(item), at(seconds))
+            for store in self.stores:
+                store.serve_resends(at(seconds))
         raise AssertionError("the sessions never became idle")
 
     def disconnect(self) -> None:
         self.member.disconnected()
         self.venue.disconnected()
-
-
-def body(item: ResendItem) -> bytes:
-    return b"58=%d\x01%b" % (item.reference.position, BODY)
 
 
 def numbers(events: list[Event]) -> list[int]:
@@ -82,8 +79,8 @@ def test_logon_message_exchange_and_logout() -> None:
         text(from_venue("A", 1, "98=0|108=10|141=Y|")),
     ]
     assert pair.at_member == pair.at_venue == [LoggedOn(1, True, 10, 0)]
-    pair.member.send_application(b"D", BODY, 0, 0, at(0))
-    pair.venue.send_application(b"8", b"37=1\x01", 0, 0, at(0))
+    pair.member.send_stored(b"D", BODY, at(0))
+    pair.venue.send_stored(b"8", b"37=1\x01", at(0))
     pair.exchange()
     assert (numbers(pair.at_venue), numbers(pair.at_member)) == ([2], [2])
     pair.member.logout(with_text("bye"), at(1))
@@ -108,8 +105,8 @@ def test_both_sides_recover_lost_messages_after_reconnect() -> None:
     pair = Pair()
     pair.connect(reset=True)
     for position in range(5):
-        pair.member.send_application(b"D", BODY, 0, position, at(0))
-        pair.venue.send_application(b"8", b"37=%d\x01" % position, 0, position, at(0))
+        pair.member.send_stored(b"D", BODY, at(0))
+        pair.venue.send_stored(b"8", b"37=%d\x01" % position, at(0))
     pair.member.data_to_send(), pair.venue.data_to_send()  # written to a dead socket
     pair.disconnect()
     pair.connect(seconds=1)
@@ -136,8 +133,8 @@ def test_two_idle_sessions_keep_each_other_alive() -> None:
 def test_rejects_are_delivered_as_events() -> None:
     pair = Pair()
     pair.connect(reset=True)
-    pair.member.send_application(b"D", b"11=A1\x01", 0, 0, at(0))
-    pair.member.send_application(b"V", b"262=M1\x01", 0, 1, at(0))
+    pair.member.send_stored(b"D", b"11=A1\x01", at(0))
+    pair.member.send_stored(b"V", b"262=M1\x01", at(0))
     pair.exchange()
     first, second = pair.at_member[1:]
     assert isinstance(first, RejectReceived)
@@ -146,10 +143,9 @@ def test_rejects_are_delivered_as_events() -> None:
     assert (second.msg_type, second.fields[b"380"]) == (b"j", b"3")
 
 
-def feed_logon_reply(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event], MemorySession]:
+def feed_logon_reply(data: bytes, reset: bool = False, known: int = 1) -> tuple[list[Event], Session]:
     """Feed `data` to an initiator that has just sent its Logon. Return the events and the session."""
-    member = MemorySession(b"CL1", b"XCHG", frozenset({b"8"}))
-    member.next_in = known
+    member = Session(member_settings("CL1", "XCHG", frozenset({b"8"})), SequenceState(next_in=known))
     member.start(at(0), 10, reset=reset)
     member.data_to_send()
     return member.receive(data, at(0)), member
@@ -194,10 +190,10 @@ def test_initiator_rejects_invalid_logon_reply_with_logout(body: str, reset: boo
 def test_sessions_resynchronize_after_acceptor_reset() -> None:
     pair = Pair()
     pair.connect(reset=True)
-    assert pair.member.send_application(b"D", BODY, 0, 0, at(0)) == 2
+    assert pair.member.send_stored(b"D", BODY, at(0)) == 2
     pair.exchange()
     pair.disconnect()
-    pair.venue.sequence_index, pair.venue.next_in, pair.venue.next_out = 2, 1, 1
+    pair.venue = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index=2))
     pair.at_member, pair.wire = [], []
     pair.connect()
     assert pair.at_member == [LoggedOn(2, True, 10, 0)]
@@ -224,15 +220,15 @@ def test_initiator_times_out_without_logon_reply() -> None:
 
 
 def test_initiator_can_resend_messages_sent_while_disconnected() -> None:
-    member = MemorySession(b"CL1", b"XCHG", frozenset({b"8"}))
+    member = Session(member_settings("CL1", "XCHG", frozenset({b"8"})))
     member.start(at(0), 10, reset=True)
     member.disconnected()
-    assert member.send_application(b"D", BODY, 0, 0, at(0)) == 2
+    assert member.send_stored(b"D", BODY, at(0)) == 2
     member.start(at(0), 10)
     member.data_to_send()
     member.receive(from_venue("A", 1, "98=0|108=10|"), at(0))
     assert member.receive(from_venue("2", 2, "7=1|16=0|"), at(0)) != []
-    assert [item.reference for item in member.next_resend_chunk(9)] == [Reference(0, 0)]
+    assert MemoryStore(member).find(*member.next_resend()[1:]) == [(2, at(0).wall, b"D", BODY)]
 
 
 _STEPS = st.lists(
@@ -248,10 +244,10 @@ def test_messages_arrive_once_and_in_order_despite_losses(steps: list[str]) -> N
     pair.connect(reset=True)
     for position, step in enumerate(steps):
         if step == "order":
-            pair.member.send_application(b"D", b"58=%d\x01%b" % (position, BODY), 0, position, at(now))
+            pair.member.send_stored(b"D", b"58=%d\x01%b" % (position, BODY), at(now))
             sent[step].append(position)
         elif step == "report":
-            pair.venue.send_application(b"8", b"58=%d\x01%b" % (position, BODY), 0, position, at(now))
+            pair.venue.send_stored(b"8", b"58=%d\x01%b" % (position, BODY), at(now))
             sent[step].append(position)
         elif step == "carry":
             pair.exchange(now)

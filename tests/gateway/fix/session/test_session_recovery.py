@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.limits import Limits
 from gateway.fix.session.events import LoggedOn, MessageRejected, ResendRequested
-from gateway.fix.session.memory_session import Reference
 from tests.gateway.fix.wire import ORDER, Venue, at, from_client, from_venue, soh, text
 
 DUP = "43=Y|122=20260105-09:00:00.000000|"
@@ -25,14 +24,14 @@ def sent(msg_type: str, number: int, body: str = "", seconds: float = 0) -> str:
 
 
 def report(venue: Venue, position: int, seconds: float = 0) -> None:
-    venue.session.send_application(b"8", soh(f"17=E{position}|"), 0, position, at(seconds))
+    venue.session.send_stored(b"8", soh(f"17=E{position}|"), at(seconds))
 
 
 def serve(venue: Venue, chunk: int = 2, seconds: float = 0) -> None:
     """Serve the pending resends, as a driver does."""
-    while items := venue.session.next_resend_chunk(chunk):
+    while items := venue.pending()[:chunk]:
         for item in items:
-            assert venue.session.resend_item(item, b"8", soh(f"17=E{item.reference.position}|"), at(seconds))
+            assert venue.resend(item, at(seconds))
 
 
 def orders(events: list[object]) -> list[int]:
@@ -193,24 +192,24 @@ def test_peer_logout_aborts_resend(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     venue.feed(from_client("2", 2, "7=1|16=0|"))
-    (item,) = venue.session.next_resend_chunk(1)
+    (item,) = venue.pending()[:1]
     venue.feed(from_client("5", 3))
     assert not venue.session.resending
-    assert not venue.session.resend_item(item, b"8", soh("17=E0|"), at(0))
+    assert not venue.resend(item, at(0))
 
 
 def test_resend_item_from_previous_connection_is_dropped(venue: Venue) -> None:
     venue.log_on()
     report(venue, 0)
     venue.feed(from_client("2", 2, "7=2|16=2|"))
-    (old,) = venue.session.next_resend_chunk(1)
+    (old,) = venue.pending()[:1]
     venue.session.disconnected()
     venue.wrote = b""
     venue.connect(from_client("A", 3, "98=0|108=30|") + from_client("2", 4, "7=2|16=2|"))
-    (new,) = venue.session.next_resend_chunk(1)
+    (new,) = venue.pending()[:1]
     venue.take()
-    assert not venue.session.resend_item(old, b"8", soh("17=E0|"), at(0))
-    assert venue.session.resend_item(new, b"8", soh("17=E0|"), at(0))
+    assert not venue.resend(old, at(0))
+    assert venue.resend(new, at(0))
     assert venue.take() == [sent("8", 2, f"{DUP}17=E0|")]
 
 
@@ -238,7 +237,7 @@ def test_resend_covers_each_valid_range_in_order(venue: Venue) -> None:
     assert venue.feed(from_client("2", 5, "7=3|16=99|", 10), 10) == [ResendRequested(3, 5)]
     serve(venue, seconds=10)
     assert venue.take() == [sent("8", 3, f"{DUP}17=E1|", 10), sent("4", 4, f"{later}123=Y|36=6|", 10)]
-    assert venue.feed(from_client("2", 6, "7=4|16=5|", 10), 10) == []
+    assert venue.feed(from_client("2", 6, "7=4|16=5|", 10), 10) == [ResendRequested(4, 5)]
     assert venue.take() == [sent("4", 4, f"{later}123=Y|36=6|", 10)]
     assert not venue.session.resending
 
@@ -333,7 +332,7 @@ def test_resend_request_queue_is_bounded(venue: Venue) -> None:
     venue.feed(from_client("2", 5, "7=1|16=0|"))
     reason = "TOO_MANY_RESEND_REQUESTS: more than 2 ResendRequests are waiting"
     assert (venue.take(), venue.session.close_expected, venue.session.close_reason) == ([], True, reason)
-    assert venue.session.next_resend_chunk(9) == []
+    assert venue.pending() == []
 
 
 def test_evicted_messages_are_gap_filled() -> None:
@@ -348,7 +347,7 @@ def test_evicted_messages_are_gap_filled() -> None:
         sent("4", 3, f"{DUP}123=Y|36=5|"),
         *(sent("8", number, f"{DUP}17=E{number - 2}|") for number in range(5, 10)),
     ]
-    assert venue.feed(from_client("2", 3, "7=4|16=4|")) == []
+    assert venue.feed(from_client("2", 3, "7=4|16=4|")) == [ResendRequested(4, 4)]
     assert venue.take() == [sent("4", 4, f"{DUP}123=Y|36=5|")]
 
 
@@ -359,12 +358,12 @@ def test_messages_evicted_during_resend_are_gap_filled() -> None:
         report(venue, position)
     venue.take()
     assert venue.feed(from_client("2", 2, "7=1|16=0|")) == [ResendRequested(1, 5)]
-    (item,) = venue.session.next_resend_chunk(1)
+    (item,) = venue.pending()[:1]
     for position in range(4, 12):
         report(venue, position)
     venue.take()
-    assert venue.session.resend_item(item, b"8", soh("17=E0|"), at(0))
-    assert venue.session.next_resend_chunk(1) == []
+    assert venue.resend(item, at(0))
+    assert venue.pending()[:1] == []
     assert not venue.session.resending
     assert venue.take() == [
         sent("4", 1, f"{DUP}123=Y|36=2|"), sent("8", 2, f"{DUP}17=E0|"), sent("4", 3, f"{DUP}123=Y|36=6|"),
@@ -378,22 +377,21 @@ def test_resend_waits_for_driver_and_carries_orig_sending_time(venue: Venue) -> 
     venue.take()
     venue.feed(from_client("2", 2, "7=2|16=0|", 3), 3)
     assert (venue.take(), venue.session.resending) == ([], True)
-    first, second = venue.session.next_resend_chunk(5)
-    assert (first.reference, second.reference) == (Reference(0, 0), Reference(0, 1))
-    assert venue.session.next_resend_chunk(5) == []
+    first, second = venue.pending()
+    assert (first.body, second.body) == (soh("17=E0|"), soh("17=E1|"))
     assert venue.session.resending
     with pytest.raises(ValueError, match="message 9 is not the next one"):
-        venue.session.resend_item(first._replace(msg_seq_num=9), b"8", b"", at(4))
-    assert venue.session.resend_item(first, b"8", soh("17=E0|"), at(4))
+        venue.resend(first._replace(msg_seq_num=9), at(4))
+    assert venue.resend(first, at(4))
     with pytest.raises(ValueError, match="message 2 is not the next one"):
-        venue.session.resend_item(first, b"8", soh("17=E0|"), at(4))
-    assert venue.session.resend_item(second, b"8", soh("17=E1|"), at(5))
+        venue.resend(first, at(4))
+    assert venue.resend(second, at(5))
     assert not venue.session.resending
     assert venue.take() == [
         sent("8", 2, "43=Y|122=20260105-09:00:01.000000|17=E0|", 4),
         sent("8", 3, "43=Y|122=20260105-09:00:02.000000|17=E1|", 5),
     ]
-    assert not venue.session.resend_item(second, b"8", soh("17=E1|"), at(5))
+    assert not venue.resend(second, at(5))
 
 
 def test_heartbeats_continue_during_resend(venue: Venue) -> None:
@@ -402,12 +400,12 @@ def test_heartbeats_continue_during_resend(venue: Venue) -> None:
     report(venue, 1)
     venue.take()
     venue.feed(from_client("2", 2, "7=1|16=0|"))
-    first, second = venue.session.next_resend_chunk(2)
-    venue.session.resend_item(first, b"8", soh("17=E0|"), at(1))
+    first, second = venue.pending()
+    venue.resend(first, at(1))
     venue.take()
     venue.on_time(11)
     venue.feed(from_client("1", 3, "112=x|", 11.5), 11.5)
-    venue.session.resend_item(second, b"8", soh("17=E1|"), at(12))
+    venue.resend(second, at(12))
     assert venue.take() == [
         sent("0", 4, "", 11),
         sent("0", 5, "112=x|", 11.5),

@@ -1,24 +1,16 @@
-"""The repeating groups and data fields of inbound messages in FIX 4.2, FIX 4.4 and FIX 5.0 SP2.
+"""The repeating groups of inbound messages in FIX 4.2, FIX 4.4 and FIX 5.0 SP2.
 
 The parser needs the layout of every group, including those that the venue does not support: a message must be parsed
-before it can get a business-level reject. A test compares both tables with the stock QuickFIX dictionaries.
+before it can get a business-level reject. A test compares the table with the stock QuickFIX dictionaries.
 """
 
 from typing import Final
 
-DATA_FIELDS: Final = """
-90:91 93:89 95:96 212:213 348:349 350:351 352:353 354:355 356:357 358:359 360:361 362:363 364:365 445:446 618:619
-621:622 1184:1185 1277:1278 1280:1281 1282:1283 1397:1398 1401:1402 1403:1404 1468:1469 1525:1527 1578:1579 1620:1621
-1664:1665 1678:1697 1733:1734 1871:1872 1874:1875 2072:2073 2074:2075 2111:2112 2179:2180 2287:2288 2351:2352 2372:2371
-2481:2482 2494:2493 2522:2521 2637:2638 2651:2652 2665:2666 2715:2716 2718:2719 2721:2722 2797:2798 2802:2801 2809:2808
-2815:2814 40004:40005 40008:40009 40978:40979 40980:40981 40982:40983 40984:40985 40986:40987 40988:40989 41083:41084
-41101:41102 41107:41108 41256:41257 41320:41321 41324:41325 41458:41459 41476:41477 41482:41483 41653:41654 41710:41711
-41806:41807 41811:41812 41873:41874 41969:41970 42025:42026 42171:42172 42451:42452 42652:42653 42947:42948 43109:42684
-43110:42486 43111:42982
-"""
-"""Pairs of a length tag and its data tag."""
+from gateway.fix.dictionary.data_dictionary import GroupDefinition
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.table_syntax import expand_ranges, split_rows
 
-GROUP_MEMBERS: Final = """
+_TABLE: Final = """
 78 79 80 209 467 539 661 736 1752-1755 2727 2927
 232 233 234
 384 372 385 1130-1131 1406 1410
@@ -392,3 +384,17 @@ GROUP_MEMBERS: Final = """
 43074 43075
 """
 """One group per line: its count tag, the first tag of an entry, then the other members in any version."""
+
+
+def _build_groups() -> dict[bytes, GroupDefinition]:
+    groups: dict[bytes, GroupDefinition] = {}
+    for count, *members in split_rows(_TABLE):
+        # Clients that filter trades by time omit TradeDate(75), the delimiter of NoDates.
+        requires_delimiter = count.encode() != Tag.NO_DATES
+        tags = frozenset(expand_ranges(members))
+        groups[count.encode()] = GroupDefinition(members[0].encode(), tags, groups, requires_delimiter)
+    return groups
+
+
+GROUPS: Final = _build_groups()
+"""The groups by count tag. A group has the same layout wherever it occurs."""

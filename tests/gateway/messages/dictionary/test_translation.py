@@ -7,10 +7,10 @@ import quickfix
 
 from exchange.records.trading.cancel_reasons import CancelReason
 from gateway.fix.codec.outbound_frames import FrameEncoder
-from gateway.fix.codec.translation import translation_to
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
-from gateway.fix.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.translation import translation_to
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
 from gateway.messages.execution_report import render
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import soh, text

@@ -2,17 +2,15 @@
 
 from typing import NamedTuple
 
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
-
-MICROSECONDS = 6
-_MILLISECONDS = 3
+from gateway.fix.instant import MICROSECONDS, MILLISECONDS
+from gateway.messages.dictionary.dialect import Dialect
 
 
 class WireFormat(NamedTuple):
     """BeginString(8), dialect, and decimals of a second in SendingTime(52), OrigSendingTime(122) and TransactTime(60).
 
-    Messages are rendered as FIX 4.4 with microseconds (`CANONICAL`), then converted by gateway.fix.codec.translation.
+    Messages are rendered as FIX 4.4 with microseconds (`CANONICAL`), then converted by the `translation` module.
     """
 
     begin_string: str = Version.FIX_4_4.value
@@ -29,5 +27,5 @@ def select_wire_format(begin_string: str, dialect: str, decimals: int | None) ->
     FIX 4.2 supports at most milliseconds (vol. 1, UTCTimestamp).
     """
     if decimals is None:
-        decimals = _MILLISECONDS if begin_string == Version.FIX_4_2 else MICROSECONDS
+        decimals = MILLISECONDS if begin_string == Version.FIX_4_2 else MICROSECONDS
     return WireFormat(begin_string, dialect, decimals)

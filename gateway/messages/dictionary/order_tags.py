@@ -12,17 +12,29 @@ from typing import Final
 from gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields
 from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage, SlowPathRequest
 from gateway.fix.codec.routing import ROUTING_TAGS
+from gateway.fix.dictionary.data_dictionary import FIXT
 from gateway.fix.dictionary.tags import (
-    GROUPS,
+    ADMIN_MSG_TYPES,
     HEADER_TAGS,
+    LAST_FIX_4_4_TAG,
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
+    ORDER_CANCEL_REQUEST,
     ORDER_MASS_CANCEL_REQUEST,
     ORDER_MASS_STATUS_REQUEST,
+    ORDER_STATUS_REQUEST,
+    Tag,
 )
+from gateway.fix.dictionary.version import Version
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.field_table import FIELDS
+from gateway.messages.dictionary.group_table import GROUPS
+from gateway.messages.dictionary.message_table import inbound_messages
+from gateway.messages.dictionary.table_syntax import expand_ranges
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
-CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
+_CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
 """Cancels and status requests are not checked: they identify one order, and no standard tag changes their effect."""
 
 _ANNOTATIONS = HEADER_TAGS.union(
@@ -33,9 +45,17 @@ _ANNOTATIONS = HEADER_TAGS.union(
 _INSTRUMENT = frozenset(b"22 48 55 106 107 167 207 348 349 350 351 454 460 461 470 471 472 762 1151 1300".split())
 """Symbol(55), which alone identifies the instrument, and tags that describe the instrument."""
 _MASS_REQUEST_TAGS = _ANNOTATIONS.union(b"11 54 530 584 585".split())
+_SUPPORTED_TAGS = frozenset(
+    b"%d" % part.tag
+    for message in inbound_messages(Version.FIX_5_0_SP2, Dialect.EXTENDED)
+    if message.msg_type.encode() in _ORDERS
+    for part in message.parts
+)
+"""The order tags that the venue acts on, from the message table."""
 ORDER_TAGS: Final = _ANNOTATIONS.union(
     _INSTRUMENT,
-    b"1 11 15 37 38 40 41 44 54 59".split(),  # read by gateway.order_entry.converter
+    _SUPPORTED_TAGS,
+    [b"15"],  # Currency
     b"21 100 1133 2704".split(),  # routing to the venue
     b"66 75 140 229 583 586 768 797 2422 2829".split(),  # the client's own references and timestamps
     b"47 76 109 204 522 528 529 581 582 660 1815".split(),  # capacity and identity
@@ -44,101 +64,13 @@ ORDER_TAGS: Final = _ANNOTATIONS.union(
 )
 """Tags that an order or a replace may carry with any value."""
 
-UNSUPPORTED_INSTRUCTIONS: Final[Mapping[bytes, str]] = {
-    b"18": "ExecInst",
-    b"99": "StopPx",
-    b"110": "MinQty",
-    b"111": "MaxFloor",
-    b"126": "ExpireTime",
-    b"152": "CashOrderQty",
-    b"168": "EffectiveTime",
-    b"210": "MaxShow",
-    b"211": "PegOffsetValue",
-    b"388": "DiscretionInst",
-    b"389": "DiscretionOffsetValue",
-    b"423": "PriceType",
-    b"432": "ExpireDate",
-    b"516": "OrderPercent",
-    b"835": "PegMoveType",
-    b"836": "PegOffsetType",
-    b"837": "PegLimitType",
-    b"838": "PegRoundDirection",
-    b"840": "PegScope",
-    b"841": "DiscretionMoveType",
-    b"842": "DiscretionOffsetType",
-    b"843": "DiscretionLimitType",
-    b"844": "DiscretionRoundDirection",
-    b"846": "DiscretionScope",
-    b"847": "TargetStrategy",
-    b"848": "TargetStrategyParameters",
-    b"849": "ParticipationRate",
-    b"957": "NoStrategyParameters",
-    b"1082": "SecondaryDisplayQty",
-    b"1083": "DisplayWhen",
-    b"1084": "DisplayMethod",
-    b"1085": "DisplayLowQty",
-    b"1086": "DisplayHighQty",
-    b"1087": "DisplayMinIncr",
-    b"1088": "RefreshQty",
-    b"1089": "MatchIncrement",
-    b"1090": "MaxPriceLevels",
-    b"1092": "PriceProtectionScope",
-    b"1094": "PegPriceType",
-    b"1096": "PegSecurityIDSource",
-    b"1097": "PegSecurityID",
-    b"1098": "PegSymbol",
-    b"1099": "PegSecurityDesc",
-    b"1100": "TriggerType",
-    b"1101": "TriggerAction",
-    b"1102": "TriggerPrice",
-    b"1103": "TriggerSymbol",
-    b"1104": "TriggerSecurityID",
-    b"1105": "TriggerSecurityIDSource",
-    b"1106": "TriggerSecurityDesc",
-    b"1107": "TriggerPriceType",
-    b"1108": "TriggerPriceTypeScope",
-    b"1109": "TriggerPriceDirection",
-    b"1110": "TriggerNewPrice",
-    b"1111": "TriggerOrderType",
-    b"1112": "TriggerNewQty",
-    b"1113": "TriggerTradingSessionID",
-    b"1114": "TriggerTradingSessionSubID",
-    b"1138": "DisplayQty",
-    b"1608": "InitialDisplayQty",
-    b"1624": "NoMatchInst",
-    b"1628": "TriggerScope",
-    b"1629": "ExposureDuration",
-    b"1803": "AuctionType",
-    b"1805": "AuctionInstruction",
-    b"1822": "MinQtyMethod",
-    b"2362": "SelfMatchPreventionID",
-    b"2676": "MaximumPriceDeviation",
-    b"2964": "SelfMatchPreventionInstruction",
-}
-"""Execution instructions that the venue does not offer. A session's `ignored_tags` cannot exempt them."""
-
-TAG_NAMES: Final[Mapping[bytes, str]] = {
-    **UNSUPPORTED_INSTRUCTIONS,
-    b"1": "Account",
-    b"55": "Symbol",
-    b"63": "SettlType",
-    b"64": "SettlDate",
-    b"65": "SymbolSfx",
-    b"114": "LocateReqd",
-    b"120": "SettlCurrency",
-    b"121": "ForexReq",
-    b"200": "MaturityMonthYear",
-    b"201": "PutOrCall",
-    b"202": "StrikePrice",
-    b"336": "TradingSessionID",
-    b"386": "NoTradingSessions",
-    b"541": "MaturityDate",
-    b"544": "CashMargin",
-    b"775": "BookingType",
-    b"854": "QtyType",
-    b"1091": "PreTradeAnonymity",
-}
-"""Names for reject texts. Any other tag is identified by its number."""
+_INSTRUCTIONS: Final = frozenset(
+    expand_ranges(
+        """18 99 110 111 126 152 168 210 211 388 389 423 432 516 835-838 840-844 846-849 957 1082-1090 1092 1094
+        1096-1114 1138 1608 1624 1628 1629 1803 1805 1822 2362 2676 2964""".split()  # noqa: SIM905
+    )
+)
+"""Standard execution instructions. The venue either acts on one or rejects it: `ignored_tags` cannot exempt them."""
 
 _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
     b"18": (b"1", b"5"),  # not held and held, which are instructions to a broker
@@ -156,11 +88,32 @@ _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
 }
 """Values that ask for what the venue does anyway."""
 
-VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, b"43", b"97"))
+VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, Tag.POSS_DUP_FLAG, Tag.POSS_RESEND))
 """Tags whose value determines whether an order can use the fast path."""
 
 ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
 """Many clients send zero in a numeric field that does not apply."""
+
+_KNOWN_TAGS: Final = ORDER_TAGS.union(_INSTRUCTIONS, _DEFAULT_VALUES)
+_LAST_TAGS: Final = {b"FIX.4.2": 446, b"FIX.4.4": LAST_FIX_4_4_TAG, FIXT: 50_002}
+_USER_DEFINED: Final = range(5_000, 40_000)
+"""Tags reserved for agreement between counterparties (FIX 4.4 vol. 1, user defined fields)."""
+
+
+def validate_extra_tag(begin_string: bytes, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
+    """Return the reject reason, if any, for a tag that this message lacks in both FIX 4.2 and FIX 4.4."""
+    number = int(tag)
+    is_extension = number in _USER_DEFINED or (number > LAST_FIX_4_4_TAG and tag in _KNOWN_TAGS)
+    if is_extension and msg_type in _CHECKED_TYPES:
+        return None  # clients send these in any version; the allow-list decides, and its reject has the ClOrdID
+    if is_extension and tag in ORDER_TAGS and msg_type in (ORDER_CANCEL_REQUEST, ORDER_STATUS_REQUEST):
+        return None  # a client that adds an informational tag to every request must be able to cancel its orders
+    if number > _LAST_TAGS[begin_string] or number in _USER_DEFINED:
+        return SessionRejectReason.INVALID_TAG_NUMBER
+    if number <= LAST_FIX_4_4_TAG:
+        return SessionRejectReason.TAG_NOT_DEFINED
+    # FIXT has no such tags; messages of FIX 5.0 SP2 have them.
+    return SessionRejectReason.INVALID_TAG_NUMBER if msg_type in ADMIN_MSG_TYPES else None
 
 
 def application_message(
@@ -170,12 +123,12 @@ def application_message(
 
     A mass request is always a SlowPathRequest, so its layout is never learned: its allowed tags depend on its scope.
     """
-    if msg_type in CHECKED_TYPES:
+    if msg_type in _CHECKED_TYPES:
         checked = fields
         if ignored:
-            exempt = ignored.difference(_allowed_tags(msg_type, fields), UNSUPPORTED_INSTRUCTIONS)
+            exempt = ignored.difference(_allowed_tags(msg_type, fields), _INSTRUCTIONS)
             checked = {tag: value for tag, value in fields.items() if tag not in exempt}
-        is_resent = fields.get(b"43", b"N") != b"N" or fields.get(b"97", b"N") != b"N"
+        is_resent = fields.get(Tag.POSS_DUP_FLAG, b"N") != b"N" or fields.get(Tag.POSS_RESEND, b"N") != b"N"
         if is_resent or msg_type not in _ORDERS or describe_unsupported_field(msg_type, checked):
             return SlowPathRequest(msg_seq_num, msg_type, checked, sequence_index)
     event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
@@ -195,7 +148,7 @@ def describe_unsupported_field(msg_type: bytes, fields: Fields) -> bytes | None:
         if ZERO.fullmatch(value) and (tag in GROUPS or b"0" in defaults):
             continue
         if not all(item in defaults for item in value.split(b" ")):
-            name = b"%b(%b)" % (TAG_NAMES[tag].encode(), tag) if tag in TAG_NAMES else b"tag " + tag
+            name = b"%b(%b)" % (FIELDS[tag].name.encode(), tag) if tag in FIELDS else b"tag " + tag
             alternative = b" or send " + b" or ".join(defaults) if defaults else b""
             return b"%b=%b; omit it%b" % (name, value[:MAX_ECHO_BYTES], alternative)
     return None
@@ -205,5 +158,5 @@ def _allowed_tags(msg_type: bytes, fields: Fields) -> frozenset[bytes]:
     if msg_type in _ORDERS:
         return ORDER_TAGS
     # In a request for all orders, an instrument tag would be a filter that the venue does not apply.
-    scope = fields[b"530" if msg_type == ORDER_MASS_CANCEL_REQUEST else b"585"]
+    scope = fields[Tag.MASS_CANCEL_REQUEST_TYPE if msg_type == ORDER_MASS_CANCEL_REQUEST else Tag.MASS_STATUS_REQ_TYPE]
     return _MASS_REQUEST_TAGS | _INSTRUMENT if scope == b"1" else _MASS_REQUEST_TAGS

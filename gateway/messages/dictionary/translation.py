@@ -10,8 +10,10 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from gateway.fix.codec.fields import SOH
-from gateway.fix.dictionary.dialect import Dialect
-from gateway.fix.dictionary.message_table import (
+from gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
+from gateway.fix.instant import MICROSECONDS
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
     Part,
@@ -21,8 +23,7 @@ from gateway.fix.dictionary.message_table import (
     messages,
     parts,
 )
-from gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
-from gateway.fix.dictionary.wire_format import CANONICAL, MICROSECONDS, WireFormat
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _NEWS: Final = b"B"
 _RENDERED_TYPES: Final = frozenset(
@@ -128,3 +129,9 @@ def _as_news(msg_type: bytes, header: list[bytes], body_fields: list[bytes]) -> 
 def translation_to(wire_format: WireFormat) -> Translation | None:
     """Return the translation to a wire format; None for the canonical format."""
     return None if wire_format == CANONICAL else Translation(wire_format)
+
+
+def translate_message(wire_format: WireFormat, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
+    """Return a canonical message in a wire format."""
+    translation = translation_to(wire_format)
+    return (msg_type, body) if translation is None else translation.translate(msg_type, body)

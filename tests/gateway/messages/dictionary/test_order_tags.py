@@ -6,7 +6,8 @@ import pytest
 import quickfix
 
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.order_tags import TAG_NAMES, application_message, describe_unsupported_field
+from gateway.messages.dictionary.field_table import FIELDS
+from gateway.messages.dictionary.order_tags import application_message, describe_unsupported_field
 
 HARMLESS = "1=H|11=A1|15=EUR|18=5 1|21=1|38=10|40=2|43=N|44=9.90|47=A|58=x|60=now|81=0|97=N|100=XX|207=XX|423=2|453=1|"
 
@@ -55,5 +56,6 @@ def test_ignored_tags_exempt_neither_instructions_nor_tags_that_the_venue_reads(
 def test_tag_names_match_the_standard() -> None:
     with as_file(files("fixcore") / "specs" / "FIX50SP2.xml") as path:
         standard = quickfix.DataDictionary(str(path))
-    names = {tag: standard.getFieldName(int(tag), "")[0] for tag in TAG_NAMES}
-    assert names == TAG_NAMES
+    names = {tag: standard.getFieldName(int(tag), "")[0] for tag in FIELDS}
+    not_in_fix_5 = [b"20", b"47", b"204", b"205", b"8013"]
+    assert [tag for tag, field in FIELDS.items() if field.name != names[tag]] == not_in_fix_5

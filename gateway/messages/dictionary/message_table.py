@@ -11,8 +11,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from gateway.fix.dictionary.dialect import Dialect
 from gateway.fix.dictionary.version import Version
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.field_table import FIELDS
+from gateway.messages.dictionary.table_syntax import split_rows
 
 
 class Field(NamedTuple):
@@ -67,138 +69,42 @@ class Derived(NamedTuple):
     only: frozenset[str]
 
 
-_FIELDS: Final = """
-1 Account STRING
-6 AvgPx PRICE
-7 BeginSeqNo SEQNUM
-8 BeginString STRING
-9 BodyLength LENGTH
-10 CheckSum STRING
-11 ClOrdID STRING
-14 CumQty QTY
-16 EndSeqNo SEQNUM
-17 ExecID STRING
-20 ExecTransType CHAR 0=NEW 3=STATUS
-31 LastPx PRICE
-32 LastQty QTY
-33 NoLinesOfText NUMINGROUP
-34 MsgSeqNum SEQNUM
-35 MsgType STRING
-36 NewSeqNo SEQNUM
-37 OrderID STRING
-38 OrderQty QTY
-39 OrdStatus CHAR 0=NEW 1=PARTIALLY_FILLED 2=FILLED 4=CANCELED 8=REJECTED C=EXPIRED
-40 OrdType CHAR 1=MARKET 2=LIMIT
-41 OrigClOrdID STRING
-43 PossDupFlag BOOLEAN
-44 Price PRICE
-45 RefSeqNum SEQNUM
-49 SenderCompID STRING
-50 SenderSubID STRING
-52 SendingTime UTCTIMESTAMP
-54 Side CHAR 1=BUY 2=SELL 3!=BUY_MINUS 4!=SELL_PLUS 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7?!=UNDISCLOSED 8!=CROSS
-  9!=CROSS_SHORT A~45!=CROSS_SHORT_EXEMPT B~45!=AS_DEFINED C~45!=OPPOSITE D~45!=SUBSCRIBE E~45!=REDEEM F~45!=LEND
-  G~45!=BORROW
-55 Symbol STRING
-56 TargetCompID STRING
-57 TargetSubID STRING
-58 Text STRING
-59 TimeInForce CHAR 0=DAY 1=GOOD_TILL_CANCEL 3=IMMEDIATE_OR_CANCEL 4=FILL_OR_KILL
-60 TransactTime UTCTIMESTAMP
-75 TradeDate LOCALMKTDATE
-97 PossResend BOOLEAN
-98 EncryptMethod INT 0=NONE
-102 CxlRejReason INT 0=TOO_LATE_TO_CANCEL 1=UNKNOWN_ORDER 2~2?=BROKER_OPTION 6~45=DUPLICATE_CLORDID 99~45=OTHER
-103 OrdRejReason INT 0~2?=BROKER_OPTION 1=UNKNOWN_SYMBOL 2=EXCHANGE_CLOSED 3=ORDER_EXCEEDS_LIMIT 5=UNKNOWN_ORDER
-  6=DUPLICATE_ORDER 8=STALE_ORDER 11~45=UNSUPPORTED_ORDER 13~45=INCORRECT_QUANTITY 15~45=UNKNOWN_ACCOUNT 99~45=OTHER
-108 HeartBtInt INT
-112 TestReqID STRING
-115 OnBehalfOfCompID STRING
-116 OnBehalfOfSubID STRING
-122 OrigSendingTime UTCTIMESTAMP
-123 GapFillFlag BOOLEAN
-128 DeliverToCompID STRING
-129 DeliverToSubID STRING
-141 ResetSeqNumFlag BOOLEAN
-142 SenderLocationID STRING
-143 TargetLocationID STRING
-144 OnBehalfOfLocationID STRING
-145 DeliverToLocationID STRING
-148 Headline STRING
-150 ExecType CHAR 0=NEW 1~2=PARTIAL_FILL 2~2=FILL 4=CANCELED 5=REPLACED 8=REJECTED C=EXPIRED D=RESTATED
-  F~45=TRADE I~45=ORDER_STATUS
-151 LeavesQty QTY
-263 SubscriptionRequestType CHAR 0=SNAPSHOT
-369 LastMsgSeqNumProcessed SEQNUM
-371 RefTagID INT
-372 RefMsgType STRING
-373 SessionRejectReason INT 0=INVALID_TAG_NUMBER 1=REQUIRED_TAG_MISSING 2=TAG_NOT_DEFINED_FOR_THIS_MESSAGE_TYPE
-  4=TAG_SPECIFIED_WITHOUT_A_VALUE 5=VALUE_IS_INCORRECT 6=INCORRECT_DATA_FORMAT 9=COMPID_PROBLEM
-  10=SENDINGTIME_ACCURACY_PROBLEM 11=INVALID_MSGTYPE 13~45=TAG_APPEARS_MORE_THAN_ONCE
-  14~45=TAG_SPECIFIED_OUT_OF_REQUIRED_ORDER 15~45=REPEATING_GROUP_FIELDS_OUT_OF_ORDER
+_VALUES: Final = """
+20 0=NEW 3=STATUS
+39 0=NEW 1=PARTIALLY_FILLED 2=FILLED 4=CANCELED 8=REJECTED C=EXPIRED
+40 1=MARKET 2=LIMIT
+54 1=BUY 2=SELL 3!=BUY_MINUS 4!=SELL_PLUS 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7?!=UNDISCLOSED 8!=CROSS 9!=CROSS_SHORT
+  A~45!=CROSS_SHORT_EXEMPT B~45!=AS_DEFINED C~45!=OPPOSITE D~45!=SUBSCRIBE E~45!=REDEEM F~45!=LEND G~45!=BORROW
+59 0=DAY 1=GOOD_TILL_CANCEL 3=IMMEDIATE_OR_CANCEL 4=FILL_OR_KILL
+98 0=NONE
+102 0=TOO_LATE_TO_CANCEL 1=UNKNOWN_ORDER 2~2?=BROKER_OPTION 6~45=DUPLICATE_CLORDID 99~45=OTHER
+103 0~2?=BROKER_OPTION 1=UNKNOWN_SYMBOL 2=EXCHANGE_CLOSED 3=ORDER_EXCEEDS_LIMIT 5=UNKNOWN_ORDER 6=DUPLICATE_ORDER
+  8=STALE_ORDER 11~45=UNSUPPORTED_ORDER 13~45=INCORRECT_QUANTITY 15~45=UNKNOWN_ACCOUNT 99~45=OTHER
+150 0=NEW 1~2=PARTIAL_FILL 2~2=FILL 4=CANCELED 5=REPLACED 8=REJECTED C=EXPIRED D=RESTATED F~45=TRADE I~45=ORDER_STATUS
+263 0=SNAPSHOT
+373 0=INVALID_TAG_NUMBER 1=REQUIRED_TAG_MISSING 2=TAG_NOT_DEFINED_FOR_THIS_MESSAGE_TYPE 4=TAG_SPECIFIED_WITHOUT_A_VALUE
+  5=VALUE_IS_INCORRECT 6=INCORRECT_DATA_FORMAT 9=COMPID_PROBLEM 10=SENDINGTIME_ACCURACY_PROBLEM 11=INVALID_MSGTYPE
+  13~45=TAG_APPEARS_MORE_THAN_ONCE 14~45=TAG_SPECIFIED_OUT_OF_REQUIRED_ORDER 15~45=REPEATING_GROUP_FIELDS_OUT_OF_ORDER
   16~45=INCORRECT_NUMINGROUP_COUNT 18~5=INVALID_UNSUPPORTED_APPLICATION_VERSION 99~45=OTHER
-378 ExecRestatementReason INT 1=GT_RENEWAL 8~45=MARKET_OPTION 99~45=OTHER
-379 BusinessRejectRefID STRING
-380 BusinessRejectReason INT 0?=OTHER 3=UNSUPPORTED_MESSAGE_TYPE 6~45=NOT_AUTHORIZED
-383 MaxMessageSize LENGTH
-434 CxlRejResponseTo CHAR 1=ORDER_CANCEL_REQUEST 2=ORDER_CANCEL_REPLACE_REQUEST
-464 TestMessageIndicator BOOLEAN
-487 TradeReportTransType INT 0=NEW
-527 SecondaryExecID STRING
-530 MassCancelRequestType CHAR 1=SECURITY 2!=UNDERLYING 3!=PRODUCT 4!=CFI_CODE 5!=SECURITY_TYPE 6!=TRADING_SESSION
-  7=ALL_ORDERS 8~5!=MARKET 9~5!=MARKET_SEGMENT A~5!=SECURITY_GROUP B~5!=ISSUER C~5!=UNDERLYING_ISSUER
-531 MassCancelResponse CHAR 0=REJECTED 1=SECURITY 7=ALL_ORDERS
-532 MassCancelRejectReason INT 0=NOT_SUPPORTED 1=UNKNOWN_SECURITY 99=OTHER
-533 TotalAffectedOrders INT
-552 NoSides NUMINGROUP
-553 Username STRING
-554 Password STRING
-568 TradeRequestID STRING
-569 TradeRequestType INT
-570 PreviouslyReported BOOLEAN
-571 TradeReportID STRING
-580 NoDates NUMINGROUP
-584 MassStatusReqID STRING
-585 MassStatusReqType INT 1=SECURITY 7=ALL_ORDERS
-627 NoHops NUMINGROUP
-628 HopCompID STRING
-630 HopRefID SEQNUM
-638 PriorityIndicator INT 0=PRIORITY_UNCHANGED 1=LOST_PRIORITY
-748 TotNumTradeReports INT
-749 TradeRequestResult INT
-750 TradeRequestStatus INT 0=ACCEPTED 1=COMPLETED 2=REJECTED
-789 NextExpectedMsgSeqNum SEQNUM
-790 OrdStatusReqID STRING
-797 CopyMsgIndicator BOOLEAN
-851 LastLiquidityInd INT 1=ADDED_LIQUIDITY 2=REMOVED_LIQUIDITY
-880 TrdMatchID STRING
-911 TotNumReports INT
-912 LastRptRequested BOOLEAN
-925 NewPassword STRING
-1003 TradeID STRING
-1057 AggressorIndicator BOOLEAN
-1128 ApplVerID STRING 9=FIX50SP2
-1137 DefaultApplVerID STRING 9=FIX50SP2
-1180 ApplID STRING
-1181 ApplSeqNum SEQNUM
-1182 ApplBegSeqNum SEQNUM
-1183 ApplEndSeqNum SEQNUM
-1346 ApplReqID STRING
-1347 ApplReqType INT
-1348 ApplResponseType INT 0=PROCESSED 1=NO_SUCH_APPLICATION 2=NOT_AVAILABLE
-1349 ApplTotalMessageCount INT
-1351 NoApplIDs NUMINGROUP
-1352 ApplResendFlag BOOLEAN
-1353 ApplResponseID STRING
-1354 ApplResponseError INT 0=NO_SUCH_APPLICATION 1=NOT_AVAILABLE
-1355 RefApplID STRING
-1356 ApplReportID STRING
-1357 RefApplLastSeqNum SEQNUM
-1369 MassActionReportID STRING
-1426 ApplReportType INT 2=STILL_ALIVE 3=RESEND_COMPLETED
-8013 CancelOnDisconnect BOOLEAN
+378 1=GT_RENEWAL 8~45=MARKET_OPTION 99~45=OTHER
+380 0?=OTHER 3=UNSUPPORTED_MESSAGE_TYPE 6~45=NOT_AUTHORIZED
+434 1=ORDER_CANCEL_REQUEST 2=ORDER_CANCEL_REPLACE_REQUEST
+487 0=NEW
+530 1=SECURITY 2!=UNDERLYING 3!=PRODUCT 4!=CFI_CODE 5!=SECURITY_TYPE 6!=TRADING_SESSION 7=ALL_ORDERS 8~5!=MARKET
+  9~5!=MARKET_SEGMENT A~5!=SECURITY_GROUP B~5!=ISSUER C~5!=UNDERLYING_ISSUER
+531 0=REJECTED 1=SECURITY 7=ALL_ORDERS
+532 0=NOT_SUPPORTED 1=UNKNOWN_SECURITY 99=OTHER
+585 1=SECURITY 7=ALL_ORDERS
+638 0=PRIORITY_UNCHANGED 1=LOST_PRIORITY
+750 0=ACCEPTED 1=COMPLETED 2=REJECTED
+851 1=ADDED_LIQUIDITY 2=REMOVED_LIQUIDITY
+1128 9=FIX50SP2
+1137 9=FIX50SP2
+1348 0=PROCESSED 1=NO_SUCH_APPLICATION 2=NOT_AVAILABLE
+1354 0=NO_SUCH_APPLICATION 1=NOT_AVAILABLE
+1426 2=STILL_ALIVE 3=RESEND_COMPLETED
 """
-"""Each tag's number, name, type and any enumerated values. An indented line continues the previous one.
+"""The values of each enumerated tag that the venue supports.
 
 `?` marks the fallback for values that a version does not define. `!` marks a value that only the venue sends, such as
 an unsupported value echoed in a reject.
@@ -226,6 +132,7 @@ q~45 OrderMassCancelRequest 11* 530* 55 54 60*
 AD~45 TradeCaptureReportRequest 568* 569* 263 17 880 55 580(75 60)
 AF~45 OrderMassStatusRequest 584* 585* 55 54
 """
+"""Requests, with the tags that the venue acts on. To accept another order tag, add it to rows D and G."""
 _OUTBOUND: Final = """
 8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 38 44 32 31
   851~45 151* 14* 6* 638~45 60 378 58 797~45
@@ -263,7 +170,6 @@ _DERIVED: Final = """
 2 8 20 150 I=3 *=0
 2 8 150:F,I 39
 5 r 1369 37
-5 A 1137 98 *=9
 extended45 8 880 527
 extended45 8 1003 527
 extended45 8 1057 851 1=N 2=Y
@@ -279,10 +185,10 @@ def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
     """Yield the fields of a version and dialect, in tag order."""
     used = {tag for message in messages(version, dialect) for tag in _tags(message.parts)}
     used |= set(_tags((*parts(HEADER, version), *parts(TRAILER, version))))
-    for line in _lines(_FIELDS):
-        number, name, type_, *texts = line.split()
-        if int(number) in used:
-            yield Field(int(number), name, type_, *_values(texts, version))
+    values = {int(tag): texts for tag, *texts in split_rows(_VALUES)}
+    for number in sorted(used):
+        field = FIELDS[b"%d" % number]
+        yield Field(number, field.name, field.type, *_values(values.get(number, ()), version))
 
 
 def _values(texts: Iterable[str], version: Version) -> tuple[dict[str, str], str | None, frozenset[str]]:
@@ -331,7 +237,7 @@ def derived(version: Version, dialect: Dialect) -> Iterator[tuple[str, Derived]]
 
 
 def _lines(table: str) -> list[str]:
-    return table.replace("\n  ", " ").strip().splitlines()
+    return [" ".join(row) for row in split_rows(table)]
 
 
 def _messages(lines: Iterable[str], version: Version, is_admin: bool = False) -> Iterator[Message]:

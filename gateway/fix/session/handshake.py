@@ -1,0 +1,308 @@
+"""The Logon and Logout exchanges, for both the acceptor and the initiator (FIX 4.4 vol. 2, Logon and Logout)."""
+
+from gateway.fix.codec.fields import (
+    Fields,
+    FieldViolation,
+    encode_fields,
+    parse_seq_num,
+    parse_timestamp,
+    parse_unsigned,
+    printable_value,
+)
+from gateway.fix.dictionary.data_dictionary import FIXT
+from gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
+from gateway.fix.session.events import LoggedOn, LoggedOut, ResetReceived
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import ProtocolState
+from gateway.fix.session.transitions import SessionTrigger, State
+from gateway.fix.session.validator import MessageValidator
+from gateway.fix.session.writer import MessageWriter, encode_text
+
+
+class Handshake:
+    """Opens and ends a session. A Logon with a MsgSeqNum that is too high is queued; the caller requests the gap."""
+
+    def __init__(
+        self, settings: SessionSettings, state: ProtocolState, writer: MessageWriter, validator: MessageValidator
+    ) -> None:
+        self._settings = settings
+        self._limits = settings.limits
+        self._state = state
+        self._writer = writer
+        self._validator = validator
+        self._pending: InboundMessage | None = None
+        """The peer's Logon, until it is accepted."""
+        self._first_logon: Fields = {}
+        self._reset_requested = False
+
+    def on_disconnected(self) -> None:
+        """Forget the connection's Logons, which may hold a password."""
+        self._pending, self._first_logon = None, {}
+
+    def on_time(self, now: Instant) -> None:
+        """Close the connection if the exchange in progress has timed out."""
+        if now.monotonic >= self._state.handshake_deadline:
+            overdue = "Logout" if self._state.phase in (State.LOGOUT_SENT, State.LOGOUT_EXCHANGED) else "Logon"
+            self._state.close(f"{overdue} not completed in time")
+
+    # The peer logs on.
+
+    @property
+    def requests_reset(self) -> bool:
+        """Whether the pending Logon has ResetSeqNumFlag(141)=Y."""
+        return self._pending is not None and self._pending.fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y"
+
+    def on_first_logon(self, logon: InboundMessage, deadline: int) -> None:
+        """Hold an accepted connection's Logon for `accept` or `reject`."""
+        self._pending, self._first_logon = logon, logon.fields
+        self._state.handshake_deadline = deadline
+        self._state.transition(SessionTrigger.LOGON_RECEIVED)
+
+    def on_reset_logon(self, logon: InboundMessage, now: Instant) -> None:
+        """Handle a mid-session Logon with 141=Y and 34=1. Like the first Logon, it waits for `accept`."""
+        state = self._state
+        if state.is_reset_unconfirmed:
+            state.consume(logon)  # this Logon confirms our reset and needs no reply
+            return
+        reason: Reason | None
+        if violation := logon.violation or self._validator.validate_header(logon.fields):
+            reason = _format_violation(violation)
+        elif not state.is_established:
+            reason = SessionRejectReason.LOGON_AFTER_LOGOUT.format()
+        else:
+            reason = self._validate_options(logon.fields, now, self._first_logon)
+        if reason:
+            state.report(logon)
+            self.logout_and_close(reason, now)
+            return
+        self._pending = logon
+        self._wait(SessionTrigger.LOGON_RECEIVED, self._limits.logon_timeout_s, now)
+        state.abandon_resends()
+        state.events.append(ResetReceived())
+
+    def validate(self, fields: Fields, now: Instant) -> Reason | None:
+        """Return the reason to reject the peer's Logon, if any. Changes no state."""
+        if reason := self._validate_options(fields, now):
+            return reason
+        state, msg_seq_num = self._state, parse_seq_num(fields, Tag.MSG_SEQ_NUM)
+        if fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y":
+            return None if msg_seq_num == 1 else SessionRejectReason.RESET_NEEDS_34_1.format()
+        if msg_seq_num < state.next_in:
+            return SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
+        expected = parse_seq_num(fields, Tag.NEXT_EXPECTED_MSG_SEQ_NUM)
+        if expected > state.next_out:
+            return SessionRejectReason.NEXT_EXPECTED_TOO_HIGH.format(state.next_out, expected)
+        return None
+
+    def accept(self, now: Instant) -> bool:
+        """Answer the pending Logon, or reject it if it is invalid. Return whether that established the session."""
+        if self._state.phase is not State.LOGON_RECEIVED or self._pending is None:
+            return False
+        if reason := self.validate(self._pending.fields, now):
+            self.reject(reason, now)
+            return False
+        self._answer(self._pending, now)
+        self._pending = None
+        return True
+
+    def reject(self, reason: Reason, now: Instant) -> None:
+        """Reject the pending Logon with a Logout.
+
+        A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
+        of a missed message. The exceptions are LOGOUT_REQUIRED and a peer that is resetting its sequence numbers.
+        """
+        if self._state.phase is not State.LOGON_RECEIVED:
+            return
+        if self._state.has_unacked_messages and not self.requests_reset and reason.code not in LOGOUT_REQUIRED:
+            self._state.close(reason.text)
+        else:
+            self._writer.send(LOGOUT, encode_text(reason), now)
+            self._state.close(reason.text, SessionTrigger.LOGOUT_SENT)
+
+    def _answer(self, logon: InboundMessage, now: Instant) -> None:
+        """Answer a valid Logon.
+
+        If the peer still uses sequence numbers from before a reset, the reply has 141=Y and the peer's Logon consumes
+        no sequence number.
+        """
+        state, fields = self._state, logon.fields
+        peer_expects = parse_seq_num(fields, Tag.NEXT_EXPECTED_MSG_SEQ_NUM)
+        is_unsolicited_reset = state.is_reset_unconfirmed and parse_seq_num(fields, Tag.MSG_SEQ_NUM) > 1
+        reset = self.requests_reset or is_unsolicited_reset
+        acked_seq_num = 0
+        if reset:
+            acked_seq_num = state.reset_seq_nums()
+        else:
+            state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
+            state.acknowledge(peer_expects - 1)
+        if is_unsolicited_reset:
+            state.report(logon)
+        else:
+            self._consume_or_queue(logon)
+        state.heart_bt_int = int(fields[Tag.HEART_BT_INT])
+        reply_seq_num = state.next_out
+        we_expect = encode_fields((Tag.NEXT_EXPECTED_MSG_SEQ_NUM, state.next_in)) if peer_expects > 0 else b""
+        self._send_logon(reset, we_expect, now)
+        state.transition(SessionTrigger.LOGON_SENT)
+        if state.has_unacked_messages:
+            state.schedule_ack_request(now)
+        state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, acked_seq_num))
+        if peer_expects > 0 and not reset:  # each side's tag 789 acts as its ResendRequest
+            if peer_expects < reply_seq_num:
+                state.queue_resend(peer_expects, reply_seq_num)
+            state.gap.start_request(state.next_in, now.monotonic)
+
+    # We log on.
+
+    def start(self, heart_bt_int: int, reset: bool, extra_fields: bytes, now: Instant) -> None:
+        """Send the initiator's Logon."""
+        if reset:
+            self._state.reset_seq_nums()
+        self._reset_requested = reset
+        self._state.heart_bt_int = heart_bt_int
+        self._send_logon(reset, extra_fields, now)
+        self._wait(SessionTrigger.LOGON_SENT, self._limits.logon_timeout_s, now)
+
+    def on_logon_reply(self, reply: InboundMessage, now: Instant) -> None:
+        """Handle the reply to the initiator's Logon, which must be a Logon or a Logout."""
+        state, fields = self._state, reply.fields
+        is_unsolicited_reset = fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y" and not self._reset_requested
+        if problem := self._describe_invalid_reply(reply, now):
+            state.report(reply)
+            state.close(f"first message {problem}")
+            return
+        if fields[Tag.MSG_TYPE] == LOGOUT:
+            state.report(reply)
+            self.on_logout(fields, now)
+            return
+        reason, msg_seq_num = self._validate_options(fields, now), parse_seq_num(fields, Tag.MSG_SEQ_NUM)
+        if not reason and not is_unsolicited_reset and msg_seq_num < state.next_in:
+            reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
+        if reason:
+            state.report(reply)
+            self._writer.send(LOGOUT, encode_text(reason), now)
+            state.close(reason.text)
+            return
+        self._first_logon = fields
+        state.transition(SessionTrigger.LOGON_RECEIVED)
+        state.heart_bt_int = int(fields[Tag.HEART_BT_INT])
+        if is_unsolicited_reset:  # the peer reset the sequence numbers and expects a confirming Logon
+            state.reset_seq_nums()
+            self._send_logon(True, b"", now)
+        self._consume_or_queue(reply)
+        reset = self._reset_requested or is_unsolicited_reset
+        state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, 0))
+
+    def _describe_invalid_reply(self, reply: InboundMessage, now: Instant) -> str:
+        fields, validator = reply.fields, self._validator
+        if reply.violation:
+            return f"is invalid: {_format_violation(reply.violation).text}"
+        if (
+            parse_seq_num(fields, Tag.MSG_SEQ_NUM) < 1
+            or validator.validate_header(fields)
+            or validator.validate_origin(fields, now)
+        ):
+            return "has an invalid header"
+        return "" if fields[Tag.MSG_TYPE] in (LOGON, LOGOUT) else "is not a Logon"
+
+    # Logout.
+
+    def logout(self, reason: Reason | None, acknowledge: bool, now: Instant) -> None:
+        """Send a Logout and wait for the reply, or close at once if the peer could not process a Logout."""
+        state = self._state
+        if state.can_send_logout:
+            self._writer.send(LOGOUT, b"", now, reason, acknowledge)
+            self._wait(SessionTrigger.LOGOUT_SENT, self._limits.logout_timeout_s, now)
+        elif state.is_established and reason:
+            state.close_silently(reason)
+        elif state.is_established:
+            state.close("logout during a resend")
+        elif state.phase in (State.CONNECTED, State.LOGON_SENT, State.LOGON_RECEIVED):
+            state.close("logout before the logon was complete")
+
+    def logout_and_close(self, reason: Reason, now: Instant) -> None:
+        """Send a Logout if the peer can process one, and close without waiting for the reply."""
+        if self._state.can_send_logout:
+            self._writer.send(LOGOUT, b"", now, reason)
+            self._state.close(reason.text)
+        else:
+            self._state.close_silently(reason)
+
+    def on_logout(self, fields: Fields, now: Instant) -> None:
+        """Handle the peer's Logout. The side that initiated the exchange closes the connection."""
+        state = self._state
+        state.events.append(LoggedOut(fields.get(Tag.TEXT, b"")))
+        if state.phase is State.LOGON_SENT:
+            state.close("logon rejected", SessionTrigger.LOGOUT_RECEIVED)
+        elif state.phase is State.LOGOUT_SENT:
+            state.close("Logouts exchanged", SessionTrigger.LOGOUT_RECEIVED)
+        else:
+            self._writer.send(LOGOUT, b"", now)
+            self._wait(SessionTrigger.LOGOUT_ANSWERED, self._limits.logout_timeout_s, now)
+            state.resends.clear()
+
+    # Both roles.
+
+    def _wait(self, trigger: SessionTrigger, timeout_s: int, now: Instant) -> None:
+        self._state.transition(trigger)
+        self._state.handshake_deadline = now.monotonic + timeout_s * NANOSECONDS_PER_SECOND
+
+    @property
+    def _default_appl_ver_id(self) -> bytes | None:
+        dictionary = self._settings.dictionary
+        return dictionary.appl_ver_id if dictionary.begin_string == FIXT else None
+
+    def _send_logon(self, reset: bool, extra_fields: bytes, now: Instant) -> None:
+        body = encode_fields(
+            (Tag.ENCRYPT_METHOD, 0),
+            (Tag.HEART_BT_INT, self._state.heart_bt_int),
+            (Tag.RESET_SEQ_NUM_FLAG, b"Y" if reset else None),
+        )
+        version = encode_fields((Tag.DEFAULT_APPL_VER_ID, self._default_appl_ver_id))
+        self._writer.send(LOGON, body + extra_fields + version, now)
+
+    def _consume_or_queue(self, logon: InboundMessage) -> None:
+        msg_seq_num = parse_seq_num(logon.fields, Tag.MSG_SEQ_NUM)
+        if msg_seq_num == self._state.next_in:
+            self._state.consume(logon)
+        else:
+            self._state.gap.enqueue(msg_seq_num, logon._replace(handled=True))
+
+    def _validate_options(self, fields: Fields, now: Instant, first: Fields | None = None) -> Reason | None:
+        """Check a Logon's fields other than its sequence numbers."""
+        skew_s, version = self._limits.sending_time_skew_s, self._default_appl_ver_id
+        if abs(parse_timestamp(fields[Tag.SENDING_TIME]) - now.wall) > skew_s * NANOSECONDS_PER_SECOND:
+            return SessionRejectReason.CLOCK_TOO_FAR_OFF.format(skew_s)
+        if reason := self._settings.policy.validate_logon(fields, first):
+            return reason
+        if version and fields.get(Tag.DEFAULT_APPL_VER_ID) != version:
+            return describe_invalid_option("DefaultApplVerID", Tag.DEFAULT_APPL_VER_ID, fields, version.decode())
+        if fields.get(Tag.ENCRYPT_METHOD) != b"0":
+            return describe_invalid_option("EncryptMethod", Tag.ENCRYPT_METHOD, fields, "0")
+        lowest, highest = self._limits.heart_bt_int_min_s, self._limits.heart_bt_int_max_s
+        if not lowest <= parse_unsigned(fields.get(Tag.HEART_BT_INT, b""), 9) <= highest:
+            return describe_invalid_option("HeartBtInt", Tag.HEART_BT_INT, fields, f"{lowest} to {highest} seconds")
+        if fields.get(Tag.RESET_SEQ_NUM_FLAG, b"N") not in (b"Y", b"N"):
+            return describe_invalid_option("ResetSeqNumFlag", Tag.RESET_SEQ_NUM_FLAG, fields, "Y or N")
+        if not fields.get(Tag.MAX_MESSAGE_SIZE, b"0").isdigit():
+            return describe_invalid_option("MaxMessageSize", Tag.MAX_MESSAGE_SIZE, fields, "a number of bytes")
+        tag = Tag.NEXT_EXPECTED_MSG_SEQ_NUM
+        if tag in fields and parse_seq_num(fields, tag) < 1:
+            return describe_invalid_option("NextExpectedMsgSeqNum", tag, fields, "a sequence number from 1")
+        return None
+
+
+def describe_invalid_option(name: str, tag: bytes, fields: Fields, allowed: str) -> Reason:
+    """Return the reason that rejects a Logon option: its tag, the value received and the values allowed."""
+    value = printable_value(fields, tag)
+    received = " is missing" if value is None else f"={value}"
+    detail = f"{name}({tag.decode()}){received}; allowed: {allowed}"
+    return SessionRejectReason.INVALID_LOGON_OPTION.format(detail=detail)
+
+
+def _format_violation(violation: FieldViolation) -> Reason:
+    assert violation.reject_reason is not None, "garbled messages are not answered"
+    return violation.reject_reason.format(detail=violation.detail)

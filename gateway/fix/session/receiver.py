@@ -1,0 +1,356 @@
+"""Puts inbound messages in sequence and recovers gaps (FIX 4.4 vol. 2, session protocol and message recovery)."""
+
+from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num
+from gateway.fix.codec.framing import Framing
+from gateway.fix.codec.layouts import Layouts
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
+    BUSINESS_MESSAGE_REJECT,
+    HEARTBEAT,
+    LOGON,
+    LOGOUT,
+    REJECT,
+    RESEND_REQUEST,
+    SEQUENCE_RESET,
+    TEST_REQUEST,
+    Tag,
+)
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import ExpectedSeqNumAdvanced, RejectReceived
+from gateway.fix.session.handshake import Handshake
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import ProtocolState
+from gateway.fix.session.transitions import State
+from gateway.fix.session.validator import (
+    MessageValidator,
+    validate_gap_fill,
+    validate_poss_dup,
+    validate_resend_request,
+)
+from gateway.fix.session.writer import MessageWriter
+
+_FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
+
+# Builds an event without the overhead of the NamedTuple constructor.
+_event = tuple.__new__
+
+
+class MessageReceiver:
+    """The inbound side of a session. It appends its events to the shared state."""
+
+    def __init__(
+        self,
+        settings: SessionSettings,
+        state: ProtocolState,
+        writer: MessageWriter,
+        validator: MessageValidator,
+        handshake: Handshake,
+    ) -> None:
+        self.framing: Framing | None = None
+        self.requested_until = 0
+        self._settings = settings
+        self._limits = settings.limits
+        self._state = state
+        self._writer = writer
+        self._validator = validator
+        self._handshake = handshake
+        comp_ids = {Tag.SENDER_COMP_ID: settings.target_comp_id, Tag.TARGET_COMP_ID: settings.sender_comp_id}
+        self._layouts = Layouts(settings.dictionary, comp_ids, settings.policy.value_dependent_tags)
+        self._garbled_before = 0
+        """The number of garbled messages that are known to have left no gap, or whose gap was requested."""
+
+    @property
+    def garbled(self) -> int:
+        """The number of garbled messages on the current connection."""
+        return self.framing.garbled if self.framing else 0
+
+    def on_connected(self, framing: Framing) -> None:
+        """Read from a new connection's frame parser."""
+        self.framing = framing
+        self._garbled_before = framing.garbled
+
+    def receive(self, data: bytes, now: Instant) -> None:
+        """Process all complete frames, unless a Logon awaits its answer: no reply may precede our own Logon."""
+        state, framing = self._state, self.framing
+        if framing is None or state.is_closing:
+            return
+        framing.receive(data)
+        if not state.is_receiving and state.phase is State.LOGON_RECEIVED:
+            if framing.unread_bytes > self._limits.logon_buffer_bytes:
+                state.close(f"more than {self._limits.logon_buffer_bytes} bytes received before the Logon reply")
+            return
+        while state.is_receiving or state.phase not in (State.CLOSING, State.LOGON_RECEIVED):
+            if state.is_receiving and not state.gap.highest and self._process_layouts(framing, now):
+                continue
+            body = framing.next_frame()
+            if body is None:
+                break
+            # Any complete frame, in sequence or not, shows that the peer is alive (FIX 4.4 vol. 2, Heartbeat).
+            state.last_received = now.monotonic
+            if isinstance(body, bytes):
+                self._on_frame(framing, body, now)
+            else:
+                state.report(InboundMessage({}, frame=framing.last_frame))
+                self._handshake.logout_and_close(SessionRejectReason.INCORRECT_BEGIN_STRING.format(), now)
+        if framing.failure and state.phase is not State.CLOSING:
+            self._handshake.logout_and_close(framing.failure, now)
+
+    def _process_layouts(self, framing: Framing, now: Instant) -> bool:
+        """Process consecutive messages that match a learned layout, with the same outcome as `_on_frame`.
+
+        Return True if the last one needed the slow path, which may have changed the session's state.
+        """
+        state = self._state
+        events, expected = state.events, state.next_in
+        valid_time = checked_timestamp = b""
+        for layout, match in framing.matched_frames(self._layouts.learned):
+            state.last_received = now.monotonic
+            values = match.groups()
+            number, sending_time, timestamp = layout.pick(values)
+            # Messages that arrive together mostly have the same times.
+            if sending_time != valid_time or timestamp != checked_timestamp:
+                valid_time = sending_time if self._validator.has_valid_times(sending_time, timestamp, now) else b""
+                checked_timestamp = timestamp
+            msg_seq_num = state.next_in
+            fields = dict(zip(layout.tags, values))  # noqa: B905 (one group per tag; the keyword is slow)
+            if not valid_time or int(number) != msg_seq_num:
+                self._on_message(InboundMessage(fields), now)
+                return True
+            state.next_in = msg_seq_num + 1
+            events.append(_event(layout.event, (msg_seq_num, layout.msg_type, fields, state.sequence_index)))
+        if state.next_in > expected:
+            self._garbled_before = framing.garbled
+        return False
+
+    def _on_frame(self, framing: Framing, body: bytes, now: Instant) -> None:
+        """Parse a frame field by field, and learn its layout if it is an ordinary application message."""
+        state = self._state
+        parsed = split_fields(body, self._settings.dictionary)
+        frame = framing.last_frame if self._settings.report_messages else b""
+        if isinstance(parsed, FieldViolation):
+            message = InboundMessage(parsed.fields, parsed, frame)
+            if parsed.reject_reason is None:  # garbled input consumes no MsgSeqNum
+                state.report(message)
+                framing.count_garbled()
+            else:
+                self._on_message(message, now)
+        elif frame or not state.is_receiving or not self._validator.is_fast_path(parsed, state.next_in, now):
+            self._on_message(InboundMessage(parsed, None, frame), now)
+        else:
+            if type(self._deliver(state.next_in, parsed)) is not SlowPathRequest:
+                self._layouts.observe(parsed)
+            state.next_in += 1
+            if state.gap.highest:
+                self.process_gap(now)
+            else:
+                self._garbled_before = framing.garbled
+
+    def _on_message(self, message: InboundMessage, now: Instant) -> None:
+        """Check that a message belongs to this session, and sequence it."""
+        state, expected = self._state, self._state.next_in
+        msg_seq_num = parse_seq_num(message.fields, Tag.MSG_SEQ_NUM)
+        if state.phase is State.LOGON_SENT:
+            self._handshake.on_logon_reply(message, now)
+            self.process_gap(now)
+        elif not state.is_receiving:
+            state.report(message)
+        elif msg_seq_num < 0:
+            state.report(message)
+            self._handshake.logout_and_close(SessionRejectReason.MSG_SEQ_NUM_MISSING.format(), now)
+        elif violation := self._validator.validate_origin(message.fields, now):
+            if msg_seq_num == expected:
+                state.consume(message)
+            else:
+                state.report(message)
+            self._reject(msg_seq_num, violation, now)
+        else:
+            self._sequence(msg_seq_num, message, now)
+            self.process_gap(now)
+            if state.next_in > expected and not state.gap.highest:
+                self._garbled_before = self.garbled  # any garbled message has been recovered
+
+    def _sequence(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
+        """Act on a message's MsgSeqNum. The two kinds of reset are exempt from the comparison."""
+        state, fields = self._state, message.fields
+        msg_type = fields.get(Tag.MSG_TYPE, b"")
+        is_reset_logon = msg_type == LOGON and msg_seq_num == 1 and fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y"
+        if msg_type == SEQUENCE_RESET and fields.get(Tag.GAP_FILL_FLAG, b"N") == b"N":
+            self._on_sequence_reset(msg_seq_num, message, now)
+        elif is_reset_logon and fields.get(Tag.POSS_DUP_FLAG) != b"Y":
+            self._handshake.on_reset_logon(message, now)
+        elif msg_seq_num > state.next_in:
+            self._on_seq_num_too_high(msg_seq_num, msg_type, message, now)
+        elif msg_seq_num < state.next_in:
+            state.report(message)
+            self._on_seq_num_too_low(msg_seq_num, msg_type, fields, now)
+        else:
+            state.consume(message)
+            self._dispatch(msg_seq_num, message, now)
+
+    def _on_sequence_reset(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
+        state, validator = self._state, self._validator
+        state.report(message)
+        new_seq_no = parse_seq_num(message.fields, Tag.NEW_SEQ_NO)
+        if violation := validator.validate(message) or validator.validate_sequence_reset(message.fields, state.next_in):
+            self._reject(msg_seq_num, violation, now)
+        elif new_seq_no > state.next_in:
+            state.events.append(ExpectedSeqNumAdvanced(state.next_in, new_seq_no))
+            self._skip_to(new_seq_no)
+
+    def _on_seq_num_too_high(self, msg_seq_num: int, msg_type: bytes, message: InboundMessage, now: Instant) -> None:
+        """Queue a message until the gap before it closes.
+
+        A ResendRequest is processed immediately, or two sides with gaps would deadlock. So is a Logout, whose sender
+        will not answer our ResendRequest; the gap is detected again at the next Logon.
+        """
+        state = self._state
+        if self._validator.validate(message) is None:
+            if msg_type == LOGOUT:
+                state.report(message)
+                self._handshake.on_logout(message.fields, now)
+                return
+            if state.is_reset_unconfirmed and msg_seq_num > 2 and not state.gap.highest:
+                # The peer ignored the reset. A ResendRequest would make it repeat messages that were processed.
+                state.report(message)
+                self._handshake.logout_and_close(SessionRejectReason.SESSION_RESET.format(), now)
+                return
+            if msg_type == RESEND_REQUEST:
+                self._on_resend_request(msg_seq_num, message.fields, now)
+                message = message._replace(handled=True)
+        state.gap.enqueue(msg_seq_num, message)
+
+    def _on_seq_num_too_low(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
+        """Ignore a duplicate, process a Logout or ResendRequest, and otherwise end the session."""
+        state = self._state
+        if fields.get(Tag.POSS_DUP_FLAG) == b"Y":
+            if violation := validate_poss_dup(msg_type, fields):
+                self._reject(msg_seq_num, violation, now)
+        elif msg_type == LOGOUT:
+            self._handshake.on_logout(fields, now)
+        elif msg_type == RESEND_REQUEST and self._validator.validate(InboundMessage(fields)) is None:
+            self._on_resend_request(msg_seq_num, fields, now)
+        elif msg_type == SEQUENCE_RESET and state.gap.was_requested(msg_seq_num):
+            pass  # some engines, such as asyncfix, omit 43=Y from gap fills
+        elif not state.gap.is_duplicate(msg_seq_num, fields):  # a peer may repeat everything after a garbled message
+            reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
+            self._handshake.logout_and_close(reason, now)
+
+    # Gap recovery.
+
+    def process_gap(self, now: Instant) -> None:
+        """Process queued messages that are now in sequence, and request any remaining gap once."""
+        state, gap = self._state, self._state.gap
+        while gap.highest and (message := gap.pop(state.next_in)):
+            state.consume(message)
+            if not message.handled:
+                self._dispatch(state.next_in - 1, message, now)
+        gap.advance(state.next_in, now.monotonic)
+        if state.is_receiving and gap.start_request(state.next_in, now.monotonic):
+            gap.is_request_deferred = self.garbled > self._garbled_before
+            self._garbled_before = self.garbled
+            if gap.is_request_deferred:
+                gap.request_seq_num = 0
+            else:
+                self._send_resend_request(now)
+
+    def gap_deadline(self) -> int:
+        """Return when `on_gap_timeout` is due for the outstanding request, in monotonic nanoseconds."""
+        gap = self._state.gap
+        if gap.is_request_deferred:
+            return gap.progress_at + self._limits.garbled_wait_ms * 1_000_000
+        timeout_s = self._limits.resend_timeout_s if gap.request_seq_num else self._limits.resend_retry_s
+        return gap.progress_at + timeout_s * NANOSECONDS_PER_SECOND
+
+    def on_gap_timeout(self, now: Instant) -> None:
+        """End the session if the peer has ignored our ResendRequest, or send one if it may not have seen any."""
+        if self._state.gap.request_seq_num:
+            self._handshake.logout_and_close(SessionRejectReason.RESEND_UNANSWERED.format(self._state.next_in), now)
+        else:
+            self._send_resend_request(now)
+
+    def _send_resend_request(self, now: Instant) -> None:
+        state, gap = self._state, self._state.gap
+        self.requested_until = gap.requested_until
+        gap.is_request_deferred = False
+        gap.request_seq_num = state.next_out
+        gap.progress_at = now.monotonic
+        self._writer.send(RESEND_REQUEST, encode_fields((Tag.BEGIN_SEQ_NO, state.next_in), (Tag.END_SEQ_NO, 0)), now)
+
+    def _skip_to(self, new_seq_no: int) -> None:
+        self._state.next_in = new_seq_no
+        for message in self._state.gap.discard_before(new_seq_no):
+            self._state.report(message)
+
+    # Messages in sequence.
+
+    def _dispatch(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
+        """Process a message whose MsgSeqNum has been consumed."""
+        state, fields = self._state, message.fields
+        msg_type = fields.get(Tag.MSG_TYPE, b"")
+        if msg_type and msg_type not in ADMIN_MSG_TYPES and not self._validator.accepts(msg_type):
+            self._reject_msg_type(msg_seq_num, msg_type, fields, now)
+            return
+        if violation := self._validator.validate(message):
+            self._reject(msg_seq_num, violation, now)
+            return
+        # The fast path ignores tag 369; the next Heartbeat supplies the acknowledgement.
+        state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
+        if msg_type not in ADMIN_MSG_TYPES:
+            self._deliver(msg_seq_num, fields)
+        elif msg_type == HEARTBEAT:
+            state.acks.on_heartbeat(fields.get(Tag.TEST_REQ_ID, b""))
+        elif msg_type == TEST_REQUEST:
+            self._writer.send(HEARTBEAT, encode_fields((Tag.TEST_REQ_ID, fields[Tag.TEST_REQ_ID])), now)
+        elif msg_type == RESEND_REQUEST:
+            self._on_resend_request(msg_seq_num, fields, now)
+        elif msg_type == SEQUENCE_RESET:
+            if violation := validate_gap_fill(fields, msg_seq_num):
+                self._reject(msg_seq_num, violation, now)
+            else:
+                self._skip_to(parse_seq_num(fields, Tag.NEW_SEQ_NO))
+        elif msg_type == LOGOUT:
+            self._handshake.on_logout(fields, now)
+        elif msg_type == REJECT:
+            state.events.append(RejectReceived(msg_seq_num, fields))
+        elif msg_type == LOGON:
+            self._reject(msg_seq_num, FieldViolation(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now)
+
+    def _deliver(self, msg_seq_num: int, fields: Fields) -> ApplicationMessage:
+        message = self._settings.policy.create_message(
+            msg_seq_num, fields[Tag.MSG_TYPE], fields, self._state.sequence_index, self._settings.ignored_tags
+        )
+        self._state.events.append(message)
+        return message
+
+    def _on_resend_request(self, msg_seq_num: int, fields: Fields, now: Instant) -> None:
+        """Queue the requested range. An EndSeqNo of 0 or beyond the last message means the last (FIX 4.4 vol. 2)."""
+        state, limit = self._state, self._limits.resend_requests
+        last = state.next_out - 1
+        if violation := validate_resend_request(fields, last):
+            self._reject(msg_seq_num, violation, now)
+        elif state.resends.waiting >= limit:
+            self._handshake.logout_and_close(SessionRejectReason.TOO_MANY_RESEND_REQUESTS.format(limit), now)
+        else:
+            state.queue_resend(int(fields[Tag.BEGIN_SEQ_NO]), min(int(fields[Tag.END_SEQ_NO]) or last, last))
+            state.schedule_ack_request(now)
+
+    def _reject_msg_type(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
+        if msg_type == BUSINESS_MESSAGE_REJECT:  # rejecting a reject could cause a loop
+            self._state.events.append(RejectReceived(msg_seq_num, fields))
+        elif self._settings.dictionary.is_standard_type(msg_type):
+            self._writer.send_unsupported_type(msg_seq_num, fields, now)
+        else:
+            self._reject(msg_seq_num, FieldViolation(SessionRejectReason.INVALID_MSG_TYPE, b"", "", fields), now)
+
+    def _reject(self, msg_seq_num: int, violation: FieldViolation, now: Instant) -> None:
+        """Send a Reject(3), and end the session if a CompID or the SendingTime is wrong."""
+        rejected = self._writer.send_reject(msg_seq_num, violation, now)
+        self._state.events.append(rejected)
+        if violation.reject_reason in _FATAL_REJECTS and not self._state.is_closing:
+            if self._state.can_send_logout:
+                self._writer.send(LOGOUT, b"", now)  # the Reject carries the reason
+            self._state.close(rejected.text)

@@ -1,0 +1,89 @@
+"""The configuration of a session, and the hooks through which an application adds its own rules."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import ApplicationMessage, Message, RoutedMessage
+from gateway.fix.codec.routing import ROUTING_TAGS
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.instant import MILLISECONDS
+from gateway.fix.limits import DEFAULT_LIMITS, Limits
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+
+
+class SessionPolicy(Protocol):
+    """An application's rules for inbound messages, where a data dictionary cannot express them."""
+
+    value_dependent_tags: frozenset[bytes]
+    """The tags whose values, and not only their presence, affect the result of `create_message`."""
+
+    def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
+        """Return the reason to reject a Logon. For a mid-session Logon, `first` is the connection's first Logon."""
+
+    def validate_undefined_tag(
+        self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
+    ) -> SessionRejectReason | None:
+        """Return the reason to reject a tag that the message's definition lacks; None to accept it."""
+
+    def create_message(
+        self, msg_seq_num: int, msg_type: bytes, fields: Fields, sequence_index: int, ignored: frozenset[bytes]
+    ) -> ApplicationMessage:
+        """Return the event for a valid application message. `ignored` is the session's `ignored_tags`.
+
+        Unless the result is a SlowPathRequest, later messages with the same layout may bypass this method.
+        """
+
+
+class _StandardPolicy:
+    """Adds no rules to the dictionary."""
+
+    value_dependent_tags: frozenset[bytes] = frozenset()
+
+    def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
+        """Accept every Logon."""
+        return None
+
+    def validate_undefined_tag(
+        self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
+    ) -> SessionRejectReason | None:
+        """Reject every undefined tag."""
+        if tag in dictionary.fields:
+            return SessionRejectReason.TAG_NOT_DEFINED
+        return SessionRejectReason.INVALID_TAG_NUMBER
+
+    def create_message(
+        self, msg_seq_num: int, msg_type: bytes, fields: Fields, sequence_index: int, ignored: frozenset[bytes]
+    ) -> ApplicationMessage:
+        """Flag no message for further checks."""
+        event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
+        return event(msg_seq_num, msg_type, fields, sequence_index)
+
+
+@dataclass(frozen=True, slots=True)
+class SessionSettings:
+    """The settings of one session. The CompIDs are those of outbound messages."""
+
+    sender_comp_id: bytes
+    target_comp_id: bytes
+    dictionary: DataDictionary
+    """Gives the FIX version, and defines the inbound messages."""
+    application_types: frozenset[bytes] | None = None
+    """The application MsgTypes to accept; None for all. Others get a BusinessMessageReject(j)."""
+    limits: Limits = DEFAULT_LIMITS
+    time_decimals: int = MILLISECONDS
+    """Decimals of a second in SendingTime(52) and OrigSendingTime(122), from 0 to 6."""
+    ignored_tags: frozenset[bytes] = frozenset()
+    """Tags that are accepted in any message, with any value."""
+    allow_sequence_reset: bool = True
+    """Whether the peer may send a SequenceReset in reset mode."""
+    announce_reset: bool = False
+    """Whether an acceptor answers with 141=Y when a Logon still has a MsgSeqNum from before the last reset."""
+    send_last_processed: bool = False
+    """Whether Heartbeats, TestRequests, ResendRequests and Logouts carry LastMsgSeqNumProcessed(369)."""
+    report_messages: bool = False
+    """Whether every inbound message yields a MessageReceived event with its raw frame. Disables the fast path."""
+    translate: Callable[[bytes, bytes], Message] | None = None
+    """Rewrites each outbound (MsgType, body) before it is framed. `drain_sent` returns the original."""
+    policy: SessionPolicy = field(default_factory=_StandardPolicy)

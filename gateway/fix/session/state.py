@@ -1,0 +1,142 @@
+"""The state that the parts of a session share."""
+
+from collections import Counter
+from typing import NamedTuple
+
+from gateway.fix.codec.fields import parse_seq_num
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.ack_tracker import AckTracker
+from gateway.fix.session.events import Event, MessageReceived, ResendRequested
+from gateway.fix.session.inbound_gap import InboundGap, InboundMessage
+from gateway.fix.session.resends import Resends
+from gateway.fix.session.sent_messages import SentEntry, SeqNumsReset
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
+
+
+class SequenceState(NamedTuple):
+    """What a driver stores to resume a session: its sequence index and the next inbound and outbound MsgSeqNum.
+
+    `sequence_index` increases by one with each reset. `acked_seq_num` is the last MsgSeqNum that the peer acknowledged.
+    `last_application` is the MsgSeqNum of the last application message sent.
+    """
+
+    sequence_index: int = 0
+    next_in: int = 1
+    next_out: int = 1
+    acked_seq_num: int = 0
+    last_application: int = 0
+
+
+class ProtocolState:
+    """A session's sequence numbers and its phase in the state machine. Times are in monotonic nanoseconds."""
+
+    def __init__(self, settings: SessionSettings, numbers: SequenceState) -> None:
+        self._settings = settings
+        self.sequence_index, self.next_in, self.next_out, acked_seq_num, self.last_application = numbers
+        self.acks = AckTracker(acked_seq_num)
+        self.resends = Resends()
+        self.gap = self._create_gap()
+        self.generation = 0
+        """Increases whenever the resends in progress are abandoned."""
+        self.phase = State.DISCONNECTED
+        # These three follow from `phase`. They are stored because every read and write tests them.
+        self.is_established = self.is_receiving = self.is_closing = False
+        self.close_reason = ""
+        self.handshake_deadline = 0
+        """When the Logon or Logout exchange times out."""
+        self.heart_bt_int = 0
+        self.last_sent = self.last_received = 0
+        self.events: list[Event] = []
+        self.sent: list[SentEntry] = []
+        self.rejections: Counter[str] = Counter()
+
+    @property
+    def has_unacked_messages(self) -> bool:
+        """Whether any application message sent since the last reset is unacknowledged."""
+        return self.last_application > self.acks.acked_seq_num
+
+    @property
+    def can_send_logout(self) -> bool:
+        """Whether the peer could process a Logout in sequence, which it cannot during a resend in either direction."""
+        return self.is_established and not self.resends.active and not self.gap.highest
+
+    @property
+    def is_reset_unconfirmed(self) -> bool:
+        """Whether we reset the sequence numbers and the peer has not yet used the new ones."""
+        return self._settings.announce_reset and self.sequence_index > 1 and self.next_in == 1
+
+    def transition(self, trigger: SessionTrigger) -> None:
+        """Advance the state machine. Raises IllegalTriggerError."""
+        self.phase = next_state(self.phase, trigger)
+        self.is_established = self.phase is State.ESTABLISHED
+        self.is_receiving = self.phase in RECEIVING_STATES
+        self.is_closing = self.phase is State.CLOSING
+
+    def close(self, text: str, trigger: SessionTrigger = SessionTrigger.FAILED) -> None:
+        """Ask the driver to close the connection."""
+        self.transition(trigger)
+        self.resends.clear()
+        self.close_reason = text
+
+    def close_silently(self, reason: Reason) -> None:
+        """Close without a Logout, and count the reason."""
+        self.rejections[reason.code.name] += 1
+        self.close(reason.text)
+
+    def on_disconnected(self) -> None:
+        """Clear the state of the connection."""
+        self.transition(SessionTrigger.CONNECTION_LOST)
+        self.abandon_resends()
+        self.gap = self._create_gap()
+        self.events = []
+        self.close_reason = ""
+        self.heart_bt_int = 0
+
+    def abandon_resends(self) -> None:
+        """Drop the peer's ResendRequests, including the one that the driver is serving."""
+        self.generation += 1
+        self.resends.clear()
+
+    def reset_seq_nums(self) -> int:
+        """Reset both sequence numbers to 1. Return the last MsgSeqNum that the peer acknowledged."""
+        acked_seq_num = self.acks.acked_seq_num
+        self.next_in = self.next_out = 1
+        self.last_application = 0
+        self.sequence_index += 1
+        self.acks.clear()
+        self.abandon_resends()
+        self.gap = self._create_gap()
+        self.sent.append(SeqNumsReset(self.sequence_index, acked_seq_num))
+        return acked_seq_num
+
+    def consume(self, message: InboundMessage) -> None:
+        """Advance past the message that has the expected MsgSeqNum."""
+        self.next_in += 1
+        self.report(message, in_sequence=True)
+
+    def report(self, message: InboundMessage, in_sequence: bool = False) -> None:
+        """Emit MessageReceived, if the settings ask for it."""
+        if self._settings.report_messages:
+            number = parse_seq_num(message.fields, Tag.MSG_SEQ_NUM)
+            self.events.append(MessageReceived(self.sequence_index, number, in_sequence, message.frame, message.fields))
+
+    def queue_resend(self, begin: int, end: int) -> None:
+        """Ask the driver to resend an inclusive range."""
+        self.acks.on_resend_request(begin)
+        self.resends.add(begin, end)
+        self.events.append(ResendRequested(begin, end))
+
+    def acknowledge(self, processed: int) -> None:
+        """Record an acknowledgement up to `processed`. Values below 1 or above the last MsgSeqNum sent are ignored."""
+        if processed < self.next_out:
+            self.acks.acknowledge(processed)
+
+    def schedule_ack_request(self, now: Instant) -> None:
+        """Schedule a TestRequest one heartbeat interval from now, to obtain an acknowledgement."""
+        self.acks.request_at = now.monotonic + self.heart_bt_int * NANOSECONDS_PER_SECOND
+
+    def _create_gap(self) -> InboundGap:
+        return InboundGap(self._settings.limits.gap_queue_messages, self._settings.limits.gap_queue_bytes)

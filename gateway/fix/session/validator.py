@@ -1,0 +1,202 @@
+"""Validates inbound messages against the session protocol and the data dictionary. It changes no session state."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from gateway.fix.codec.fields import Fields, FieldViolation, parse_seq_num, parse_timestamp, whole_seconds
+from gateway.fix.dictionary.data_dictionary import TIMESTAMP
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, LOGOUT, RESEND_REQUEST, SEQUENCE_RESET, TEST_REQUEST, Tag
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.settings import SessionSettings
+
+_RESEND_TAGS: Final = frozenset((Tag.POSS_DUP_FLAG, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME))
+"""Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""
+_PROTOCOL_TAGS: Final = {
+    TEST_REQUEST: (Tag.TEST_REQ_ID,),
+    RESEND_REQUEST: (Tag.BEGIN_SEQ_NO, Tag.END_SEQ_NO),
+    SEQUENCE_RESET: (Tag.NEW_SEQ_NO,),
+}
+"""Tags that the session itself reads, which are required whatever the dictionary says."""
+
+
+class MessageValidator:
+    """The checks of one session. Each `validate` method returns the first violation, or None."""
+
+    def __init__(self, settings: SessionSettings) -> None:
+        self._settings = settings
+        self._dictionary = settings.dictionary
+        self._max_skew = settings.limits.sending_time_skew_s * NANOSECONDS_PER_SECOND
+
+    def accepts(self, msg_type: bytes) -> bool:
+        """Whether this is an application MsgType that the session accepts."""
+        accepted = self._settings.application_types
+        return (
+            msg_type not in ADMIN_MSG_TYPES
+            and (accepted is None or msg_type in accepted)
+            and (msg_type in self._dictionary.messages or self._dictionary.is_standard_type(msg_type))
+        )
+
+    def is_fast_path(self, fields: Fields, expected: int, now: Instant) -> bool:
+        """Whether this is a valid application message with the expected MsgSeqNum that needs no special handling.
+
+        A false negative is harmless: the slow path produces the same outcome.
+        """
+        msg_type, sending_time = fields[Tag.MSG_TYPE], fields.get(Tag.SENDING_TIME, b"")
+        return (
+            self.accepts(msg_type)
+            and Tag.POSS_DUP_FLAG not in fields
+            and Tag.APPL_VER_ID not in fields
+            and fields.get(Tag.SENDER_COMP_ID) == self._settings.target_comp_id
+            and fields.get(Tag.TARGET_COMP_ID) == self._settings.sender_comp_id
+            and parse_seq_num(fields, Tag.MSG_SEQ_NUM) == expected
+            and self.has_valid_times(sending_time, sending_time, now)
+            and self._validate_body(msg_type, fields) is None
+        )
+
+    def has_valid_times(self, sending_time: bytes, timestamp: bytes, now: Instant) -> bool:
+        """Whether SendingTime is close to our clock and the body's timestamp is well formed.
+
+        Only whole seconds are compared, so values within a second of the limit are left to the slow path.
+        """
+        age = whole_seconds(sending_time) * NANOSECONDS_PER_SECOND - now.wall
+        return abs(age) <= self._max_skew - NANOSECONDS_PER_SECOND and (
+            timestamp == sending_time or whole_seconds(timestamp) >= 0
+        )
+
+    def validate_origin(self, fields: Fields, now: Instant) -> FieldViolation | None:
+        """Check the CompIDs and the accuracy of SendingTime. A violation ends the session (FIX 4.4 vol. 2)."""
+        ours, theirs = self._settings.sender_comp_id, self._settings.target_comp_id
+        if fields.get(Tag.SENDER_COMP_ID, theirs) != theirs or fields.get(Tag.TARGET_COMP_ID, ours) != ours:
+            return FieldViolation(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
+        sending_time = parse_timestamp(fields.get(Tag.SENDING_TIME, b""))
+        if sending_time >= 0 and abs(sending_time - now.wall) > self._max_skew:
+            return FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
+        return None
+
+    def validate(self, message: InboundMessage) -> FieldViolation | None:
+        """Check a message, disregarding its MsgSeqNum. A Logout's body is exempt, so that it is always answered."""
+        fields = message.fields
+        violation = message.violation or self.validate_header(fields)
+        if violation is not None:
+            return violation
+        msg_type = fields[Tag.MSG_TYPE]
+        if msg_type != LOGOUT:
+            violation = _find_missing(_PROTOCOL_TAGS.get(msg_type, ()), fields) or self._validate_body(msg_type, fields)
+        return violation or validate_poss_dup(msg_type, fields)
+
+    def validate_header(self, fields: Fields) -> FieldViolation | None:
+        """Check the presence and format of the header fields (FIX 4.4 vol. 2, standard header)."""
+        if missing := _find_missing((Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID, Tag.SENDING_TIME), fields):
+            return missing
+        if whole_seconds(fields[Tag.SENDING_TIME]) < 0:
+            return _invalid_format(Tag.SENDING_TIME, fields)
+        if fields.get(Tag.POSS_DUP_FLAG, b"N") not in (b"Y", b"N"):
+            return _invalid_value(Tag.POSS_DUP_FLAG, "neither Y nor N", fields)
+        version = self._dictionary.appl_ver_id
+        if version and self._dictionary.messages and fields.get(Tag.APPL_VER_ID, version) != version:
+            detail = f"allowed: {version.decode()}"
+            return FieldViolation(SessionRejectReason.UNSUPPORTED_APPL_VERSION, Tag.APPL_VER_ID, detail, fields)
+        return None
+
+    def _validate_body(self, msg_type: bytes, fields: Fields) -> FieldViolation | None:
+        """Check for missing, misplaced, undefined and invalid fields (FIX 4.4 vol. 2, message tables)."""
+        dictionary = self._dictionary
+        definition = dictionary.messages.get(msg_type)
+        if definition is None:
+            return None
+        tags, required, groups = definition
+        if missing := _find_missing(required, fields):
+            return missing
+        definitions, header_tags, ignored = dictionary.fields, dictionary.header_tags, self._settings.ignored_tags
+        for tag in required:  # these take precedence, and `ignored_tags` does not exempt them
+            if definitions[tag].type == TIMESTAMP and whole_seconds(fields[tag]) < 0:
+                return _invalid_format(tag, fields)
+        # The values of administrative messages are checked where they are used, and group counts by the parser.
+        checks_values = msg_type not in ADMIN_MSG_TYPES
+        in_body = False
+        for tag, value in fields.items():
+            if tag in header_tags:
+                if in_body and tag not in _RESEND_TAGS:
+                    return FieldViolation(SessionRejectReason.TAG_OUT_OF_ORDER, tag, "", fields)
+                continue
+            in_body = True
+            if tag in ignored:
+                continue
+            if tag not in tags:
+                if code := self._settings.policy.validate_undefined_tag(dictionary, msg_type, tag):
+                    return FieldViolation(code, tag, "", fields)
+            elif checks_values and tag not in groups and (field := definitions.get(tag)):
+                if (pattern := field.pattern) is None:
+                    if field.type == TIMESTAMP and tag not in required and whole_seconds(value) < 0:
+                        return _invalid_format(tag, fields)
+                elif not pattern.fullmatch(value):
+                    is_well_formed = field.format is None or field.format.fullmatch(value)
+                    return _invalid_value(tag, "", fields) if is_well_formed else _invalid_format(tag, fields)
+        return None
+
+    def validate_sequence_reset(self, fields: Fields, expected: int) -> FieldViolation | None:
+        """Check a SequenceReset-Reset, whose NewSeqNo may not go back (FIX 4.4 vol. 2)."""
+        new_seq_no = parse_seq_num(fields, Tag.NEW_SEQ_NO)
+        if not self._settings.allow_sequence_reset:
+            return FieldViolation(SessionRejectReason.RESET_NOT_ALLOWED, b"", "", fields)
+        if new_seq_no < 0:
+            return _invalid_format(Tag.NEW_SEQ_NO, fields)
+        if new_seq_no < expected:
+            return _invalid_value(b"", f"{new_seq_no} is below the expected {expected}", fields)
+        return None
+
+
+def validate_gap_fill(fields: Fields, msg_seq_num: int) -> FieldViolation | None:
+    """Check an in-sequence SequenceReset-GapFill."""
+    new_seq_no = parse_seq_num(fields, Tag.NEW_SEQ_NO)
+    if fields.get(Tag.GAP_FILL_FLAG) != b"Y":
+        return _invalid_value(Tag.GAP_FILL_FLAG, "neither Y nor N", fields)
+    if new_seq_no < 0:
+        return _invalid_format(Tag.NEW_SEQ_NO, fields)
+    if new_seq_no <= msg_seq_num:
+        return _invalid_value(Tag.NEW_SEQ_NO, f"{new_seq_no} is not above MsgSeqNum {msg_seq_num}", fields)
+    return None
+
+
+def validate_resend_request(fields: Fields, last_sent: int) -> FieldViolation | None:
+    """Check the range of a ResendRequest against the last MsgSeqNum sent."""
+    begin, end = parse_seq_num(fields, Tag.BEGIN_SEQ_NO), parse_seq_num(fields, Tag.END_SEQ_NO)
+    if begin < 0 or end < 0:
+        return _invalid_format(Tag.BEGIN_SEQ_NO if begin < 0 else Tag.END_SEQ_NO, fields)
+    if not 1 <= begin <= last_sent:
+        detail = f"{begin} is not between 1 and the last MsgSeqNum sent, {last_sent}"
+        return _invalid_value(Tag.BEGIN_SEQ_NO, detail, fields)
+    if 0 < end < begin:
+        return _invalid_value(Tag.END_SEQ_NO, "below BeginSeqNo(7)", fields)
+    return None
+
+
+def validate_poss_dup(msg_type: bytes, fields: Fields) -> FieldViolation | None:
+    """Check OrigSendingTime(122) of a possible duplicate. A gap fill may omit it (FIX 4.4 vol. 2)."""
+    if fields.get(Tag.POSS_DUP_FLAG) != b"Y" or msg_type == SEQUENCE_RESET:
+        return None
+    if missing := _find_missing((Tag.ORIG_SENDING_TIME,), fields):
+        return missing
+    original = parse_timestamp(fields[Tag.ORIG_SENDING_TIME])
+    if original < 0:
+        return _invalid_format(Tag.ORIG_SENDING_TIME, fields)
+    if 0 <= parse_timestamp(fields.get(Tag.SENDING_TIME, b"")) < original:
+        return FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
+    return None
+
+
+def _find_missing(tags: Iterable[bytes], fields: Fields) -> FieldViolation | None:
+    for tag in tags:
+        if tag not in fields:
+            return FieldViolation(SessionRejectReason.REQUIRED_TAG_MISSING, tag, "", fields)
+    return None
+
+
+def _invalid_format(tag: bytes, fields: Fields) -> FieldViolation:
+    return FieldViolation(SessionRejectReason.INCORRECT_DATA_FORMAT, tag, "", fields)
+
+
+def _invalid_value(tag: bytes, detail: str, fields: Fields) -> FieldViolation:
+    return FieldViolation(SessionRejectReason.VALUE_INCORRECT, tag, detail, fields)

@@ -1,0 +1,132 @@
+"""Numbers, encodes and buffers a session's outbound messages."""
+
+from collections.abc import Sequence
+
+from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, printable_value
+from gateway.fix.codec.messages import Message
+from gateway.fix.codec.outbound_frames import FrameEncoder
+from gateway.fix.codec.routing import encode_reply_routing
+from gateway.fix.dictionary.tags import (
+    BUSINESS_MESSAGE_REJECT,
+    HEARTBEAT,
+    LOGOUT,
+    REJECT,
+    RESEND_REQUEST,
+    TEST_REQUEST,
+    Tag,
+)
+from gateway.fix.instant import Instant
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.session.events import MessageRejected
+from gateway.fix.session.resends import GapFill
+from gateway.fix.session.sent_messages import AdministrativeSent, SentEntry, StoredMessageSent
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import ProtocolState
+
+_REF_MSG_TYPE_BYTES = 8
+"""A longer MsgType(35) is not repeated in RefMsgType(372)."""
+_ACKNOWLEDGING_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
+"""Types that can carry LastMsgSeqNumProcessed(369). None is resent: the value would change."""
+_RESENDABLE_TYPES = frozenset({REJECT, BUSINESS_MESSAGE_REJECT})
+"""Rejects are resent, because the peer would otherwise wait for a reply forever (FIX 4.4 vol. 2, Resend Request)."""
+_VALUE_REJECTS = (SessionRejectReason.VALUE_INCORRECT, SessionRejectReason.INCORRECT_DATA_FORMAT)
+
+
+class MessageWriter:
+    """The outbound side of a session. `chunks` holds the encoded bytes until the driver collects them."""
+
+    def __init__(self, settings: SessionSettings, state: ProtocolState) -> None:
+        self.chunks: list[bytes] = []
+        self._settings = settings
+        self._state = state
+        self._frames = FrameEncoder(
+            settings.dictionary.begin_string, settings.sender_comp_id, settings.target_comp_id, settings.time_decimals
+        )
+
+    def send_applications(self, entry: SentEntry, messages: Sequence[Message], now: Instant) -> None:
+        """Number application messages, and encode them if the session is established."""
+        state, translate = self._state, self._settings.translate
+        first = state.next_out
+        state.sent.append(entry)
+        state.next_out = first + len(messages)
+        state.last_application = state.next_out - 1
+        if state.is_established:
+            if translate is not None:
+                messages = [translate(*message) for message in messages]
+            self._frames.add_frames(self.chunks, first, now.wall, messages)
+            state.last_sent = now.monotonic
+            if not state.acks.request_at:
+                state.schedule_ack_request(now)
+
+    def send(
+        self, msg_type: bytes, body: bytes, now: Instant, reason: Reason | None = None, acknowledge: bool = False
+    ) -> None:
+        """Send a session-level message. A `reason` is counted and sent as Text(58). `acknowledge` adds tag 369."""
+        state, settings = self._state, self._settings
+        if reason is not None:
+            state.rejections[reason.code.name] += 1
+            body += encode_text(reason)
+        if msg_type in _RESENDABLE_TYPES:
+            state.sent.append(StoredMessageSent(state.next_out, now.wall, msg_type, body))
+        else:
+            state.sent.append(AdministrativeSent(state.next_out, now.wall))
+        if acknowledge or (settings.send_last_processed and msg_type in _ACKNOWLEDGING_TYPES):
+            body = encode_fields((Tag.LAST_MSG_SEQ_NUM_PROCESSED, state.next_in - 1)) + body
+        if settings.translate is not None:
+            msg_type, body = settings.translate(msg_type, body)
+        self.chunks.append(self._frames.frame(msg_type, state.next_out, now.wall, body))
+        state.next_out += 1
+        state.last_sent = now.monotonic
+
+    def send_reject(self, msg_seq_num: int, violation: FieldViolation, now: Instant) -> MessageRejected:
+        """Send a Reject(3) for an inbound message."""
+        code, tag, detail, fields = violation
+        assert code is not None, "garbled messages are not answered"
+        definitions = self._settings.dictionary.fields
+        if not detail and tag in fields and code in _VALUE_REJECTS:
+            expected = definitions[tag].describe() if tag in definitions else "a valid value"
+            detail = f"tag {tag.decode()} is {printable_value(fields, tag)}; expected {expected}"
+        # FIX 4.2 defines only some of the reasons.
+        reasons = definitions.get(Tag.SESSION_REJECT_REASON)
+        is_defined = reasons is None or not reasons.values or str(code.reason) in reasons.values
+        msg_type, reason = fields.get(Tag.MSG_TYPE, b""), code.format(detail=detail)
+        body = encode_fields(
+            (Tag.REF_SEQ_NUM, msg_seq_num),
+            (Tag.REF_TAG_ID, tag),
+            (Tag.REF_MSG_TYPE, msg_type if len(msg_type) <= _REF_MSG_TYPE_BYTES else None),
+            (Tag.SESSION_REJECT_REASON, code.reason if is_defined else None),
+        )
+        self.send(REJECT, encode_reply_routing(fields) + body, now, reason)
+        return MessageRejected(msg_seq_num, msg_type, code.reason, tag or None, reason.text, fields)
+
+    def send_unsupported_type(self, msg_seq_num: int, fields: Fields, now: Instant) -> None:
+        """Send a BusinessMessageReject(j) for a valid MsgType that the session does not accept."""
+        code = SessionRejectReason.UNSUPPORTED_MESSAGE_TYPE
+        body = encode_fields(
+            (Tag.REF_SEQ_NUM, msg_seq_num),
+            (Tag.REF_MSG_TYPE, fields[Tag.MSG_TYPE]),
+            (Tag.BUSINESS_REJECT_REASON, code.reason),
+        )
+        self.send(BUSINESS_MESSAGE_REJECT, encode_reply_routing(fields) + body, now, code.format())
+
+    def resend(self, msg_seq_num: int, sending_time: int, msg_type: bytes, body: bytes, now: Instant) -> None:
+        """Resend a message of the current range, and gap-fill the sequence numbers before it."""
+        self._write_gap_fill(self._state.resends.advance_past(msg_seq_num), now)
+        self.chunks.append(self._frames.encode_resend(msg_type, msg_seq_num, now.wall, body, sending_time))
+        self._state.last_sent = now.monotonic
+
+    def end_resend(self, now: Instant) -> None:
+        """Gap-fill the remainder of the current range."""
+        self._write_gap_fill(self._state.resends.finish(), now)
+
+    def _write_gap_fill(self, gap_fill: GapFill | None, now: Instant) -> None:
+        if gap_fill is not None:
+            if gap_fill.begin <= self._state.gap.request_seq_num < gap_fill.new_seq_no:
+                self._state.gap.request_seq_num = 0  # the peer may now skip our own ResendRequest
+            self.chunks.append(self._frames.gap_fill(gap_fill.begin, gap_fill.new_seq_no, now.wall))
+            self._state.last_sent = now.monotonic
+
+
+def encode_text(reason: Reason) -> bytes:
+    """Encode a reason as Text(58)."""
+    return encode_fields((Tag.TEXT, reason.text.replace("\x01", " ").encode("latin-1", "replace")))

@@ -1,0 +1,151 @@
+"""An asyncio FIX initiator for any counterparty (docs/internals/fix-engine.md)."""
+
+import asyncio
+import ssl
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.fix.session.events import Event
+from gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
+
+_READ_BYTES = 65_536
+"""The maximum input per call of the handler. asyncio stops reading the socket once it has buffered twice as much."""
+
+EventHandler = Callable[[Sequence[Event], SequenceState], Awaitable[None]]
+"""Receives new events, possibly none, and the sequence numbers that apply after them and after the pending output."""
+
+
+class Initiator:
+    """Runs one session over one connection at a time: call `connect`, then `run`, and repeat both to reconnect.
+
+    Nothing is sent and no input is processed until `handler` returns. A handler that commits the events and sequence
+    numbers together can therefore resume from those `numbers` after a crash.
+    """
+
+    def __init__(
+        self,
+        settings: SessionSettings,
+        handler: EventHandler,
+        numbers: SequenceState = SequenceState(),  # noqa: B008
+    ) -> None:
+        self._session = Session(settings, numbers)
+        self._store = MemoryStore(self._session)
+        self._limits = settings.limits
+        self._handler = handler
+        self._handled_numbers = numbers
+        self._has_unhandled_events = False
+        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._has_output = asyncio.Event()
+
+    async def connect(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
+        """Open the connection. Raises OSError if that fails or takes longer than `logon_timeout_s`."""
+        if self._has_unhandled_events:
+            raise RuntimeError("the handler did not complete; create a new Initiator from the stored sequence numbers")
+        if self._streams is not None:
+            raise RuntimeError("the initiator is already connected; wait for run() to return")
+        async with asyncio.timeout(self._limits.logon_timeout_s):
+            self._streams = await asyncio.open_connection(host, port, ssl=tls, limit=_READ_BYTES)
+
+    async def run(
+        self,
+        heart_bt_int: int = 30,
+        *,
+        username: bytes | None = None,
+        password: bytes | None = None,
+        reset: bool = False,
+        extra_fields: bytes = b"",
+    ) -> str:
+        """Log on (see Session.start) and serve the connection until it ends.
+
+        Return why this side closed it, or an empty string if the peer or the network did. An exception from the
+        handler closes the connection and propagates.
+        """
+        if self._streams is None:
+            raise RuntimeError("the initiator is not connected; call connect() first")
+        reader, writer = self._streams
+        self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
+        try:
+            reason = await self._serve(reader, writer)
+            writer.close()
+            with suppress(OSError):
+                await asyncio.wait_for(writer.wait_closed(), self._limits.logout_timeout_s)
+            return reason
+        finally:
+            self._streams = None
+            self._session.disconnected()
+            writer.transport.abort()
+
+    def send(self, msg_type: bytes, body: bytes) -> int | None:
+        """Queue an application message and return its MsgSeqNum; None, without queueing it, if not logged on.
+
+        `body` is the encoded fields after SendingTime(52). Raises BufferError if STORED_MESSAGES are already queued.
+        """
+        if not self._session.established:
+            return None
+        if self._session.next_out - self._handled_numbers.next_out >= STORED_MESSAGES:
+            raise BufferError(f"{STORED_MESSAGES} messages are waiting to be sent; wait for the handler and the peer")
+        self._has_output.set()
+        return self._session.send_stored(msg_type, body, _now())
+
+    def logout(self, acknowledge: bool = False) -> None:
+        """Start the Logout exchange, after which `run` returns. See Session.logout."""
+        self._session.logout(None, _now(), acknowledge)
+        self._has_output.set()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
+        session = self._session
+        events: list[Event] = []
+        while True:
+            # Collect the output first: what is sent while the handler runs is not covered by `numbers`.
+            self._has_output.clear()
+            began = _now()
+            self._store.serve_resends(began)
+            output, numbers = session.data_to_send(), session.numbers
+            if events or numbers != self._handled_numbers:
+                self._has_unhandled_events = True
+                await self._handler(events, numbers)
+                self._has_unhandled_events, self._handled_numbers = False, numbers
+            if _now().monotonic - began.monotonic > self._limits.sending_time_skew_s * NANOSECONDS_PER_SECOND // 2:
+                # The waiting input could be rejected for its SendingTime. After a reconnect, the peer resends it.
+                return "the handler took longer than half of sending_time_skew_s"
+            try:
+                if not writer.is_closing():
+                    writer.write(output)
+                    async with asyncio.timeout(2 * session.heart_bt_int):
+                        await writer.drain()
+                data = None if session.close_expected else await self._read(reader)
+            except TimeoutError:
+                return "the peer stopped reading"
+            except OSError:
+                data = None
+            if data is None:
+                return session.close_reason
+            events = self._process(data)
+
+    async def _read(self, reader: asyncio.StreamReader) -> bytes | None:
+        """Wait for input, output or the session's next deadline. Return any input, or None at the end of the stream."""
+        timeout_s = ((self._session.next_deadline or 0) - _now().monotonic) / NANOSECONDS_PER_SECOND
+        reading, woken = asyncio.create_task(reader.read(_READ_BYTES)), asyncio.create_task(self._has_output.wait())
+        try:
+            await asyncio.wait((reading, woken), timeout=max(0, timeout_s), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            reading.cancel()  # unread input stays in the reader
+            woken.cancel()
+            await asyncio.gather(reading, woken, return_exceptions=True)
+        return b"" if reading.cancelled() else reading.result() or None
+
+    def _process(self, data: bytes) -> list[Event]:
+        session, now = self._session, _now()
+        events = session.receive(data, now)
+        while accepted := session.accept_logon(now):  # the peer has reset the sequence numbers in mid-session
+            events += accepted + session.receive(b"", now)
+        return events + session.on_time(now)
+
+
+def _now() -> Instant:
+    return Instant(time.monotonic_ns(), time.time_ns())

@@ -1,0 +1,1 @@
+"""The messages, tags and values that the venue accepts and sends, in each FIX version."""
