@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TypeVar
 
 from exchange.hosting.local_storage import NotApplicableError, accept_lost_logs, find_unaccepted_damage
 from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
@@ -51,6 +51,7 @@ from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, 
 from operations.history.venue_log import DATA_DIR_HINT, parse_order_id, partitions_changed_error, sequencer_status
 from operations.monitoring.status_poller import poll_statuses
 
+_Table = TypeVar("_Table", bound=Table)
 _POLL_S = 0.02
 _COMMANDS = operator_commands.STREAM
 _REFDATA = reference_data.STREAM
@@ -140,10 +141,11 @@ class AdminClient:
 
     # --- reference data
 
-    async def add_instrument(self, table: dict[str, Any]) -> str:
+    async def add_instrument(self, table: Mapping[str, object]) -> str:
         """Add an instrument. `table` has the keys of an `[[instrument]]` config table."""
-        symbol = table["symbol"]
-        instrument = self._validate_table(InstrumentTable, table, f"instrument[{symbol}]", "instruments")
+        symbol = str(table["symbol"])
+        instrument = _parse_table(InstrumentTable, table, f"instrument[{symbol}]")
+        _check_names(replace(self._venue, instruments=(instrument,), participants=(), sessions=()))
         published = await self._read_all_refdata()
         for partition, entries in published.items():
             if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
@@ -157,13 +159,14 @@ class AdminClient:
         )
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
-    async def add_participant(self, table: dict[str, Any]) -> str:
+    async def add_participant(self, table: Mapping[str, object]) -> str:
         """Add a participant to every symbol partition. `table` has the keys of a `[[participant]]` config table.
 
         If an earlier attempt was interrupted, only the remaining partitions are updated.
         """
-        name = table["name"]
-        participant = self._validate_table(ParticipantTable, table, f"participant[{name}]", "participants")
+        name = str(table["name"])
+        participant = _parse_table(ParticipantTable, table, f"participant[{name}]")
+        _check_names(replace(self._venue, instruments=(), participants=(participant,), sessions=()))
         entry = ParticipantAdded(name, participant.user_partition, *self._who_and_why)
         missing: dict[str, list[ReferenceData]] = {}
         for partition, entries in (await self._read_all_refdata()).items():
@@ -177,9 +180,9 @@ class AdminClient:
             raise UsageError(f"participant[{name}]: already exists; choose a new name")
         return f"{name} added: {await self._publish(missing)}"
 
-    async def add_session(self, table: dict[str, Any], password_hash: str) -> str:
+    async def add_session(self, table: Mapping[str, object], password_hash: str) -> str:
         """Add a FIX session. `table` has the keys of a `[[session]]` config table."""
-        name = table["comp_id"]
+        name = str(table["comp_id"])
         published = await self._read_all_refdata()
         # Ignore participants that an interrupted command added to only some partitions.
         known = [
@@ -193,9 +196,8 @@ class AdminClient:
         )
         running = await self._fetch_sessions()
         others = tuple(_to_session_table(other) for other in running.values() if other.name != name)
-        session = self._validate_table(
-            SessionTable, table, f"session[{name}]", "sessions", participants=participants, others=others
-        )
+        session = _parse_table(SessionTable, table, f"session[{name}]")
+        _check_names(replace(self._venue, instruments=(), participants=participants, sessions=(session, *others)))
         added = {entry.session for entry in _flatten(published) if isinstance(entry, SessionAdded)}
         if name in added or name in running:
             raise UsageError(f"session[{name}]: already exists; choose a new comp_id")
@@ -228,26 +230,6 @@ class AdminClient:
         if name not in homes:
             raise UsageError(f"no session {name} was added; allowed: {', '.join(homes) or 'none'}")
         return f"{name} removed: {await self._publish({homes[name]: [SessionRemoved(name, *self._who_and_why)]})}"
-
-    def _validate_table(
-        self,
-        model: type[Any],
-        table: dict[str, Any],
-        key: str,
-        field: str,
-        others: tuple[Table, ...] = (),
-        **known: Any,
-    ) -> Any:
-        """Parse and validate `table` as part of a config whose only other tables of this type are `others`."""
-        errors = ConfigErrors("admin")
-        read = read_table(model, table, key, errors)
-        errors.raise_if_any()
-        overrides: dict[str, Any] = (
-            {"instruments": (), "participants": (), "sessions": ()} | known | {field: (read, *others)}
-        )
-        check_names(replace(self._venue, **overrides), errors)
-        errors.raise_if_any()
-        return read
 
     async def _read_refdata(self, partition: str) -> list[ReferenceData]:
         return read_entries(self._venue, partition, await self._peer.read(partition, _REFDATA))
@@ -378,6 +360,22 @@ async def connect_admin(venue: Venue, data_dir: Path, attribution: Attribution) 
         raise partitions_changed_error(venue, status)
     async with operator_peer(venue, data_dir) as peer:
         yield AdminClient(venue, data_dir, attribution, peer)
+
+
+def _parse_table(model: type[_Table], table: Mapping[str, object], key: str) -> _Table:
+    """Parse a command's arguments as the config table `key`. Raise ConfigError if they are invalid."""
+    errors = ConfigErrors("admin")
+    parsed = read_table(model, dict(table), key, errors)
+    errors.raise_if_any()
+    assert parsed is not None
+    return parsed
+
+
+def _check_names(venue: Venue) -> None:
+    """Raise ConfigError if a table of `venue` has an invalid name or reference."""
+    errors = ConfigErrors("admin")
+    check_names(venue, errors)
+    errors.raise_if_any()
 
 
 def _to_session_table(session: SessionStatus) -> SessionTable:

@@ -17,7 +17,7 @@ from functools import partial
 from heapq import merge
 from itertools import chain
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -37,7 +37,7 @@ from exchange.records.record import Record
 from exchange.streams.api import History
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
-from operations.history.record_text import describe_payload, payload_text, record_to_json
+from operations.history.record_text import RecordJson, describe_payload, payload_text, record_to_json
 from operations.history.venue_log import check_partition, read_log
 
 _REPORT_EVERY = 10_000
@@ -67,13 +67,22 @@ def format_audit_result(entry: AuditedStream) -> str:
     return f"{entry.partition} {entry.stream}: {records}"
 
 
+class DifferenceJson(RecordJson):
+    """The `difference` of `ordinal audit --json`: the written record, and the derived `kind` and `payload`, if any."""
+
+    partition: str
+    source: str
+    version: str | None
+    derived: Mapping[str, object] | None
+
+
 class DifferenceError(CheckFailedError):
     """A published record differs from the replay."""
 
     def __init__(self, found: Record, partition: str, source: str, derived: bytes | None, version: str | None) -> None:
-        self._found = record_to_json(found) | {"partition": partition, "source": source, "version": version}
-        self._derived = (
-            None if derived is None else dict(zip(("kind", "payload"), describe_payload(derived), strict=True))
+        described = None if derived is None else dict(zip(("kind", "payload"), describe_payload(derived), strict=True))
+        self.difference = DifferenceJson(
+            **record_to_json(found), partition=partition, source=source, version=version, derived=described
         )
         derived_text = "nothing: no input caused it" if derived is None else payload_text(derived)
         location = f"{partition} position {found.position}: {found.stream}[{found.stream_position}]"
@@ -85,10 +94,6 @@ class DifferenceError(CheckFailedError):
                 f"  derived: {derived_text}",
             )
         )
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the `--json` form: the written record as `tail` prints it, and the derived record, if any."""
-        return {"difference": self._found | {"derived": self._derived}}
 
 
 class NotComparableError(CheckFailedError):

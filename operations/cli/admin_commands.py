@@ -4,7 +4,7 @@ import getpass
 import tomllib
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 import uvloop
@@ -150,9 +150,9 @@ def add_session(
     )
 
 
-def _session_options(assignments: Iterable[str]) -> dict[str, Any]:
+def _session_options(assignments: Iterable[str]) -> dict[str, object]:
     """Parse the `--set` values, each of which is a line of TOML."""
-    options: dict[str, Any] = {}
+    options: dict[str, object] = {}
     for assignment in assignments:
         try:
             options |= tomllib.loads(assignment)

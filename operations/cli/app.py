@@ -276,7 +276,7 @@ def book(
     with _progress_bars() as progress:
         view = view_book(venue, data_dir, settled, symbol, as_of, progress)
     if as_json:
-        print(json.dumps(view.to_json()))
+        print(json.dumps(msgspec.to_builtins(view)))
     else:
         print_book(view, console())
 
@@ -337,7 +337,7 @@ def audit(
                 audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint)
     except DifferenceError as error:
         if as_json:
-            print(json.dumps(error.to_json()))
+            print(json.dumps({"difference": error.difference}))
         raise
     if as_json:
         streams = [asdict(entry) for entry in audited]

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
 
 import typer
 
@@ -33,7 +32,7 @@ def _from_config(names: Callable[[Venue, str], Iterable[str]]) -> Complete:
     return complete
 
 
-def _merged_params(ctx: typer.Context) -> dict[str, Any]:
+def _merged_params(ctx: typer.Context) -> dict[str, object]:
     """Merge the parameters of a command and its parents: `admin` has the config, `halt` the symbol."""
     given, ancestor = ctx.params, ctx.parent
     while ancestor is not None:

@@ -22,6 +22,7 @@ from exchange.records.trading import clock, operator_commands, reference_data
 from exchange.streams.access import Access
 from exchange.streams.address import SequencerAddress
 from operations.config.venue import AUDITOR, Process, Venue
+from operations.errors import UsageError
 
 OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
@@ -78,8 +79,12 @@ def _first_start_order(config: ProcessConfig) -> int:
 
 
 def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
-    """Return the config of every process, in start order."""
+    """Return the config of every process, in start order. Raise UsageError if `data_dir` is not valid UTF-8."""
     data_dir = data_dir.resolve()
+    try:
+        str(data_dir).encode()  # process configs and status documents are JSON
+    except UnicodeEncodeError as error:
+        raise UsageError(f"--data {str(data_dir)!a}: not valid UTF-8; choose another directory") from error
     access = access_table(venue)
     configs = (_process_config(venue, process, data_dir, access) for process in venue.processes.values())
     return {config.name: config for config in sorted(configs, key=start_rank)}

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from enum import IntEnum
+from typing import TypedDict
 
 import msgspec
 
@@ -66,8 +67,20 @@ def _describe_value(name: str, value: object) -> object:
     return value
 
 
-def record_to_json(record: Record) -> dict[str, object]:
-    """Return the `--json` form: positions, times in integer nanoseconds UTC, and the payload fields by name."""
+class RecordJson(TypedDict):
+    """A line of `ordinal tail --json`. Times are in nanoseconds UTC, and `payload` holds the fields by name."""
+
+    position: int
+    stream: str
+    stream_position: int
+    kind: str
+    event_time: int
+    sequencing_time: int
+    payload: Mapping[str, object]
+
+
+def record_to_json(record: Record) -> RecordJson:
+    """Return the `--json` form of a record."""
     kind, payload = describe_payload(record.payload)
     return {
         "position": record.position,

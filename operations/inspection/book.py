@@ -6,11 +6,10 @@ A matcher replays the partition from the nearest checkpoint, as it does at start
 import gc
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 from itertools import groupby, zip_longest
 from pathlib import Path
-from typing import Any, NamedTuple
 
+from msgspec import Struct
 from rich.console import Console
 from rich.table import Table
 
@@ -34,7 +33,7 @@ _REPORT_EVERY = 4_096
 """Blocks between progress updates."""
 
 
-class PriceLevel(NamedTuple):
+class PriceLevel(Struct, frozen=True):
     """One price level: price and total quantity as decimal text, and the number of orders."""
 
     price: str
@@ -42,21 +41,14 @@ class PriceLevel(NamedTuple):
     orders: int
 
 
-@dataclass(frozen=True, slots=True)
-class BookView:
-    """The book after all records below `position`, best prices first."""
+class BookView(Struct, frozen=True):
+    """The book after all records below `position`, best prices first. This is the `--json` output."""
 
     symbol: str
     position: End
     bids: tuple[PriceLevel, ...]
     asks: tuple[PriceLevel, ...]
     halted: bool
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the `--json` output."""
-        sides = {"bids": self.bids, "asks": self.asks}
-        levels = {name: [level._asdict() for level in side] for name, side in sides.items()}
-        return {"symbol": self.symbol, "position": self.position, "halted": self.halted} | levels
 
 
 def view_book(

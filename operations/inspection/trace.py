@@ -8,7 +8,7 @@ of a request that refers to it, and each of these has exactly one encoding.
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import asdict
 from rich.console import Console
@@ -52,6 +52,7 @@ from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import (
+    RecordJson,
     price_text,
     quantity_text,
     record_to_json,
@@ -100,6 +101,14 @@ class Request(NamedTuple):
     msg_seq_num: int
 
 
+class TraceEntryJson(RecordJson):
+    """A line of `ordinal trace --json`: the record, its partition, its ExecID(17) and the fields of its Request."""
+
+    partition: str
+    exec_id: str | None
+    request: Mapping[str, str | int] | None
+
+
 class TraceEntry(NamedTuple):
     """One record about the order. `subject` is its payload, the request in a wrapper, or its fill of a trade."""
 
@@ -110,10 +119,10 @@ class TraceEntry(NamedTuple):
     request: Request | None
     subject: Payload
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the `--json` output: that of `tail`, plus the partition, the ExecID(17) and the request."""
+    def to_json(self) -> TraceEntryJson:
+        """Return the `--json` output."""
         request = None if self.request is None else self.request._asdict()
-        return {"partition": self.partition, "exec_id": self.exec_id, "request": request} | record_to_json(self.record)
+        return {"partition": self.partition, "exec_id": self.exec_id, "request": request, **record_to_json(self.record)}
 
 
 def trace_order(

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -39,7 +39,7 @@ _Status = TypeVar("_Status", bound=ProcessStatus)
 _STARTUP_ONLY_FAMILIES = ("sequencer", "committer")
 """Process families that cannot be added to a running venue."""
 
-FixedSettings = dict[str, dict[str, Any]]
+FixedSettings = dict[str, dict[str, object]]
 """Config values by table and key."""
 
 
@@ -99,8 +99,9 @@ def _reject_changes(venue: Venue, current: Mapping[str, ProcessConfig], plan: Ma
             errors.add(table, "missing; it cannot be removed while the venue is running")
             continue
         for key, value in keys.items():
-            now: Any = wanted[table].get(key)  # a process of another family has other keys
-            if now != value and not (key == "runs" and set(value) <= set(now)):
+            now = wanted[table].get(key)  # a process of another family has other keys
+            only_adds = isinstance(value, tuple) and isinstance(now, tuple) and set(value) <= set(now)
+            if now != value and not (key == "runs" and only_adds):
                 text = f"changed to {json.dumps(now)}; while the venue is running it must stay {json.dumps(value)}"
                 errors.add(f"{table}.{key}", text)
     errors.raise_if_any()
@@ -134,7 +135,7 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
     return fixed
 
 
-def _fixed_session_settings(session: SessionEntry) -> dict[str, Any]:
+def _fixed_session_settings(session: SessionEntry) -> dict[str, object]:
     """Return all of a session's settings except its password."""
     named = {key: getattr(session, key) for key in ("participant", "purpose", "home_partition")}
     return named | msgspec.structs.asdict(session.options)

@@ -9,6 +9,7 @@ from exchange.streams.access import Access
 from exchange.streams.address import SequencerAddress
 from operations.config.loader import load_venue
 from operations.config.process_plan import access_table, peer_config, plan_processes, start_rank, stop_rank
+from operations.errors import UsageError
 from tests.operations.venues import demo_venue, write_demo
 
 DATA = Path("/venue")
@@ -92,6 +93,11 @@ def test_process_config_round_trips_through_json(tmp_path: Path) -> None:
     for config in plan_processes(demo_venue(), DATA).values():
         path.write_text(config.to_json())
         assert (load_process_config(path), load_process_config(path).digest) == (config, config.digest)
+
+
+def test_data_directory_must_be_valid_utf8() -> None:
+    with pytest.raises(UsageError, match="not valid UTF-8; choose another directory"):
+        plan_processes(demo_venue(), Path("/caf\udce9"))
 
 
 def test_invalid_process_config_names_the_field(tmp_path: Path) -> None:

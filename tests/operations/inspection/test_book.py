@@ -4,6 +4,7 @@ from io import StringIO
 from pathlib import Path
 
 import pytest
+from msgspec import json
 from rich.console import Console
 
 from exchange.records.codec import encode
@@ -72,14 +73,14 @@ async def test_the_default_is_the_settled_end(tmp_path: Path) -> None:
 
 async def test_json_has_decimal_text_with_best_prices_first(tmp_path: Path) -> None:
     await write_orders(tmp_path)
-    assert view(tmp_path, as_of=FIRST + 4).to_json() == {
+    assert json.decode(json.encode(view(tmp_path, as_of=FIRST + 4))) == {
         "symbol": "ALFA",
         "position": FIRST + 4,
         "halted": False,
         "bids": [{"price": "10.40", "quantity": "7", "orders": 1}],
         "asks": [{"price": "10.55", "quantity": "5", "orders": 1}, {"price": "10.60", "quantity": "120", "orders": 2}],
     }
-    assert view(tmp_path).to_json()["halted"] is True
+    assert json.decode(json.encode(view(tmp_path)))["halted"] is True
 
 
 async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
