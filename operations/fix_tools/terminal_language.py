@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass
 
+import simplefix as fix
 from rich.table import Table
 from rich.text import Text
 
@@ -50,6 +51,7 @@ _STATES = {
 """Display names by OrdStatus(39)."""
 _LIVE = ("0", "1")
 _NO_ID = "NONE"
+_TAG_ORDSTATUSREQID = b"790"  # simplefix has no constant for it
 
 Command = tuple[bytes, bytes]
 """(MsgType, body) to send."""
@@ -152,10 +154,15 @@ class Terminal:
         order.time_in_force = _TIMES_IN_FORCE[(match["tif"] or "day").lower()]
         self._pending[order.cl_ord_id] = order
         return _body(
-            ("11", order.cl_ord_id), ("55", order.symbol), ("54", order.side), ("60", _time(wall)),
-            ("38", order.quantity), ("40", "2" if order.price else "1"), ("44", order.price),
-            ("59", order.time_in_force),
-        )  # fmt: skip
+            (fix.TAG_CLORDID, order.cl_ord_id),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+            (fix.TAG_TRANSACTTIME, _time(wall)),
+            (fix.TAG_ORDERQTY, order.quantity),
+            (fix.TAG_ORDTYPE, "2" if order.price else "1"),
+            (fix.TAG_PRICE, order.price),
+            (fix.TAG_TIMEINFORCE, order.time_in_force),
+        )
 
     def _replace(self, match: re.Match[str], wall: int) -> bytes:
         order = self._get_by_number(match["number"])
@@ -165,21 +172,35 @@ class Terminal:
         if not (quantity and price):
             raise InvalidCommandError(f"#{order.number} has no known quantity or price; run: status {order.number}")
         return _body(
-            ("41", order.cl_ord_id), ("37", order.order_id), ("11", self._add_request(order)), ("55", order.symbol),
-            ("54", order.side), ("60", _time(wall)), ("38", quantity), ("40", "2"), ("44", price),
-        )  # fmt: skip
+            (fix.TAG_ORIGCLORDID, order.cl_ord_id),
+            (fix.TAG_ORDERID, order.order_id),
+            (fix.TAG_CLORDID, self._add_request(order)),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+            (fix.TAG_TRANSACTTIME, _time(wall)),
+            (fix.TAG_ORDERQTY, quantity),
+            (fix.TAG_ORDTYPE, "2"),
+            (fix.TAG_PRICE, price),
+        )
 
     def _cancel(self, order: TerminalOrder, wall: int) -> bytes:
         return _body(
-            ("41", order.cl_ord_id), ("37", order.order_id), ("11", self._add_request(order)), ("55", order.symbol),
-            ("54", order.side), ("60", _time(wall)),
-        )  # fmt: skip
+            (fix.TAG_ORIGCLORDID, order.cl_ord_id),
+            (fix.TAG_ORDERID, order.order_id),
+            (fix.TAG_CLORDID, self._add_request(order)),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+            (fix.TAG_TRANSACTTIME, _time(wall)),
+        )
 
     def _status_request(self, order: TerminalOrder) -> bytes:
         return _body(
-            ("790", self._add_request(order)), ("37", order.order_id), ("11", order.cl_ord_id), ("55", order.symbol),
-            ("54", order.side),
-        )  # fmt: skip
+            (_TAG_ORDSTATUSREQID, self._add_request(order)),
+            (fix.TAG_ORDERID, order.order_id),
+            (fix.TAG_CLORDID, order.cl_ord_id),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+        )
 
     def _add_request(self, order: TerminalOrder) -> str:
         """Register a pending request for an order and return its ID."""
@@ -227,9 +248,12 @@ class Terminal:
         return Text(f"rejected: {printable(fields.get(b'58', b'').decode('latin-1'))}", "red")
 
 
-def _body(*fields: tuple[str, str]) -> bytes:
-    """Encode the fields, omitting empty ones."""
-    return "".join(f"{tag}={value}\x01" for tag, value in fields if value).encode("latin-1", "replace")
+def _body(*fields: tuple[bytes, str]) -> bytes:
+    """Encode the fields, omitting empty ones. The session adds the header and the trailer."""
+    message = fix.FixMessage()
+    for tag, value in fields:
+        message.append_pair(tag, value.encode("latin-1", "replace") or None)
+    return bytes(message.encode(raw=True))
 
 
 def _time(wall: int) -> str:

@@ -152,7 +152,10 @@ def _resolve_placeholder(text: str, name: str, shift: int, placeholders: Placeho
 
 
 def _frame(fields: list[str]) -> bytes:
-    """Encode the fields, adding BodyLength and CheckSum if they are missing."""
+    """Encode the fields, adding BodyLength and CheckSum if they are missing.
+
+    Transcripts send malformed messages on purpose, which simplefix would correct or refuse to encode.
+    """
     raw = [field.encode("latin-1", "replace") for field in fields]
     begin, body = raw[:1], raw[1:]
     trailer = body.pop() if body and body[-1].startswith(b"10=") else None
