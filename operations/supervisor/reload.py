@@ -19,7 +19,7 @@ from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_pr
 from exchange.records.codec import encode
 from exchange.records.partitions import PartitionKind
 from exchange.records.trading import reference_data
-from exchange.records.trading.reference_data import CONFIG, RefdataRecord, SessionRemoved
+from exchange.records.trading.reference_data import CONFIG, RefdataRecord, SessionRemoved, decode_reference_data
 from exchange.streams.tls import TlsEntry
 from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
 from operations.admin.activation import activate_installed
@@ -150,6 +150,19 @@ def _is_added(entry: RefdataRecord) -> bool:
     return not isinstance(entry, SessionRemoved)
 
 
+def _list_new_entries(published: Mapping[str, list[bytes]], missing: Mapping[str, list[RefdataRecord]]) -> list[str]:
+    """Return the config keys that a reload adds, without the existing entries that it repeats in a new partition."""
+    decoded = (decode_reference_data(payload) for payloads in published.values() for payload in payloads)
+    existing = {config_key(entry) for entry in decoded if entry is not None}
+    keys = (
+        config_key(entry)
+        for partition, entries in missing.items()
+        for entry in filter(_is_added, entries)
+        if published[partition] or config_key(entry) not in existing
+    )
+    return list(dict.fromkeys(keys))
+
+
 class _Reloader:
     """Applies one validated reload."""
 
@@ -174,13 +187,15 @@ class _Reloader:
         self._processes = [name for name in plan if name not in current]
 
     async def run(self, why: str) -> str:
-        missing = await self._find_missing(why)
+        published = await self._read_reference_data()
+        missing = {
+            partition: [_with_reason(entry, why) for entry in entries]
+            for partition, entries in missing_records(self._venue, published).items()
+        }
         await self._update_configs("sequencer")
         await activate_installed(self._venue, self._data_dir, only_new=True)
         await self._update_configs("committer", "decoders", "monitor", "auditor")
-        names = dict.fromkeys(
-            config_key(entry) for entries in missing.values() for entry in entries if _is_added(entry)
-        )
+        names = _list_new_entries(published, missing)
         locations = await self._publish(missing, _is_added)
         await self._update_configs("gateway")
         supervised = await self._start_processes()
@@ -196,8 +211,8 @@ class _Reloader:
             lines.append(f"to be started: {', '.join(self._processes)}")
         return "\n".join(lines) or "nothing to add: the venue already matches the config"
 
-    async def _find_missing(self, why: str) -> dict[str, list[RefdataRecord]]:
-        """Return each symbol partition's missing records. Existing streams stay locked until the reload ends."""
+    async def _read_reference_data(self) -> dict[str, list[bytes]]:
+        """Return each symbol partition's `refdata` payloads. Existing streams stay locked until the reload ends."""
         sequencers = await poll_statuses(
             run_dir(self._data_dir),
             (process.name for process in self._venue.processes_in_family("sequencer")),
@@ -211,8 +226,7 @@ class _Reloader:
         published: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
         for partition in existing:
             published[partition] = await self._peer.read(partition, _REFDATA)
-        unpublished = missing_records(self._venue, published)
-        return {name: [_with_reason(entry, why) for entry in entries] for name, entries in unpublished.items()}
+        return published
 
     async def _publish(
         self, missing: Mapping[str, list[RefdataRecord]], select: Callable[[RefdataRecord], bool]

@@ -116,8 +116,7 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
             "partition.sym-3, partition.user-3, projection.hotl, process.matcher-3a, process.matcher-3b, "
             "process.projector, session[DUNE-1], process.gateway-2, process.partitioner-a.runs, "
             "process.partitioner-b.runs added",
-            "participant[DUNE], limits.remembered_orders, venue.day_end, instrument[HOTL], participant[ACME], "
-            "participant[BOLT], participant[CRUX], limits.stall_timeout_ms added: " + ", ".join(
+            "participant[DUNE], instrument[HOTL] added: " + ", ".join(
                 f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 8
             ),
         ])  # fmt: skip
