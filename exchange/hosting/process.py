@@ -15,6 +15,7 @@ import uvloop
 from msgspec.structs import replace
 
 from exchange.hosting.hangup import handle_hangup
+from exchange.hosting.parent_death import exit_with_supervisor
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.streams.api import LogError, StreamClient
 from exchange.streams.limits import StreamLimits
@@ -80,6 +81,7 @@ Body = Callable[[ProcessConfig, Stop], Awaitable[int]]
 
 def run_process(body: Body) -> None:
     """Run `body` and exit. The only command-line argument is the path of the process config written by `ordinal`."""
+    exit_with_supervisor()
     if len(sys.argv) != 2:
         sys.exit(f"usage: python -m {body.__module__} PROCESS_CONFIG.json")
     try:

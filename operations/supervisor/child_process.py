@@ -1,4 +1,4 @@
-"""A child process that is killed when its parent exits, and can be awaited without polling."""
+"""A child process that can be awaited without polling."""
 
 import asyncio
 import ctypes
@@ -8,7 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-_PR_SET_PDEATHSIG = 1
+from exchange.hosting.parent_death import SUPERVISOR_PID
+
 _PIDFD_OPEN = 434
 """The system call number on x86-64, ARM and RISC-V."""
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -20,25 +21,13 @@ def command_line(module: str, config: Path) -> list[str]:
 
 
 class ChildProcess:
-    """A running child. It inherits stdout and stderr, and the kernel kills it if the parent exits for any reason."""
+    """A running child. It inherits stdout and stderr, and must call `exit_with_supervisor` to die with its parent."""
 
     def __init__(self, command: list[str]) -> None:
         """Start the process. Raise OSError on failure."""
-        parent = os.getpid()
-
-        def die_with_parent() -> None:
-            _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() != parent:
-                os._exit(1)  # the parent died before the line above
-
+        environment = os.environ | {SUPERVISOR_PID: str(os.getpid())}
         # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.
-        # preexec_fn is unsafe if other threads hold locks, so the hook only makes two system calls.
-        self._process = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            preexec_fn=die_with_parent,  # noqa: PLW1509
-            process_group=0,
-        )
+        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment, process_group=0)
         self.pid = self._process.pid
 
     async def exited(self) -> int:

@@ -5,7 +5,6 @@ import select
 import signal
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 
 import pytest
@@ -42,24 +41,31 @@ def test_nothing_is_imported_from_the_working_directory() -> None:
     ]  # fmt: skip
 
 
-def test_a_child_dies_with_a_parent_that_is_killed() -> None:
-    parent = subprocess.Popen(
-        [
-            sys.executable,
-            "-c",
-            textwrap.dedent(
-                """
-                import sys, time
-                from operations.supervisor.child_process import ChildProcess
-                child = ChildProcess([sys.executable, "-c", "import time; time.sleep(60)"])
-                print(child.pid, flush=True)
-                time.sleep(60)
-                """
-            ),
-        ],
-        stdout=subprocess.PIPE,
-        text=True,
-    )
+PARENT = """
+import sys, time
+from operations.supervisor.child_process import ChildProcess
+child = ChildProcess([sys.executable, "-c", sys.argv[1]])
+time.sleep(60)
+"""
+CHILD = """
+import os, time
+from exchange.hosting.parent_death import exit_with_supervisor
+parent = os.getppid()
+if {started}:
+    exit_with_supervisor()
+print(os.getpid(), flush=True)
+while os.getppid() == parent:
+    time.sleep(0.01)
+if not {started}:
+    exit_with_supervisor()
+time.sleep(60)
+"""
+
+
+@pytest.mark.parametrize("started", [True, False], ids=["running", "starting"])
+def test_a_child_dies_with_a_parent_that_is_killed(started: bool) -> None:
+    command = [sys.executable, "-c", PARENT, CHILD.format(started=started)]
+    parent = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     assert parent.stdout is not None
     child = pidfd_open(int(parent.stdout.readline()))
     parent.kill()
