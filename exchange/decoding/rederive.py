@@ -36,10 +36,10 @@ def rederive(
         if not decoder.reads(record.stream):
             continue
         try:
-            drafts = decoder.apply(record)
+            outputs = decoder.outputs(*record)
         except Exception as error:
             raise DecoderCrashedError(record.position, record.stream, error) from error
-        for partition, stream, payload in drafts:
+        for (partition, stream), payload in outputs:
             count = emitted.get((partition, stream), 0)
             emitted[partition, stream] = count + 1
             yield Derived(partition, stream, StreamPosition(count), payload, record.position)

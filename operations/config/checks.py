@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
+from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.process_config import CLOCK
 from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
@@ -213,6 +214,8 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
             running.setdefault(str(role), []).append(process.name)
             if role.partition is not None:
                 check_one_of(key, role.partition, _partitions_for(venue, role.kind), errors)
+            if any(spec.kind == role.kind and not _has_output_partition(venue, spec) for spec in DECODERS):
+                errors.add(key, f"{role} has no partition for its output; add one, or remove the role")
         for kind, partition in _colocated_replicas(process):
             errors.add(key, f"both replicas of {kind}:{partition}; run them in separate processes")
     for role_text, names in running.items():
@@ -224,13 +227,16 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
 
 
 def _partitions_for(venue: Venue, kind: str) -> tuple[str, ...]:
-    """Return the partitions on which a role kind can run. A decoder also needs a partition for its output."""
+    """Return the partitions on which a role kind can run."""
     if kind == AUDITOR:
         return venue.audited_partitions
     if kind == CLOCK:
         return select_by_ticks(venue.partitions, Ticks.CLOCK)
-    spec = venue.decoders[kind]
-    return tuple(filter(spec.reads, venue.partitions)) if any(map(spec.output_patterns, venue.partitions)) else ()
+    return tuple(filter(venue.decoders[kind].reads, venue.partitions))
+
+
+def _has_output_partition(venue: Venue, spec: DecoderSpec) -> bool:
+    return any(map(spec.output_patterns, venue.partitions))
 
 
 def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
@@ -247,8 +253,8 @@ def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[t
     for sequencer in venue.processes_in_family("sequencer"):
         if sequencer.name not in homes:
             yield f"process.{sequencer.name}", "hosts no partition; make it the home of at least one"
-    required = () if venue.echoes else (*(spec.kind for spec in DECODERS if spec.required), CLOCK)
-    for kind in required:
+    required = [spec.kind for spec in DECODERS if spec.required and _has_output_partition(venue, spec)]
+    for kind in () if venue.echoes else (*required, CLOCK):
         for partition in _partitions_for(venue, kind):
             if not any(f"{kind}:{partition}:{tag}" in running for tag in REPLICA_TAGS):
                 yield f"partition.{partition}", f"no process runs {kind}:{partition}:a or b; add at least one replica"
