@@ -190,7 +190,11 @@ async def test_applied_record_cannot_be_quarantined_with_replicas_down(tmp_path:
         done = admin(venue, "quarantine", "sym-1", str(tick), "--why", "replicas down")
         assert (done.returncode, done.stderr) == (0, "")
     with running_demo(tmp_path / "data") as venue:
-        acme = await logged_on_again(venue, acme)
+        if killed:  # the test client cannot recover from a sequence gap, so it resets
+            acme = await logged_on(venue, "ACME-1")
+            assert values(await acme.frames(1), 11) == ["A1"]
+        else:
+            acme = await logged_on_again(venue, acme)
         await acme.order("A2", "sell 10 ALFA 9.90")
         assert values(await acme.frames(3), 150) == ["0", "F", "F"]
         acme.close()
