@@ -27,7 +27,6 @@ from gateway.drop_copy.application import DropCopyApplication
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.echo.application import EchoApplication
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.fix.limits import Limits
 from gateway.limits import GatewayLimits
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.application import OrderEntryApplication
@@ -55,7 +54,7 @@ class Gateway:
     def __init__(self, config: ProcessConfig, entry: GatewayEntry) -> None:
         self._config = config
         self._entry = entry
-        self._limits = config.limits.select(Limits)
+        self._limits = config.limits.select(GatewayLimits)
         self._clients = stream_clients(config)
         self._distinct = list(dict.fromkeys(self._clients.values()))
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -113,9 +112,7 @@ class Gateway:
     def _add_session(self, entry: SessionEntry, user_partition: str) -> None:
         committed = entry.options.committed
         level = committed if committed is not None and committed > self._config.settle_level else None
-        session = SessionContext(
-            entry, user_partition, self._config.limits.select(GatewayLimits).in_flight_orders, level
-        )
+        session = SessionContext(entry, user_partition, self._limits.in_flight_orders, level)
         self.ports[entry.purpose].registry.sessions[entry.comp_id] = session
 
     # --- run-time changes

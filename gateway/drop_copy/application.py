@@ -34,9 +34,9 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import LoggedOn
+from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.order_entry.converter import OrderEntry, SessionReject
@@ -79,7 +79,7 @@ class DropCopyApplication:
         dispatchers: Mapping[str, ReportDispatcher],
         converter: OrderEntry,
         levels: Levels,
-        limits: Limits,
+        limits: GatewayLimits,
         scopes_of: Callable[[SessionEntry], ScopeHistory],
         dispatcher_of: Callable[[str], ReportDispatcher | None],
     ) -> None:

@@ -17,12 +17,12 @@ from gateway.fix.codec.fields import parse_timestamp
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST
 from gateway.fix.instant import Instant
-from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.events import (
     LoggedOn,
     LogonReceived,
 )
+from gateway.limits import GatewayLimits
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.order_entry.admission import Record, admit
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
@@ -52,7 +52,7 @@ class OrderEntryApplication:
         dispatchers: Mapping[str, ReportDispatcher],
         converter: OrderEntry,
         levels: Levels,
-        limits: Limits,
+        limits: GatewayLimits,
     ) -> None:
         self.converter = converter
         self.limits = limits

@@ -54,8 +54,8 @@ from gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
 )
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.fix.limits import DEFAULT_LIMITS
 from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
 
 APPLICATION_TYPES = frozenset(
@@ -202,7 +202,7 @@ class OrderEntry:
     """
 
     def __init__(
-        self, references: Mapping[str, ReferenceView], identifier_bytes: int = DEFAULT_LIMITS.identifier_bytes
+        self, references: Mapping[str, ReferenceView], identifier_bytes: int = DEFAULT_GATEWAY_LIMITS.identifier_bytes
     ) -> None:
         self._references = references
         self._identifier_bytes = identifier_bytes

@@ -13,7 +13,7 @@ from gateway.fix.dictionary.tags import (
     ORDER_MASS_CANCEL_REQUEST,
     ORDER_MASS_STATUS_REQUEST,
 )
-from gateway.fix.limits import DEFAULT_LIMITS, Limits
+from gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _MASS_REQUESTS = (ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST)
@@ -58,7 +58,7 @@ class Throttle:
     Each rejected order is a breach. The count restarts after `throttle_window_ms` without one.
     """
 
-    def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
+    def __init__(self, limits: GatewayLimits = DEFAULT_GATEWAY_LIMITS) -> None:
         self._window = limits.throttle_window_ms * _MILLISECOND
         self._orders = _LeakyBucket(limits.throttle_orders, limits.throttle_burst, self._window)
         self._mass_requests = _LeakyBucket(limits.throttle_mass_requests, limits.throttle_mass_requests, self._window)

@@ -7,10 +7,10 @@ from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.dictionary.tags import Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
 from gateway.fix.session.events import LogonReceived
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.venue_session import wire_format_of
@@ -37,7 +37,7 @@ class LogonHandler:
         authenticator: Authenticator,
         passwords: Passwords,
         rejected: RejectedLogons,
-        limits: Limits,
+        limits: GatewayLimits,
     ) -> None:
         self._connection = connection
         self._comp_id = comp_id

@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import suppress
 
-from gateway.fix.limits import Limits
+from gateway.limits import GatewayLimits
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.ports.logon import LogonHandler
 from gateway.ports.registry import SessionRegistry
@@ -21,7 +21,12 @@ class FixPort:
     """One FIX port of a gateway. Each has its own connection limits and password threads. `comp_id` is the venue's."""
 
     def __init__(
-        self, comp_id: str, registry: SessionRegistry, passwords: Passwords, limits: Limits, logon_limits: LogonLimits
+        self,
+        comp_id: str,
+        registry: SessionRegistry,
+        passwords: Passwords,
+        limits: GatewayLimits,
+        logon_limits: LogonLimits,
     ) -> None:
         self.registry = registry
         self.rejected_logons = RejectedLogons()

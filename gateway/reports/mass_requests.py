@@ -23,8 +23,8 @@ from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
-from gateway.fix.limits import DEFAULT_LIMITS
 from gateway.fix.reject_reasons import OTHER
+from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.order_rejects import format_request_reject
 
 _SECOND = 1_000_000_000
@@ -132,7 +132,7 @@ class _OpenRequest:
 class MassRequests:
     """The open requests of one session. Times are monotonic nanoseconds."""
 
-    def __init__(self, session: str, answer_s: int = DEFAULT_LIMITS.mass_timeout_s) -> None:
+    def __init__(self, session: str, answer_s: int = DEFAULT_GATEWAY_LIMITS.mass_timeout_s) -> None:
         self._session = session
         self._timeout = answer_s * _SECOND
         self._open: dict[tuple[int, int], _OpenRequest] = {}

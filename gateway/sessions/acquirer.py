@@ -21,9 +21,9 @@ from exchange.streams.api import (
 )
 from exchange.telemetry.log import logger
 from gateway.clock import instant
-from gateway.fix.limits import Limits
 from gateway.fix.session.session import Session
 from gateway.fix.session.state import SequenceState
+from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
 from gateway.messages.venue_session import create_session
 from gateway.sessions.handler import SessionHandler
@@ -63,7 +63,7 @@ class SessionAcquirer:
         clients: Mapping[str, StreamClient],
         symbol_partitions: tuple[str, ...],
         feed_names: Sequence[str],
-        limits: Limits,
+        limits: GatewayLimits,
     ) -> None:
         self._comp_id = comp_id
         self._clients = clients

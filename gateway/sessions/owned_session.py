@@ -10,7 +10,6 @@ from gateway.clock import instant
 from gateway.fix.codec.fields import printable_value
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.instant import Instant
-from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import (
     Event,
@@ -23,6 +22,7 @@ from gateway.fix.session.events import (
     ResetReceived,
 )
 from gateway.fix.session.session import Session
+from gateway.limits import GatewayLimits
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.message_store import MessageStore
 from gateway.sessions.replay_pacer import ReplayPacer
@@ -38,7 +38,7 @@ class OwnedSession:
     """A session that this gateway has acquired for one connection. Send messages with `fix`, then call `flush`."""
 
     def __init__(
-        self, fix: Session, store: MessageStore, connection: FixConnection, limits: Limits, pacer: ReplayPacer
+        self, fix: Session, store: MessageStore, connection: FixConnection, limits: GatewayLimits, pacer: ReplayPacer
     ) -> None:
         self.name = store.writer.name
         self.fix = fix

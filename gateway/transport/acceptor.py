@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from gateway.clock import instant
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.fix.limits import Limits
+from gateway.limits import GatewayLimits
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.transport.fix_connection import ConnectionHandler, FixConnection
 from gateway.transport.pending_connections import PendingConnections
@@ -28,7 +28,10 @@ class Acceptor:
     """Accepts the connections of one port. `create_handler` returns the first handler of each."""
 
     def __init__(
-        self, limits: Limits, rejected: RejectedLogons, create_handler: Callable[[FixConnection], ConnectionHandler]
+        self,
+        limits: GatewayLimits,
+        rejected: RejectedLogons,
+        create_handler: Callable[[FixConnection], ConnectionHandler],
     ) -> None:
         self.connections: dict[FixConnection, None] = {}
         self._limits = limits

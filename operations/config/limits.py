@@ -10,7 +10,6 @@ from exchange.hosting.limits import LimitTable, SupervisionLimits
 from exchange.records.codec import MAX_PAYLOAD_BYTES
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
-from gateway.fix.limits import Limits as FixLimits
 from gateway.limits import GatewayLimits
 from gateway.sessions.credentials import LogonLimits
 from operations.config.tables import format_value
@@ -20,7 +19,6 @@ GROUPS = (
     StreamLimits(),
     CheckpointLimits(),
     MatcherLimits(),
-    FixLimits(),
     LogonLimits(),
     GatewayLimits(),
     SupervisionLimits(),
@@ -57,7 +55,7 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
 
 def check_limits(limits: LimitTable, errors: ConfigErrors) -> None:
     """Check each limit against its bounds and against related limits."""
-    streams, fix = limits.select(StreamLimits), limits.select(FixLimits)
+    streams, fix = limits.select(StreamLimits), limits.select(GatewayLimits)
     if fix.identifier_bytes > _MAX_IDENTIFIER_BYTES:
         errors.add("limits.identifier_bytes", f"too large; allowed: at most {_MAX_IDENTIFIER_BYTES}")
     if fix.replay_loop_percent > _MAX_REPLAY_LOOP_PERCENT:

@@ -30,10 +30,10 @@ from gateway.fix.dictionary.data_dictionary import DataDictionary
 from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
 from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import Instant
-from gateway.fix.limits import Limits
 from gateway.fix.session.events import Event, ResetReceived
 from gateway.fix.session.state import SequenceState
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.dictionary.translation import translate_message
@@ -53,7 +53,7 @@ FRAMES: Final = 200
 """Frames per trial."""
 MAX_SESSION_BYTES: Final = 600_000
 """Maximum memory reachable from a session: twice what its limits allow."""
-LIMITS: Final = Limits(
+LIMITS: Final = GatewayLimits(
     gap_queue_messages=100, gap_queue_bytes=20_000, logon_buffer_bytes=100_000, resend_requests=1, throttle_burst=5,
     throttle_orders=20, throttle_breaches=5,
 )  # fmt: skip

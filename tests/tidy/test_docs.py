@@ -98,9 +98,9 @@ def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
 
 def test_stream_and_fix_limits_have_distinct_keys() -> None:
     from exchange.streams.limits import StreamLimits
-    from gateway.fix.limits import Limits
+    from gateway.limits import GatewayLimits
 
-    assert not {field.name for field in fields(StreamLimits)} & {field.name for field in fields(Limits)}
+    assert not {field.name for field in fields(StreamLimits)} & {field.name for field in fields(GatewayLimits)}
 
 
 def test_architecture_lists_every_package() -> None:

@@ -4,7 +4,7 @@ from exchange.hosting.process_config import SessionEntry
 from exchange.records.trading.order_entry import InvalidOrder, PossDupRequest
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import SlowPathRequest
-from gateway.fix.limits import Limits
+from gateway.limits import GatewayLimits
 from gateway.order_entry.admission import admit
 from gateway.order_entry.converter import OrderEntry, SessionReject
 from gateway.order_entry.throttle import Throttle
@@ -12,7 +12,7 @@ from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLO
 
 
 def test_throttled_order_keeps_its_poss_resend_flag() -> None:
-    throttle = Throttle(Limits(throttle_orders=1, throttle_burst=1))
+    throttle = Throttle(GatewayLimits(throttle_orders=1, throttle_burst=1))
     session = SessionEntry("CL1", "ACME", "", "sym-9", "")
     entry = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0))})
     fields = FIELDS["D"] | {"97": "Y", "52": "20260105-09:00:00"}

@@ -1,13 +1,13 @@
 """The throttle's rate limit, logout and ban."""
 
-from gateway.fix.limits import Limits
+from gateway.limits import GatewayLimits
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.order_entry.throttle import Throttle, Verdict
 
 ADMITTED, REJECTED, LOGOUT = Verdict.ADMITTED, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
 MS = 1_000_000
 START = 7_000 * MS
-TEN_A_SECOND = Limits(
+TEN_A_SECOND = GatewayLimits(
     throttle_orders=10, throttle_window_ms=1_000, throttle_burst=3, throttle_breaches=2, throttle_ban_s=5
 )
 
@@ -30,7 +30,7 @@ def test_an_even_stream_at_the_limit_is_never_rejected() -> None:
 
 
 def test_mass_requests_have_a_separate_limit_without_logout() -> None:
-    throttle = Throttle(Limits(throttle_mass_requests=2, throttle_breaches=1))
+    throttle = Throttle(GatewayLimits(throttle_mass_requests=2, throttle_breaches=1))
     assert verdicts(throttle, 0, 0, 0, 0, 0, msg_type=b"q") == [ADMITTED, ADMITTED, REJECTED, REJECTED, REJECTED]
     assert verdicts(throttle, 499, 500, 999, 1_000, msg_type=b"AF") == [REJECTED, ADMITTED, REJECTED, ADMITTED]
     assert verdicts(throttle, 0) == [ADMITTED]
