@@ -56,7 +56,7 @@ bench: $(INSTALLED_BENCH) bytecode
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip
-	@$(BIN)/python -m compileall -q exchange gateway operations
+	@$(BIN)/python -m compileall -q backoffice exchange gateway operations
 
 clean:
 	rm -rf $(VENV) build ./*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
@@ -88,10 +88,15 @@ $(BIN)/pip:
 		|| { echo 'missing: the venv module (Debian: apt-get install python3-venv)' >&2; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
-# The tests validate docker-compose.yml with docker-compose, which needs no container engine for that. They report a
-# skip if it cannot be installed.
+# Install the Debian package $(2) unless the command $(1) succeeds. Without root, the tests that need it report a skip.
+define system_package
+	@$(1) >/dev/null 2>&1 || test "$$(id -u)" != 0 || ! command -v apt-get >/dev/null \
+		|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(2); } \
+		>/dev/null 2>&1 || echo '$(2) could not be installed'
+endef
+
+# The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL servers.
 .PHONY: system-packages
 system-packages:
-	@command -v docker-compose >/dev/null || test "$$(id -u)" != 0 || ! command -v apt-get >/dev/null \
-		|| { apt-get update -qq && apt-get install -y -qq --no-install-recommends docker-compose; } >/dev/null 2>&1 \
-		|| echo 'docker-compose could not be installed'
+	$(call system_package,command -v docker-compose,docker-compose)
+	$(call system_package,ls /usr/lib/postgresql/*/bin/initdb,postgresql)

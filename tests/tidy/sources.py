@@ -5,7 +5,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = ("exchange", "gateway", "operations")
+PACKAGES = ("backoffice", "exchange", "gateway", "operations")
 
 
 @cache

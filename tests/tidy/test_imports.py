@@ -70,6 +70,8 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
     "operations.monitoring.run_monitor",
     "operations.cli.console_script",
     "exchange.hosting.run_committer",
+    "backoffice.database.migrations.env",  # Alembic loads these by path
+    "backoffice.database.migrations.versions.initial_schema",
 }
 
 

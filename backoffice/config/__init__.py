@@ -1,0 +1,1 @@
+"""The drop-copy config, venue profiles and the reset calendar."""

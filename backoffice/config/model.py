@@ -1,0 +1,194 @@
+"""The tables of a drop-copy config."""
+
+import os
+import ssl
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Literal, NamedTuple, Self
+
+from pydantic import (
+    AfterValidator,
+    AwareDatetime,
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    ValidationInfo,
+    model_validator,
+)
+
+from backoffice.config.calendar import ResetCalendar
+from backoffice.errors import InvalidInputError, reason_of
+
+_UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Address(NamedTuple):
+    """A TCP endpoint."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def _parse_address(value: object) -> Address:
+    host, _, port = str(value).rpartition(":")
+    if not host or not port.isdecimal() or int(port) > 65535:
+        raise ValueError("expected HOST:PORT")
+    return Address(host.strip("[]"), int(port))
+
+
+def _resolve_file(path: Path, info: ValidationInfo) -> Path:
+    return Path(info.context or "") / path
+
+
+HostPort = Annotated[Address, BeforeValidator(_parse_address)]
+File = Annotated[Path, AfterValidator(_resolve_file)]
+"""An input file, relative to the config's directory."""
+Name = Annotated[str, Field(pattern=r"^[ -~]+$")]
+Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+
+
+class Table(BaseModel):
+    """A TOML table. Unknown keys are rejected, because a misspelled key would leave the default in force."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+
+class Tls(Table):
+    """`[source.tls]`. An empty table verifies the venue against the system's certificate authorities."""
+
+    authorities: File | None = None
+    certificate: File | None = None
+    key: File | None = None
+
+    def create_context(self) -> ssl.SSLContext:
+        """Load the PEM files. Raise InvalidInputError if one is unusable."""
+        if self.key and not self.certificate:
+            raise InvalidInputError("source.tls.certificate: missing; it is required with source.tls.key")
+        try:
+            context = ssl.create_default_context(cafile=self.authorities)
+            if self.certificate:
+                context.load_cert_chain(self.certificate, self.key)
+        except OSError as error:
+            raise InvalidInputError(f"source.tls: {reason_of(error)}; allowed: readable PEM files") from error
+        return context
+
+
+class Source(Table):
+    """`[source]`: the FIX session. The CompIDs are those of the recorder's outbound messages."""
+
+    connect: HostPort
+    sender_comp_id: Name
+    target_comp_id: Name
+    fix_version: Literal["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"] = "FIX.4.4"
+    heartbeat_s: int = Field(default=10, ge=1)
+    username: Name | None = None
+    password: str | None = Field(default=None, repr=False)
+    password_env: Name | None = None
+    tls: Tls | None = None
+
+    @model_validator(mode="after")
+    def _check_password(self) -> Self:
+        if self.password is not None and self.password_env is not None:
+            raise ValueError("password and password_env are both set; remove one")
+        return self
+
+    @property
+    def identity(self) -> str:
+        """The name under which a database knows this source."""
+        return f"{self.sender_comp_id}->{self.target_comp_id}"
+
+    def read_password(self) -> str | None:
+        """Return Password(554), if any. Raise InvalidInputError if its environment variable is not set."""
+        if self.password_env is None:
+            return self.password
+        if self.password_env not in os.environ:
+            raise InvalidInputError(f"source.password_env: {self.password_env} is not set; export the password in it")
+        return os.environ[self.password_env]
+
+
+class VenueProfile(Table):
+    """`[profile]`: how a venue identifies, pairs and recovers fills. `name` selects the defaults in `profiles/`."""
+
+    name: str
+    exec_ids: Literal["unique", "reused"]
+    """Whether ExecIDs may repeat after a reset, which then starts a trade generation."""
+    exec_ids_per_symbol: bool
+    """Whether two symbols may use the same ExecID."""
+    pairing: Literal["none", "trade_id", "exec_id"]
+    """What the two halves of a trade share."""
+    trade_id_tag: int = Field(gt=0)
+    both_halves: bool
+    """Whether the venue reports both halves of every trade. Otherwise one half alone is complete."""
+    lone_half_timeout_s: Seconds
+    gap_fills_only_admin: bool
+    """Whether the venue guarantees that a gap fill never covers an application message."""
+    replay: Literal["none", "ordinal"]
+    """How to recover a hole without an operator."""
+    feed_heartbeats: bool
+    """Whether the venue sends Ordinal's feed heartbeats."""
+    reset: ResetCalendar | None = None
+    resend_window_s: Seconds | None = None
+    """How long the venue keeps each message for resends, if that is limited."""
+
+
+class Instrument(Table):
+    """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
+
+    symbol: str
+    effective: AwareDatetime = _UNIX_EPOCH
+    multiplier: Decimal = Field(default=Decimal(1), gt=0)
+    fee_rate: Decimal = Decimal(0)
+    """A fraction of the notional; negative for a rebate."""
+
+    @property
+    def effective_at(self) -> int:
+        """`effective` in nanoseconds since 1970 UTC."""
+        return (self.effective - _UNIX_EPOCH) // timedelta(microseconds=1) * 1000
+
+
+class Booking(Table):
+    """`[booking]`."""
+
+    default_account: Name
+    """The account of a fill without Account(1)."""
+    placeholder_account: Name = "UNMATCHED"
+
+
+class Reporting(Table):
+    """`[reporting]`: enables the Parquet copy."""
+
+    directory: Path
+
+
+class Monitoring(Table):
+    """`[monitoring]`."""
+
+    http: HostPort = Address("127.0.0.1", 9180)
+    staleness_limit_s: Seconds = 30
+
+
+class DropCopyConfig(Table):
+    """A whole config file."""
+
+    database: str = Field(repr=False)
+    """`sqlite:///PATH` or `postgresql://USER@HOST/NAME`."""
+    source: Source
+    profile: VenueProfile
+    booking: Booking
+    instrument: tuple[Instrument, ...] = ()
+    reporting: Reporting | None = None
+    monitoring: Monitoring = Monitoring()
+
+    @model_validator(mode="after")
+    def _check_instruments(self) -> Self:
+        seen = set()
+        for entry in self.instrument:
+            if (entry.symbol, entry.effective) in seen:
+                raise ValueError(f"instrument: {entry.symbol} has two entries effective {entry.effective}; remove one")
+            seen.add((entry.symbol, entry.effective))
+        return self

@@ -1,0 +1,1 @@
+"""Readers of the drop-copy log, each with its own watermark."""

@@ -1,0 +1,1 @@
+"""The schema, transactions and role locks, on SQLite and PostgreSQL."""

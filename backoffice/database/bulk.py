@@ -1,0 +1,29 @@
+"""Bulk inserts that bypass SQLAlchemy's per-row work."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from sqlalchemy import Connection, Table
+
+from backoffice.database.amount import Amount, format_amount
+
+
+def insert_rows(connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
+    """Insert tuples that hold every column of `table` in order, with COPY on PostgreSQL. A duplicate key raises."""
+    if not rows:
+        return
+    if any(amounts := [isinstance(column.type, Amount) for column in table.columns]):
+        columns = [
+            [None if value is None else format_amount(value) for value in values] if is_amount else values
+            for is_amount, values in zip(amounts, zip(*rows, strict=True), strict=True)
+        ]
+        rows = list(zip(*columns, strict=True))
+    names = ", ".join(f'"{column.name}"' for column in table.columns)
+    if connection.dialect.name == "sqlite":
+        markers = ", ".join("?" * len(table.columns))
+        connection.exec_driver_sql(f"INSERT INTO {table.name} ({names}) VALUES ({markers})", list(rows))
+        return
+    driver: Any = connection.connection.driver_connection
+    with driver.cursor() as cursor, cursor.copy(f"COPY {table.name} ({names}) FROM STDIN") as copy:
+        for row in rows:
+            copy.write_row(row)
