@@ -119,6 +119,15 @@ class VenueProfile(Table):
     """Whether ExecIDs may repeat after a reset, which then starts a trade generation."""
     exec_ids_per_symbol: bool
     """Whether two symbols may use the same ExecID."""
+    exec_ids_per_side: bool
+    """Whether a buy and a sell may use the same ExecID."""
+    unscheduled_resets: tuple[AwareDatetime, ...] = ()
+    """The times outside the `reset` calendar at which the venue restarted its ExecIDs."""
+    symbol_tag: int = Field(gt=0)
+    trade_capture_id_tag: int = Field(gt=0)
+    """The tag of a TradeCaptureReport that holds the fill's ExecID."""
+    ignored_msg_types: tuple[Name, ...] = ()
+    """Further MsgTypes that never carry a trade at this venue."""
     pairing: Literal["none", "trade_id", "exec_id"]
     """What the two halves of a trade share."""
     trade_id_tag: int = Field(gt=0)
@@ -135,6 +144,19 @@ class VenueProfile(Table):
     resend_window_s: Seconds | None = None
     """How long the venue keeps each message for resends, if that is limited."""
 
+    @model_validator(mode="after")
+    def _check_identity(self) -> Self:
+        if self.exec_ids == "reused" and self.reset is None:
+            raise ValueError('exec_ids is "reused" but reset is missing; set the time at which ExecIDs restart')
+        if self.both_halves and self.pairing == "none":
+            raise ValueError('both_halves is set but pairing is "none"; allowed: "trade_id" or "exec_id"')
+        return self
+
+
+def to_nanoseconds(moment: datetime) -> int:
+    """Convert a time with a UTC offset to nanoseconds since 1970 UTC."""
+    return (moment - _UNIX_EPOCH) // timedelta(microseconds=1) * 1000
+
 
 class Instrument(Table):
     """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
@@ -148,7 +170,7 @@ class Instrument(Table):
     @property
     def effective_at(self) -> int:
         """`effective` in nanoseconds since 1970 UTC."""
-        return (self.effective - _UNIX_EPOCH) // timedelta(microseconds=1) * 1000
+        return to_nanoseconds(self.effective)
 
 
 class Booking(Table):
@@ -157,6 +179,10 @@ class Booking(Table):
     default_account: Name
     """The account of a fill without Account(1)."""
     placeholder_account: Name = "UNMATCHED"
+    accounts: tuple[Name, ...] = ()
+    """The member's accounts. They select its sides of a two-sided TradeCaptureReport."""
+    fees: Literal["reported", "configured"] = "reported"
+    """Whether a fee that the venue reports takes precedence over the instrument's `fee_rate`."""
 
 
 class Reporting(Table):

@@ -1,9 +1,9 @@
-"""Bulk inserts that bypass SQLAlchemy's per-row work."""
+"""Bulk statements that bypass SQLAlchemy's per-row work."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
-from sqlalchemy import Connection, Table
+from sqlalchemy import ColumnElement, Connection, Table, any_, func
 
 from backoffice.database.amount import Amount, format_amount
 
@@ -27,3 +27,20 @@ def insert_rows(connection: Connection, table: Table, rows: Sequence[tuple[Any, 
     with driver.cursor() as cursor, cursor.copy(f"COPY {table.name} ({names}) FROM STDIN") as copy:
         for row in rows:
             copy.write_row(row)
+
+
+def is_among(connection: Connection, column: ColumnElement[str], values: Collection[str]) -> ColumnElement[bool]:
+    """Return `column IN values`, for texts without SOH. PostgreSQL gets one parameter, which is much faster."""
+    if connection.dialect.name == "sqlite":
+        return column.in_(values)
+    return column == any_(func.string_to_array("\x01".join(values), "\x01"))
+
+
+def prefer_indexes(connection: Connection) -> None:
+    """Make PostgreSQL use indexes for the rest of the transaction.
+
+    Its statistics and cached plans lag behind a fast-growing table, so it would scan or sort all of it for each page.
+    """
+    if connection.dialect.name == "postgresql":
+        settings = ("enable_seqscan", "enable_bitmapscan", "enable_sort", "jit")
+        connection.exec_driver_sql("SELECT " + ", ".join(f"set_config('{name}', 'off', true)" for name in settings))

@@ -130,36 +130,65 @@ consumer_watermarks = Table(
     Column("stop_detail", Text),
 )
 
-# Every half of every trade that was booked. It is never pruned, because it makes replay safe.
+
+def _partial_index(name: str, condition: str, *columns: str) -> Index:
+    return Index(name, *columns, sqlite_where=text(condition), postgresql_where=text(condition))
+
+
+# Every fill, bust, correction and placeholder; see booking.entry.Entry. Never pruned, because it makes replay safe.
 fill_journal = Table(
     "fill_journal",
     metadata,
-    Column("generation", BigInteger, primary_key=True),
-    Column("exec_id", Text, primary_key=True),
-    Column("side", Text, primary_key=True),
-    Column("liquidity", Text, primary_key=True),
+    Column("action", Text, nullable=False),
+    Column("exec_id", Text, nullable=False),
+    Column("side", Text, nullable=False),
+    Column("liquidity", Text, nullable=False),
     Column("account", Text, nullable=False),
     Column("symbol", Text, nullable=False),
     Column("quantity", Amount, nullable=False),
     Column("price", Amount, nullable=False),
     Column("transact_time", BigInteger, nullable=False),
+    Column("reported_fee", Amount),
+    Column("order_id", Text),
+    Column("trade_id", Text),
+    Column("ref_exec_id", Text),
+    Column("ref_time", BigInteger),
+    Column("log_position", BigInteger),
+    Column("id", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("generation", BigInteger, nullable=False),
+    Column("status", Text, nullable=False),
+    Column("fill_id", BigInteger),
+    Column("sort_key", LargeBinary, nullable=False),
+    Column("multiplier", Amount, nullable=False),
+    Column("fee", Amount, nullable=False),
+    Column("pairing", Text),
     Column("waiting_since", BigInteger),
-    Index(
-        "lone_halves",
-        "waiting_since",
-        sqlite_where=text("waiting_since IS NOT NULL"),
-        postgresql_where=text("waiting_since IS NOT NULL"),
-    ),
+    Index("fill_key", "exec_id", "generation", "side", "liquidity", "symbol", "action", unique=True),
+    Index("execution_order", "account", "symbol", "sort_key"),
+    _partial_index("trade_halves", "trade_id IS NOT NULL", "trade_id", "generation"),
+    _partial_index("lone_halves", "waiting_since IS NOT NULL", "waiting_since"),
+    _partial_index("fill_dependents", "fill_id IS NOT NULL", "fill_id"),
+    _partial_index("pending_amendments", "status = 'pending'", "ref_exec_id"),
     info={"forbid": ("DELETE",)},
 )
 
-net_positions = Table(
-    "net_positions",
-    metadata,
-    Column("account", Text, primary_key=True),
-    Column("symbol", Text, primary_key=True),
-    Column("quantity", Amount, nullable=False),
-    Column("cost", Amount, nullable=False),
-    Column("realized_pnl", Amount, nullable=False),
-    Column("fees", Amount, nullable=False),
-)
+
+def _position_table(name: str, keeps_history: bool) -> Table:
+    return Table(
+        name,
+        metadata,
+        Column("account", Text, primary_key=True),
+        Column("symbol", Text, primary_key=True),
+        Column("sort_key", LargeBinary, primary_key=keeps_history, nullable=False),
+        Column("fills", BigInteger, nullable=False),
+        Column("quantity", Amount, nullable=False),
+        Column("cost", Amount, nullable=False),
+        Column("realized_pnl", Amount, nullable=False),
+        Column("fees", Amount, nullable=False),
+        Column("multiplier", Amount, nullable=False),
+    )
+
+
+# See booking.positions.NetPosition. A late fill is booked by recomputing from the checkpoint before it.
+net_positions = _position_table("net_positions", keeps_history=False)
+position_checkpoints = _position_table("position_checkpoints", keeps_history=True)

@@ -26,6 +26,7 @@ def upgrade() -> None:
     _create_consumer_watermarks()
     _create_fill_journal()
     _create_net_positions()
+    _create_position_checkpoints()
 
 
 def _forbid(table: str, statement: str) -> None:
@@ -162,7 +163,7 @@ def _create_consumer_watermarks() -> None:
 def _create_fill_journal() -> None:
     op.create_table(
         "fill_journal",
-        sa.Column("generation", sa.BigInteger(), nullable=False),
+        sa.Column("action", sa.Text(), nullable=False),
         sa.Column("exec_id", sa.Text(), nullable=False),
         sa.Column("side", sa.Text(), nullable=False),
         sa.Column("liquidity", sa.Text(), nullable=False),
@@ -171,8 +172,34 @@ def _create_fill_journal() -> None:
         sa.Column("quantity", Amount(), nullable=False),
         sa.Column("price", Amount(), nullable=False),
         sa.Column("transact_time", sa.BigInteger(), nullable=False),
+        sa.Column("reported_fee", Amount(), nullable=True),
+        sa.Column("order_id", sa.Text(), nullable=True),
+        sa.Column("trade_id", sa.Text(), nullable=True),
+        sa.Column("ref_exec_id", sa.Text(), nullable=True),
+        sa.Column("ref_time", sa.BigInteger(), nullable=True),
+        sa.Column("log_position", sa.BigInteger(), nullable=True),
+        sa.Column("id", sa.BigInteger().with_variant(sa.Integer(), "sqlite"), autoincrement=False, nullable=False),
+        sa.Column("generation", sa.BigInteger(), nullable=False),
+        sa.Column("status", sa.Text(), nullable=False),
+        sa.Column("fill_id", sa.BigInteger(), nullable=True),
+        sa.Column("sort_key", sa.LargeBinary(), nullable=False),
+        sa.Column("multiplier", Amount(), nullable=False),
+        sa.Column("fee", Amount(), nullable=False),
+        sa.Column("pairing", sa.Text(), nullable=True),
         sa.Column("waiting_since", sa.BigInteger(), nullable=True),
-        sa.PrimaryKeyConstraint("generation", "exec_id", "side", "liquidity"),
+        sa.PrimaryKeyConstraint("id"),
+    )
+    op.create_index("execution_order", "fill_journal", ["account", "symbol", "sort_key"], unique=False)
+    op.create_index(
+        "fill_dependents",
+        "fill_journal",
+        ["fill_id"],
+        unique=False,
+        sqlite_where=sa.text("fill_id IS NOT NULL"),
+        postgresql_where=sa.text("fill_id IS NOT NULL"),
+    )
+    op.create_index(
+        "fill_key", "fill_journal", ["exec_id", "generation", "side", "liquidity", "symbol", "action"], unique=True
     )
     op.create_index(
         "lone_halves",
@@ -182,6 +209,22 @@ def _create_fill_journal() -> None:
         sqlite_where=sa.text("waiting_since IS NOT NULL"),
         postgresql_where=sa.text("waiting_since IS NOT NULL"),
     )
+    op.create_index(
+        "pending_amendments",
+        "fill_journal",
+        ["ref_exec_id"],
+        unique=False,
+        sqlite_where=sa.text("status = 'pending'"),
+        postgresql_where=sa.text("status = 'pending'"),
+    )
+    op.create_index(
+        "trade_halves",
+        "fill_journal",
+        ["trade_id", "generation"],
+        unique=False,
+        sqlite_where=sa.text("trade_id IS NOT NULL"),
+        postgresql_where=sa.text("trade_id IS NOT NULL"),
+    )
     _forbid("fill_journal", "DELETE")
 
 
@@ -190,9 +233,28 @@ def _create_net_positions() -> None:
         "net_positions",
         sa.Column("account", sa.Text(), nullable=False),
         sa.Column("symbol", sa.Text(), nullable=False),
+        sa.Column("sort_key", sa.LargeBinary(), nullable=False),
+        sa.Column("fills", sa.BigInteger(), nullable=False),
         sa.Column("quantity", Amount(), nullable=False),
         sa.Column("cost", Amount(), nullable=False),
         sa.Column("realized_pnl", Amount(), nullable=False),
         sa.Column("fees", Amount(), nullable=False),
+        sa.Column("multiplier", Amount(), nullable=False),
         sa.PrimaryKeyConstraint("account", "symbol"),
+    )
+
+
+def _create_position_checkpoints() -> None:
+    op.create_table(
+        "position_checkpoints",
+        sa.Column("account", sa.Text(), nullable=False),
+        sa.Column("symbol", sa.Text(), nullable=False),
+        sa.Column("sort_key", sa.LargeBinary(), nullable=False),
+        sa.Column("fills", sa.BigInteger(), nullable=False),
+        sa.Column("quantity", Amount(), nullable=False),
+        sa.Column("cost", Amount(), nullable=False),
+        sa.Column("realized_pnl", Amount(), nullable=False),
+        sa.Column("fees", Amount(), nullable=False),
+        sa.Column("multiplier", Amount(), nullable=False),
+        sa.PrimaryKeyConstraint("account", "symbol", "sort_key"),
     )

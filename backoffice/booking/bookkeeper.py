@@ -1,0 +1,174 @@
+"""Decides what each report changes in the fill journal. The result does not depend on the order of arrival."""
+
+from decimal import Decimal
+
+from backoffice.booking.entry import (
+    CONFLICTING_AMENDMENT,
+    CONFLICTING_DUPLICATE,
+    CONFLICTING_HALVES,
+    EXACT,
+    ZERO,
+    BookingError,
+    Entry,
+    build_sort_key,
+    infer_resolution,
+    is_same_time,
+    list_differences,
+)
+from backoffice.booking.journal import Journal
+from backoffice.booking.rules import BookingRules
+
+_ASK_VENUE = "ask the venue which is right"
+
+
+class Bookkeeper:
+    """Books reports into a journal that has loaded their related entries."""
+
+    def __init__(self, journal: Journal, rules: BookingRules) -> None:
+        self._journal, self._rules = journal, rules
+
+    def book(self, report: Entry, received_at: int) -> bool:
+        """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
+        identity = self._rules.identify(report)
+        if known := self._journal.by_identity.get(identity):
+            self._merge_duplicate(known, report, received_at)
+            return False
+        report.generation = identity[1]
+        self._journal.add(report)
+        if report.action == "fill":
+            report.account = report.account or self._rules.booking.default_account
+            report.status, report.sort_key = "booked", build_sort_key(report)
+            report.multiplier, fee_rate = self._rules.find_terms(report)
+            report.fee = _compute_fee(report, report.reported_fee, fee_rate)
+            self._pair(report, received_at)
+            if report.exec_id in self._journal.pending:
+                self._attach(self._journal.pending[report.exec_id])
+        else:
+            self._attach([report])
+        if report.account == self._rules.booking.placeholder_account:
+            raise BookingError(f"account {report.account} is reserved; change booking.placeholder_account")
+        return True
+
+    def book_placeholder(self, fill: Entry) -> None:
+        """Book the opposite of a lone half to the placeholder account."""
+        side, account = "sell" if fill.side == "buy" else "buy", self._rules.booking.placeholder_account
+        placeholder = Entry("placeholder", fill.exec_id, side, "", account, fill.symbol, ZERO, ZERO, fill.transact_time)
+        placeholder.generation, placeholder.fill_id = fill.generation, fill.id
+        self._journal.add(placeholder)
+        self._journal.load_dependents(fill).append(placeholder)
+        self._journal.edit(fill)
+        fill.pairing, fill.waiting_since = "placeholder", None
+        self._restate(fill)
+
+    def _merge_duplicate(self, known: Entry, report: Entry, received_at: int) -> None:
+        """Keep the details that only the duplicate has, as if it had arrived first."""
+        if differences := list_differences(known, report):
+            raise BookingError(
+                f"ExecID {report.exec_id}: {'; '.join(differences)}; {_ASK_VENUE}", CONFLICTING_DUPLICATE
+            )
+        if (report.liquidity and not known.liquidity) or (report.order_id and not known.order_id):
+            self._journal.edit(known)
+            known.liquidity, known.order_id = known.liquidity or report.liquidity, known.order_id or report.order_id
+        if report.trade_id and not known.trade_id:
+            self._journal.edit(known)
+            known.trade_id = report.trade_id
+            self._journal.by_trade_id[report.trade_id].append(known)
+            self._pair(known, received_at)
+        time = known.transact_time
+        if time != report.transact_time:
+            time = min(time, report.transact_time, key=infer_resolution)
+        fee = report.reported_fee if known.reported_fee is None else known.reported_fee
+        if time != known.transact_time or fee != known.reported_fee:
+            self._journal.edit(known)
+            known.transact_time, known.reported_fee = time, fee
+            if known.status != "pending":
+                self._restate(self._journal.load_fill(known))
+
+    def _pair(self, fill: Entry, received_at: int) -> None:
+        profile, find_generation = self._rules.profile, self._rules.find_generation
+        if profile.pairing == "exec_id":
+            candidates = self._journal.by_exec_id[fill.exec_id]
+        elif fill.trade_id:
+            candidates = self._journal.by_trade_id[fill.trade_id]
+        elif profile.both_halves:
+            raise BookingError(f"ExecID {fill.exec_id} has no trade ID; check profile.trade_id_tag")
+        else:
+            return
+        for other in candidates:
+            if other is fill or other.action != "fill" or other.symbol != fill.symbol:
+                continue
+            if find_generation(other.transact_time) != find_generation(fill.transact_time):
+                continue
+            if other.side == fill.side or other.quantity != fill.quantity or other.price != fill.price:
+                halves = " and ".join(f"{e.exec_id} ({e.side} {e.quantity} at {e.price})" for e in (other, fill))
+                raise BookingError(f"ExecIDs {halves} are halves of one trade; {_ASK_VENUE}", CONFLICTING_HALVES)
+            self._journal.edit(other)
+            had_placeholder = other.pairing == "placeholder"
+            fill.pairing, other.pairing, other.waiting_since = "paired", "paired", None
+            if had_placeholder:
+                self._restate(other)
+        if profile.both_halves and not fill.pairing:
+            fill.pairing, fill.waiting_since = "waiting", received_at
+
+    def _attach(self, amendments: list[Entry]) -> None:
+        """Apply the pending amendments whose fill is known, and then those that waited for them."""
+        remaining = list(amendments)
+        while remaining:
+            amendment = remaining.pop()
+            if amendment.status == "pending" and (target := self._find_target(amendment)):
+                fill = self._journal.load_fill(target)
+                self._journal.load_dependents(fill).append(amendment)
+                self._journal.edit(amendment)
+                amendment.fill_id, amendment.account = fill.id, amendment.account or target.account
+                self._restate(fill)
+                remaining += self._journal.pending.get(amendment.exec_id, ())
+
+    def _find_target(self, amendment: Entry) -> Entry | None:
+        candidates = self._journal.by_exec_id[amendment.ref_exec_id or ""]
+        targets = [entry for entry in candidates if entry is not amendment and self._rules.may_amend(amendment, entry)]
+        if not targets:
+            return None
+        target = targets[0]
+        if len(targets) > 1:
+            problem = "exists in several trade generations; book the amendment with `reconcile` and a ref_time"
+        elif target.action == "bust" or (target.side, target.symbol) != (amendment.side, amendment.symbol):
+            problem = f"is a {target.action} of a {target.side} of {target.symbol}; {_ASK_VENUE}"
+        else:
+            return None if target.status == "pending" else target
+        detail = f"{amendment.action} {amendment.exec_id} refers to ExecID {target.exec_id}, which {problem}"
+        raise BookingError(detail, CONFLICTING_AMENDMENT)
+
+    def _restate(self, fill: Entry) -> None:
+        """Derive the status, place and value of a fill and its dependents from their reports."""
+        entries = [fill, *self._journal.load_dependents(fill)]
+        versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
+        corrected = {entry.ref_exec_id for entry in versions.values()}
+        latest = max(versions.values(), key=lambda entry: (entry.exec_id not in corrected, build_sort_key(entry)))
+        busted_at = max((entry.transact_time for entry in entries if entry.action == "bust"), default=None)
+        if busted_at is not None and latest is not fill and _is_later(latest.transact_time, busted_at):
+            detail = f"correction {latest.exec_id} follows the bust of ExecID {fill.exec_id}; {_ASK_VENUE}"
+            raise BookingError(detail, CONFLICTING_AMENDMENT)
+        sort_key = build_sort_key(fill)
+        for entry in entries:
+            self._journal.edit(entry)
+            entry.sort_key, entry.multiplier = sort_key, fill.multiplier
+            counts = entry is latest
+            if entry.action == "placeholder":
+                entry.quantity, entry.price, counts = latest.quantity, latest.price, fill.pairing == "placeholder"
+            entry.status = "busted" if busted_at is not None else "booked" if counts else "replaced"
+        version = latest
+        while version.reported_fee is None and version.ref_exec_id in versions:
+            version = versions.pop(version.ref_exec_id)
+        if latest is not fill or fill.reported_fee is not None:
+            latest.fee = _compute_fee(latest, version.reported_fee, self._rules.find_terms(fill)[1])
+
+
+def _is_later(time: int, other: int) -> bool:
+    return time > other and not is_same_time(time, other)
+
+
+def _compute_fee(entry: Entry, reported: Decimal | None, rate: Decimal) -> Decimal:
+    if reported is not None or not rate:
+        return reported or ZERO
+    multiply = EXACT.multiply
+    return multiply(multiply(entry.quantity, entry.price.copy_abs()), multiply(entry.multiplier, rate))

@@ -1,0 +1,133 @@
+"""The part of the fill journal that one transaction reads and changes."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from copy import copy
+from operator import attrgetter
+
+from msgspec.structs import astuple
+from sqlalchemy import ColumnElement, Connection, bindparam, func, literal_column, select, update
+
+from backoffice.booking.entry import Entry
+from backoffice.booking.positions import update_positions
+from backoffice.booking.rules import BookingRules, Identity
+from backoffice.config.calendar import SECOND
+from backoffice.database.bulk import insert_rows, is_among, prefer_indexes
+from backoffice.database.schema import fill_journal
+
+_COLUMNS = fill_journal.c
+IS_PENDING = _COLUMNS.status == literal_column("'pending'")  # a parameter would not match the partial index
+_LONGEST_GENERATION = 8 * 86_400 * SECOND
+_get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
+
+
+class Journal:
+    """Loads entries in bulk, indexes them in memory, and writes all changes in `flush`.
+
+    The transaction must exclude other writers of the journal. Call `edit` before changing an entry.
+    """
+
+    def __init__(self, connection: Connection, rules: BookingRules) -> None:
+        prefer_indexes(connection)
+        self._connection, self._rules = connection, rules
+        self._last_stored_id: int = connection.scalar(select(func.max(_COLUMNS.id))) or 0
+        self._added: list[Entry] = []
+        self._before_edit: dict[int, Entry] = {}
+        self._by_id: dict[int, Entry] = {}
+        self._dependents: dict[int, list[Entry]] = {}
+        self.by_identity: dict[Identity, Entry] = {}
+        self.by_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self.by_trade_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self.pending: defaultdict[str, list[Entry]] = defaultdict(list)
+        """By ExecRefID, the amendments that were pending at some point in this transaction."""
+
+    def load_related(self, reports: Sequence[Entry]) -> None:
+        """Load every entry that the reports may duplicate, amend, pair with or be amended by."""
+        # A fill that was booked under another calendar, or under none, has another stored generation.
+        oldest = self._rules.find_generation(min(report.transact_time for report in reports))
+        generations = [_COLUMNS.generation >= oldest - _LONGEST_GENERATION]
+        if oldest:
+            generations.append(_COLUMNS.generation == 0)
+        for generation in generations:
+            self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, generation)
+        trade_ids = {
+            report.trade_id
+            for report in reports
+            if report.trade_id
+            and not ((known := self.by_identity.get(self._rules.identify(report))) and known.trade_id)
+        }
+        for generation in generations:
+            self._load_among(_COLUMNS.trade_id, trade_ids, generation)
+        self._load_among(_COLUMNS.exec_id, {report.ref_exec_id for report in reports if report.ref_exec_id})
+        if self._connection.scalar(select(_COLUMNS.id).where(IS_PENDING).limit(1)):
+            searched: set[str] = set()
+            exec_ids = {report.exec_id for report in reports}
+            while exec_ids:
+                searched |= exec_ids
+                amendments = self._load_among(_COLUMNS.ref_exec_id, exec_ids, IS_PENDING)
+                exec_ids = {amendment.exec_id for amendment in amendments} - searched
+
+    def load_lone_halves(self, until: int, limit: int) -> list[Entry]:
+        """Return fills that have waited for their counterpart since the time `until` or longer."""
+        return self._load(_COLUMNS.waiting_since <= until, limit=limit)
+
+    def load_fill(self, entry: Entry) -> Entry:
+        """Return the fill on which an entry depends, or the entry itself if there is none."""
+        if entry.fill_id is None:
+            return entry
+        return self._by_id.get(entry.fill_id) or self._load(_COLUMNS.id == entry.fill_id)[0]
+
+    def load_dependents(self, fill: Entry) -> list[Entry]:
+        """Return a fill's amendments and placeholder. A caller that adds one appends it to this list."""
+        if fill.id not in self._dependents:
+            stored = self._before_edit.get(fill.id, fill)
+            has_any = fill.id <= self._last_stored_id and (stored.status != "booked" or stored.pairing == "placeholder")
+            self._dependents[fill.id] = self._load(_COLUMNS.fill_id == fill.id) if has_any else []
+        return self._dependents[fill.id]
+
+    def add(self, entry: Entry) -> None:
+        """Assign an `id` to a new entry and index it."""
+        self._added.append(entry)
+        entry.id = self._last_stored_id + len(self._added)
+        self._index(entry)
+
+    def edit(self, entry: Entry) -> None:
+        """Declare that an entry may change."""
+        if entry.id <= self._last_stored_id and entry.id not in self._before_edit:
+            self._before_edit[entry.id] = copy(entry)
+
+    def flush(self) -> None:
+        """Write the new and changed entries and their net positions. Do not use this object afterwards."""
+        insert_rows(self._connection, fill_journal, list(map(astuple, self._added)))
+        changes = list(self._added)
+        updates = defaultdict(list)
+        for before in self._before_edit.values():
+            entry = self._by_id[before.id]
+            columns = zip(Entry.__struct_fields__, astuple(before), astuple(entry), strict=True)
+            if values := {name: new for name, old, new in columns if old != new}:
+                updates[tuple(values)].append({"entry": entry.id, **values})
+            if _get_effect(before) != _get_effect(entry):
+                changes += (before, entry)
+        for rows in updates.values():
+            self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
+        update_positions(self._connection, (entry for entry in changes if entry.status == "booked"))
+
+    def _load_among(
+        self, column: ColumnElement[str], values: set[str], *conditions: ColumnElement[bool]
+    ) -> list[Entry]:
+        return self._load(is_among(self._connection, column, values), *conditions) if values else []
+
+    def _load(self, *conditions: ColumnElement[bool], limit: int | None = None) -> list[Entry]:
+        rows = self._connection.execute(select(fill_journal).where(*conditions).limit(limit)).all()
+        return [self._by_id.get(entry.id) or self._index(entry) for entry in (Entry(*row) for row in rows)]
+
+    def _index(self, entry: Entry) -> Entry:
+        self._by_id[entry.id] = entry
+        if entry.action != "placeholder":
+            self.by_identity[self._rules.identify(entry)] = entry
+            self.by_exec_id[entry.exec_id].append(entry)
+            if entry.trade_id:
+                self.by_trade_id[entry.trade_id].append(entry)
+            if entry.ref_exec_id and entry.status == "pending":
+                self.pending[entry.ref_exec_id].append(entry)
+        return entry

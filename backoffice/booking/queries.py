@@ -1,0 +1,77 @@
+"""Reads the books. Amounts are decimal text and times are nanoseconds since 1970 UTC, ready for JSON."""
+
+from typing import Any
+
+from sqlalchemy import Connection, select
+
+from backoffice.booking.entry import Entry
+from backoffice.booking.journal import IS_PENDING
+from backoffice.booking.positions import NetPosition
+from backoffice.config.model import DropCopyConfig
+from backoffice.database.amount import format_amount
+from backoffice.database.bulk import prefer_indexes
+from backoffice.database.schema import fill_journal, net_positions
+
+
+def read_positions(connection: Connection, config: DropCopyConfig) -> list[dict[str, str]]:
+    """Return the member's net positions by account and symbol, including flat ones. `realized_pnl` is before fees."""
+    query = select(net_positions).where(net_positions.c.account != config.booking.placeholder_account)
+    return [
+        {
+            "account": position.account,
+            "symbol": position.symbol,
+            "quantity": format_amount(position.quantity),
+            "average_price": format_amount(position.average_price),
+            "realized_pnl": format_amount(position.realized_pnl),
+            "fees": format_amount(position.fees),
+        }
+        for position in (NetPosition(*row) for row in sorted(connection.execute(query)))
+        if position.fills
+    ]
+
+
+def read_fills(
+    connection: Connection, account: str | None = None, symbol: str | None = None, limit: int = 100
+) -> list[dict[str, Any]]:
+    """Return the last `limit` booked entries in execution order: fills, their corrections, and placeholders."""
+    prefer_indexes(connection)
+    filters = {name: value for name, value in (("account", account), ("symbol", symbol)) if value is not None}
+    positions = connection.execute(select(net_positions).filter_by(**filters)).all()
+    entries: list[Entry] = []
+    for position in sorted(positions, key=lambda position: position.sort_key, reverse=True):
+        if entries and len(entries) == limit and position.sort_key < entries[-1].sort_key:
+            break
+        query = select(fill_journal).filter_by(account=position.account, symbol=position.symbol, status="booked")
+        rows = connection.execute(query.order_by(fill_journal.c.sort_key.desc()).limit(limit))
+        entries += (Entry(*row) for row in rows)
+        entries = sorted(entries, key=lambda entry: (entry.sort_key, entry.id), reverse=True)[:limit]
+    return [
+        {
+            "transact_time": entry.transact_time,
+            "exec_id": entry.exec_id,
+            "action": entry.action,
+            "account": entry.account,
+            "symbol": entry.symbol,
+            "side": entry.side,
+            "quantity": format_amount(entry.quantity),
+            "price": format_amount(entry.price),
+            "fee": format_amount(entry.fee),
+            "liquidity": entry.liquidity or None,
+            "trade_id": entry.trade_id,
+            "pairing": entry.pairing,
+            "generation": entry.generation,
+            "log_position": entry.log_position,
+        }
+        for entry in reversed(entries)
+    ]
+
+
+def describe_pending_amendment(connection: Connection) -> str | None:
+    """Describe a bust or correction whose fill is unknown, if there is one. The books are then incomplete."""
+    query = select(fill_journal).where(IS_PENDING).order_by(fill_journal.c.ref_exec_id).limit(1)
+    if (row := connection.execute(query).first()) is None:
+        return None
+    return (
+        f"{row.action} {row.exec_id} refers to ExecID {row.ref_exec_id} ({row.side} {row.symbol}), which is not"
+        " booked; book that fill with `ordinal dropcopy reconcile`"
+    )

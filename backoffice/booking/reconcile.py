@@ -1,0 +1,166 @@
+"""Compares the fill journal with clearing records, and books those that it lacks."""
+
+import hashlib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+
+from msgspec.structs import replace
+from sqlalchemy import Connection, select
+
+from backoffice.booking.bookkeeper import Bookkeeper
+from backoffice.booking.clearing import read_clearing_records
+from backoffice.booking.entry import BookingError, Entry, encode_time, infer_resolution, is_same_time, list_differences
+from backoffice.booking.journal import Journal
+from backoffice.booking.positions import read_booked
+from backoffice.booking.rules import BookingRules
+from backoffice.config.model import DropCopyConfig
+from backoffice.database.bulk import prefer_indexes
+from backoffice.database.log import read_open_holes, resolve_hole
+from backoffice.database.schema import holes, net_positions
+from backoffice.database.store import Database
+from backoffice.errors import BackofficeError, InvalidInputError, reason_of
+
+PAGE_RECORDS = 2000
+MAX_DIFFERENCES = 1000
+
+
+@dataclass
+class Reconciliation:
+    """The outcome of `reconcile`."""
+
+    booked: int = 0
+    matched: int = 0
+    conflicts: int = 0
+    """Records that contradict the journal."""
+    unlisted: int = 0
+    """Booked fills within the file's period that the file lacks."""
+    differences: list[str] = field(default_factory=list)
+    """The first MAX_DIFFERENCES conflicts and unlisted fills."""
+    resolved_holes: list[int] = field(default_factory=list)
+
+
+def reconcile(
+    database: Database,
+    config: DropCopyConfig,
+    path: Path,
+    hole_ids: Sequence[int],
+    who: str,
+    now: int,
+    progress: Callable[[int, int], object] = lambda done, total: None,
+    dry_run: bool = False,
+) -> Reconciliation:
+    """Book the missing records of a CSV file, and resolve the given holes unless a record conflicts.
+
+    Each page is a transaction, so the service keeps running and an interrupted call can be repeated. Raise
+    InvalidInputError, before any change, for an invalid file or hole, and BackofficeError for an unbookable record.
+    """
+    with database.read() as connection:
+        if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
+            raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
+    total, start, end = 0, 2**63, 0
+    for _, record in read_clearing_records(path, config):
+        total += 1
+        if record.action == "fill":
+            start, end = min(start, record.transact_time), max(end, record.transact_time)
+    rules = BookingRules(config)
+    comparison = _Comparison(rules)
+    records, done = read_clearing_records(path, config), 0
+    while page := list(islice(records, PAGE_RECORDS)):
+        with database.read() if dry_run else database.write(exclude="trades") as connection:
+            journal = Journal(connection, rules)
+            journal.load_related([record for _, record in page])
+            for line, record in page:
+                try:
+                    comparison.add_record(journal, line, record, now)
+                except BookingError as error:
+                    raise BackofficeError(f"{path}:{line}: {reason_of(error)}") from None
+            if not dry_run:
+                journal.flush()
+        done += len(page)
+        progress(done, total)
+    with database.read() as connection:
+        result = comparison.finish(connection, start, end + infer_resolution(end))
+    if hole_ids and not result.conflicts and not dry_run:
+        with path.open("rb") as file:
+            digest = hashlib.file_digest(file, "sha256").hexdigest()
+        why = f"{path.name} (SHA-256 {digest}): {result.booked} booked, {result.matched} matched"
+        with database.write(exclude="trades") as connection:
+            result.resolved_holes = [hole.id for hole in read_open_holes(connection) if hole.id in hole_ids]
+            for hole_id in result.resolved_holes:
+                resolve_hole(connection, hole_id, "reconciled", who, why, now)
+    return result
+
+
+class _Comparison:
+    """A file may list a fill with its final values, or as reported and with its amendments, in any order."""
+
+    def __init__(self, rules: BookingRules) -> None:
+        self._rules = rules
+        self._result = Reconciliation()
+        self._listed: set[int] = set()
+        """The IDs of the entries that the file mentions."""
+        self._outdated: list[tuple[set[int], str]] = []
+        """For each amended fill: the amendments of which the file must list one, and the conflict otherwise."""
+
+    def add_record(self, journal: Journal, line: int, record: Entry, now: int) -> None:
+        known = journal.by_identity.get(self._rules.identify(record))
+        if known is None:
+            Bookkeeper(journal, self._rules).book(record, now)
+            self._listed.add(record.id)
+            self._result.booked += 1
+            return
+        self._listed.add(known.id)
+        fill = journal.load_fill(known)
+        final = [
+            entry
+            for entry in journal.load_dependents(fill)
+            if entry.action == "bust" or (entry.action, entry.status) == ("correction", "booked")
+        ]
+        subject = f"line {line}: ExecID {record.exec_id}"
+        if final and _is_final_version(record, fill, final[0]):
+            self._listed.add(final[0].id)
+            self._result.matched += 1
+        elif differences := list_differences(_with_booked_fee(known), record):
+            self._result.conflicts += 1
+            self._describe(f"{subject}: {'; '.join(differences)}")
+        elif final and known is fill:
+            conflict = f"{subject}: the journal has {final[0].action} {final[0].exec_id}, but the file does not"
+            self._outdated.append(({entry.id for entry in final}, conflict))
+        else:
+            self._result.matched += 1
+
+    def finish(self, connection: Connection, start: int, end: int) -> Reconciliation:
+        for amendments, conflict in self._outdated:
+            if amendments & self._listed:
+                self._result.matched += 1
+            else:
+                self._result.conflicts += 1
+                self._describe(conflict)
+        prefer_indexes(connection)
+        for account, symbol in sorted(connection.execute(select(net_positions.c.account, net_positions.c.symbol))):
+            for entry in read_booked(connection, account, symbol, encode_time(start)):
+                if entry.sort_key >= encode_time(end):
+                    break
+                if entry.action != "placeholder" and self._listed.isdisjoint((entry.id, entry.fill_id)):
+                    self._result.unlisted += 1
+                    trade = f"{account} {entry.side} {entry.quantity:f} {symbol} at {entry.price:f}"
+                    self._describe(f"ExecID {entry.exec_id} ({trade}) is booked, but not in the file")
+        return self._result
+
+    def _describe(self, difference: str) -> None:
+        if len(self._result.differences) < MAX_DIFFERENCES:
+            self._result.differences.append(difference)
+
+
+def _with_booked_fee(entry: Entry) -> Entry:
+    return replace(entry, reported_fee=entry.fee) if entry.status == "booked" else entry
+
+
+def _is_final_version(record: Entry, fill: Entry, amendment: Entry) -> bool:
+    """Return whether a record is a fill with the values of its correction, and the time of either."""
+    if record.action != "fill" or amendment.action != "correction":
+        return False
+    time = fill.transact_time if is_same_time(fill.transact_time, record.transact_time) else amendment.transact_time
+    return not list_differences(replace(_with_booked_fee(amendment), action="fill", transact_time=time), record)

@@ -1,0 +1,67 @@
+"""The consumer that books fills."""
+
+import logging
+from collections.abc import Sequence
+
+from sqlalchemy import Connection, select
+
+from backoffice.booking.bookkeeper import Bookkeeper
+from backoffice.booking.entry import BookingError
+from backoffice.booking.journal import Journal
+from backoffice.booking.messages import MessageReader
+from backoffice.booking.rules import BookingRules
+from backoffice.config.calendar import SECOND
+from backoffice.config.model import DropCopyConfig
+from backoffice.consumers.loop import PAGE_ROWS, ConsumerStopError
+from backoffice.database.log import LogRow
+from backoffice.database.schema import source
+from backoffice.errors import reason_of
+
+_log = logging.getLogger(__name__)
+
+
+class TradeConsumer:
+    """Books the log into the fill journal and net positions. It keeps no state between transactions."""
+
+    def __init__(self, config: DropCopyConfig) -> None:
+        self._reader, self._rules = MessageReader(config), BookingRules(config)
+
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+        """Book a page. Raise ConsumerStopError at a row that cannot be booked."""
+        row = rows[0]
+        try:
+            reports = []
+            for row in rows:
+                for report in self._reader.read(row.msg_type, row.raw):
+                    report.log_position = row.position
+                    reports.append((row, report))
+            if not reports:
+                return
+            journal = Journal(connection, self._rules)
+            journal.load_related([report for _, report in reports])
+            bookkeeper = Bookkeeper(journal, self._rules)
+            duplicates = 0
+            for row, report in reports:
+                duplicates += not bookkeeper.book(report, row.received_at)
+        except BookingError as error:
+            raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
+        journal.flush()
+        if duplicates:
+            _log.debug("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
+
+    def sweep(self, connection: Connection, now: int) -> None:
+        """Book placeholders for up to a page of lone halves that have timed out."""
+        profile = self._rules.profile
+        if not profile.both_halves:
+            return
+        recovering, in_sync_at = connection.execute(select(source.c.recovering, source.c.in_sync_at)).one()
+        if recovering:
+            return
+        # A counterpart cannot arrive during an outage, so only the session's progress shows that it is overdue.
+        until = min(now, in_sync_at or now) - round(profile.lone_half_timeout_s * SECOND)
+        journal = Journal(connection, self._rules)
+        bookkeeper = Bookkeeper(journal, self._rules)
+        for fill in journal.load_lone_halves(until, PAGE_ROWS):
+            _log.warning("ExecID %s has no counterpart; booking a placeholder", fill.exec_id)
+            bookkeeper.book_placeholder(fill)
+        journal.flush()
