@@ -13,7 +13,7 @@ from gateway.fix.session.session import Session
 from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 
-_READ_BYTES = 65_536
+_READ_BYTES = 262_144
 """The maximum input per call of the handler. asyncio stops reading the socket once it has buffered twice as much."""
 
 EventHandler = Callable[[Sequence[Event], SequenceState], Awaitable[None]]
@@ -100,6 +100,7 @@ class Initiator:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
         session = self._session
         events: list[Event] = []
+        max_delay = self._limits.sending_time_skew_s * NANOSECONDS_PER_SECOND // 2
         while True:
             # Collect the output first: what is sent while the handler runs is not covered by `numbers`.
             self._has_output.clear()
@@ -110,7 +111,7 @@ class Initiator:
                 self._has_unhandled_events = True
                 await self._handler(events, numbers)
                 self._has_unhandled_events, self._handled_numbers = False, numbers
-            if _now().monotonic - began.monotonic > self._limits.sending_time_skew_s * NANOSECONDS_PER_SECOND // 2:
+            if _now().monotonic - began.monotonic > max_delay:
                 # The waiting input could be rejected for its SendingTime. After a reconnect, the peer resends it.
                 return "the handler took longer than half of sending_time_skew_s"
             try:
@@ -125,6 +126,8 @@ class Initiator:
                 data = None
             if data is None:
                 return session.close_reason
+            if (deadline := session.next_deadline) and _now().monotonic - deadline > max_delay:
+                return "the process was suspended for longer than half of sending_time_skew_s"
             events = self._process(data)
 
     async def _read(self, reader: asyncio.StreamReader) -> bytes | None:

@@ -48,6 +48,7 @@ source = Table(
     Column("in_sync_at", BigInteger),  # the last message received with no resend due; the resend window starts here
     Column("current_at", BigInteger),  # the last evidence that the feed delivers; never a FIX Heartbeat
     Column("reason", Text),  # why the source is not connected or not current
+    Column("feed_state", Text),  # JSON: the totals that Ordinal's feed heartbeats are checked against
 )
 
 # Every inbound message. Positions are dense and start at 1.
@@ -75,7 +76,7 @@ epochs = Table(
     info=_APPEND_ONLY,
 )
 
-# Sequence numbers that the session passed without a log row of their own.
+# Sequence numbers that are accounted for although no message consumed them. A gap fill over these is not a hole.
 witness_ledger = Table(
     "witness_ledger",
     metadata,

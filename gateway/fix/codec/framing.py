@@ -78,11 +78,14 @@ class Framing:
         "begin_string",
         "failure",
         "garbled",
+        "garbled_frames",
     )
 
     def __init__(self, begin_string: bytes, message_bytes: int, garbled_messages: int) -> None:
         self.begin_string = begin_string
         self.garbled = 0
+        self.garbled_frames: list[bytes] | None = None
+        """If set to a list, it receives as much of each garbled frame as has arrived. `garbled_messages` limits it."""
         self.failure: Reason | None = None
         self._prefix = b"8=" + begin_string + b"\x019="
         self._message_bytes = message_bytes
@@ -229,6 +232,9 @@ class Framing:
             self.count_garbled()
             self._at = at + 1
             self._in_garbage = True
+            if self.garbled_frames is not None:
+                following = self._buffer.find(SOH + _BEGIN, at) + 1
+                self.garbled_frames.append(self._buffer[at : following or None])
         return None
 
     def _seek_frame_start(self) -> bool:

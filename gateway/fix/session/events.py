@@ -111,9 +111,47 @@ class MessageReceived(NamedTuple):
     fields: Fields
 
 
+class MessageQueued(NamedTuple):
+    """A message arrived after a gap, if `report_gaps` is set. A full queue or a disconnect discards it."""
+
+    sequence_index: int
+    msg_seq_num: int
+    msg_type: bytes
+
+
+class SeqNumsSkipped(NamedTuple):
+    """A SequenceReset replaced an inclusive range, if `report_gaps` is set.
+
+    `queued` maps the MsgSeqNum of each queued message in the range to its MsgType. Their MessageReceived events follow.
+    """
+
+    first: int
+    last: int
+    is_gap_fill: bool
+    queued: dict[int, bytes]
+
+
+class SeqNumTooLow(NamedTuple):
+    """The last message ended the session because its MsgSeqNum was too low, if `report_gaps` is set."""
+
+    expected: int
+    received: int
+
+
+class GarbledResend(NamedTuple):
+    """A resend had a wrong BodyLength or CheckSum, if `report_gaps` is set. It consumed its MsgSeqNum."""
+
+    msg_seq_num: int
+    frame: bytes
+
+
 Event = (
     ApplicationMessage
     | MessageReceived
+    | MessageQueued
+    | SeqNumsSkipped
+    | SeqNumTooLow
+    | GarbledResend
     | ResetReceived
     | LoggedOn
     | LoggedOut

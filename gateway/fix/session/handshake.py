@@ -13,7 +13,7 @@ from gateway.fix.dictionary.data_dictionary import FIXT
 from gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
-from gateway.fix.session.events import LoggedOn, LoggedOut, ResetReceived
+from gateway.fix.session.events import LoggedOn, LoggedOut, ResetReceived, SeqNumTooLow
 from gateway.fix.session.inbound_gap import InboundMessage
 from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import ProtocolState
@@ -183,6 +183,8 @@ class Handshake:
             reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
         if reason:
             state.report(reply)
+            if reason.code is SessionRejectReason.MSG_SEQ_NUM_TOO_LOW:
+                state.report_gap(SeqNumTooLow(state.next_in, msg_seq_num))
             self._writer.send(LOGOUT, encode_text(reason), now)
             state.close(reason.text)
             return
@@ -269,7 +271,7 @@ class Handshake:
         if msg_seq_num == self._state.next_in:
             self._state.consume(logon)
         else:
-            self._state.gap.enqueue(msg_seq_num, logon._replace(handled=True))
+            self._state.enqueue(msg_seq_num, logon._replace(handled=True))
 
     def _validate_options(self, fields: Fields, now: Instant, first: Fields | None = None) -> Reason | None:
         """Check a Logon's fields other than its sequence numbers."""

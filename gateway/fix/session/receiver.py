@@ -1,5 +1,7 @@
 """Puts inbound messages in sequence and recovers gaps (FIX 4.4 vol. 2, session protocol and message recovery)."""
 
+import re
+
 from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num
 from gateway.fix.codec.framing import Framing
 from gateway.fix.codec.layouts import Layouts
@@ -19,7 +21,13 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import ExpectedSeqNumAdvanced, RejectReceived
+from gateway.fix.session.events import (
+    ExpectedSeqNumAdvanced,
+    GarbledResend,
+    RejectReceived,
+    SeqNumsSkipped,
+    SeqNumTooLow,
+)
 from gateway.fix.session.handshake import Handshake
 from gateway.fix.session.inbound_gap import InboundMessage
 from gateway.fix.session.settings import SessionSettings
@@ -71,6 +79,7 @@ class MessageReceiver:
     def on_connected(self, framing: Framing) -> None:
         """Read from a new connection's frame parser."""
         self.framing = framing
+        framing.garbled_frames = [] if self._settings.report_gaps else None
         self._garbled_before = framing.garbled
 
     def receive(self, data: bytes, now: Instant) -> None:
@@ -87,6 +96,8 @@ class MessageReceiver:
             if state.is_receiving and not state.gap.highest and self._process_layouts(framing, now):
                 continue
             body = framing.next_frame()
+            while framing.garbled_frames:
+                self._on_garbled(framing.garbled_frames.pop(0), now)
             if body is None:
                 break
             # Any complete frame, in sequence or not, shows that the peer is alive (FIX 4.4 vol. 2, Heartbeat).
@@ -149,6 +160,14 @@ class MessageReceiver:
             else:
                 self._garbled_before = framing.garbled
 
+    def _on_garbled(self, frame: bytes, now: Instant) -> None:
+        """Pass a garbled resend of the expected message. Requesting it again would block the session forever."""
+        state = self._state
+        if state.is_receiving and b"\x0143=Y\x01" in frame and re.search(b"\x0134=0*%d\x01" % state.next_in, frame):
+            state.report_gap(GarbledResend(state.next_in, frame))
+            state.next_in += 1
+            self.process_gap(now)
+
     def _on_message(self, message: InboundMessage, now: Instant) -> None:
         """Check that a message belongs to this session, and sequence it."""
         state, expected = self._state, self._state.next_in
@@ -199,7 +218,7 @@ class MessageReceiver:
             self._reject(msg_seq_num, violation, now)
         elif new_seq_no > state.next_in:
             state.events.append(ExpectedSeqNumAdvanced(state.next_in, new_seq_no))
-            self._skip_to(new_seq_no)
+            self._skip(state.next_in, new_seq_no, is_gap_fill=False)
 
     def _on_seq_num_too_high(self, msg_seq_num: int, msg_type: bytes, message: InboundMessage, now: Instant) -> None:
         """Queue a message until the gap before it closes.
@@ -221,7 +240,7 @@ class MessageReceiver:
             if msg_type == RESEND_REQUEST:
                 self._on_resend_request(msg_seq_num, message.fields, now)
                 message = message._replace(handled=True)
-        state.gap.enqueue(msg_seq_num, message)
+        state.enqueue(msg_seq_num, message)
 
     def _on_seq_num_too_low(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
         """Ignore a duplicate, process a Logout or ResendRequest, and otherwise end the session."""
@@ -236,6 +255,7 @@ class MessageReceiver:
         elif msg_type == SEQUENCE_RESET and state.gap.was_requested(msg_seq_num):
             pass  # some engines, such as asyncfix, omit 43=Y from gap fills
         elif not state.gap.is_duplicate(msg_seq_num, fields):  # a peer may repeat everything after a garbled message
+            state.report_gap(SeqNumTooLow(state.next_in, msg_seq_num))
             reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
             self._handshake.logout_and_close(reason, now)
 
@@ -280,9 +300,12 @@ class MessageReceiver:
         gap.progress_at = now.monotonic
         self._writer.send(RESEND_REQUEST, encode_fields((Tag.BEGIN_SEQ_NO, state.next_in), (Tag.END_SEQ_NO, 0)), now)
 
-    def _skip_to(self, new_seq_no: int) -> None:
+    def _skip(self, first: int, new_seq_no: int, is_gap_fill: bool) -> None:
         self._state.next_in = new_seq_no
-        for message in self._state.gap.discard_before(new_seq_no):
+        skipped = self._state.gap.discard_before(new_seq_no)
+        queued = {parse_seq_num(it.fields, Tag.MSG_SEQ_NUM): it.fields.get(Tag.MSG_TYPE, b"") for it in skipped}
+        self._state.report_gap(SeqNumsSkipped(first, new_seq_no - 1, is_gap_fill, queued))
+        for message in skipped:
             self._state.report(message)
 
     # Messages in sequence.
@@ -311,7 +334,7 @@ class MessageReceiver:
             if violation := validate_gap_fill(fields, msg_seq_num):
                 self._reject(msg_seq_num, violation, now)
             else:
-                self._skip_to(parse_seq_num(fields, Tag.NEW_SEQ_NO))
+                self._skip(msg_seq_num, parse_seq_num(fields, Tag.NEW_SEQ_NO), is_gap_fill=True)
         elif msg_type == LOGOUT:
             self._handshake.on_logout(fields, now)
         elif msg_type == REJECT:

@@ -84,6 +84,8 @@ class SessionSettings:
     """Whether Heartbeats, TestRequests, ResendRequests and Logouts carry LastMsgSeqNumProcessed(369)."""
     report_messages: bool = False
     """Whether every inbound message yields a MessageReceived event with its raw frame. Disables the fast path."""
+    report_gaps: bool = False
+    """Whether the session reports irregular sequence numbers, and passes a garbled resend instead of waiting for it."""
     translate: Callable[[bytes, bytes], Message] | None = None
     """Rewrites each outbound (MsgType, body) before it is framed. `drain_sent` returns the original."""
     policy: SessionPolicy = field(default_factory=_StandardPolicy)

@@ -8,7 +8,7 @@ from gateway.fix.dictionary.tags import Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.ack_tracker import AckTracker
-from gateway.fix.session.events import Event, MessageReceived, ResendRequested
+from gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
 from gateway.fix.session.inbound_gap import InboundGap, InboundMessage
 from gateway.fix.session.resends import Resends
 from gateway.fix.session.sent_messages import SentEntry, SeqNumsReset
@@ -122,6 +122,16 @@ class ProtocolState:
         if self._settings.report_messages:
             number = parse_seq_num(message.fields, Tag.MSG_SEQ_NUM)
             self.events.append(MessageReceived(self.sequence_index, number, in_sequence, message.frame, message.fields))
+
+    def report_gap(self, event: Event) -> None:
+        """Emit an event about irregular sequence numbers, if the settings ask for it."""
+        if self._settings.report_gaps:
+            self.events.append(event)
+
+    def enqueue(self, msg_seq_num: int, message: InboundMessage) -> None:
+        """Hold a message until the gap before it closes."""
+        self.gap.enqueue(msg_seq_num, message)
+        self.report_gap(MessageQueued(self.sequence_index, msg_seq_num, message.fields.get(Tag.MSG_TYPE, b"")))
 
     def queue_resend(self, begin: int, end: int) -> None:
         """Ask the driver to resend an inclusive range."""

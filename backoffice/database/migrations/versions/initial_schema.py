@@ -60,6 +60,7 @@ def _create_source() -> None:
         sa.Column("in_sync_at", sa.BigInteger(), nullable=True),
         sa.Column("current_at", sa.BigInteger(), nullable=True),
         sa.Column("reason", sa.Text(), nullable=True),
+        sa.Column("feed_state", sa.Text(), nullable=True),
         sa.PrimaryKeyConstraint("identity"),
     )
 

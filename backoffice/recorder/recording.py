@@ -1,0 +1,296 @@
+"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O; times are nanoseconds UTC."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import pairwise
+
+from backoffice.config.calendar import SECOND
+from backoffice.config.model import DropCopyConfig
+from backoffice.database.log import LogRow
+from backoffice.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
+from backoffice.recorder.feed_verifier import FeedVerifier
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, SEQUENCE_RESET, Tag
+from gateway.fix.session.events import (
+    Event,
+    GarbledResend,
+    LoggedOn,
+    LoggedOut,
+    MessageQueued,
+    MessageReceived,
+    MessageRejected,
+    ResendRequested,
+    SeqNumsSkipped,
+    SeqNumTooLow,
+)
+from gateway.fix.session.state import SequenceState
+
+_HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
+"""Messages that cannot affect the books. A SequenceReset may stand in for one that does."""
+_MAX_WITNESSED = 100_000
+"""The most sequence numbers witnessed ahead of the expected one. A gap fill over further ones is a hole."""
+_RESET_TOLERANCE = 300 * SECOND
+"""How long after its scheduled time a venue may log the session out for a reset."""
+_EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
+_ECHOED_FIELD = re.compile(rb"(\x01(?:58|96|355|554|925)=)([^\x01]*)")
+
+
+class Recording:
+    """The decisions of one recorder. For each connection, call `prepare_logon`, `on_events` and `on_disconnected`.
+
+    Commit the result of `take_batch` before sending anything. The last three arguments come from `load_state`.
+    """
+
+    def __init__(
+        self, config: DropCopyConfig, password: bytes, state: SourceState, epoch_started_at: int, witnessed: set[int]
+    ) -> None:
+        source = config.source
+        self._profile, self._password = config.profile, password
+        self._comp_ids = source.target_comp_id.encode(), source.sender_comp_id.encode()
+        self._state = replace(state, connected=False, reason=f"connecting to {source.connect}")
+        self._epoch_started_at, self._witnessed = epoch_started_at, witnessed
+        self._batch = Batch()
+        self._verifier: FeedVerifier | None = None
+        if config.profile.feed_heartbeats:
+            self._verifier = FeedVerifier(state.feed_state, is_fix_4_2=source.fix_version == "FIX.4.2")
+        self.is_logon_rejected = False
+        """Whether the venue's last answer to a Logon was a rejection that needs an operator."""
+        self._clear_connection()
+
+    def _clear_connection(self) -> None:
+        self.must_reconnect = False
+        """Whether the connection's sequence numbers are obsolete."""
+        self._sequence_index = self._highest_queued = 0
+        self._is_reset_due = self._is_epoch_unused = self._is_resuming = self._has_logged_on = False
+        self._delivered_at: int | None = None
+        self._end_reason = ""
+        self._skipped: dict[int, bytes] = {}
+        """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
+
+    def prepare_logon(self, now: int) -> SequenceState:
+        """Return the sequence numbers for the next connection: 1 and 1 after a scheduled reset."""
+        state, calendar = self._state, self._profile.reset
+        if calendar and state.last_position:
+            last_contact = max(self._epoch_started_at, (state.in_sync_at or 0) - _RESET_TOLERANCE)
+            self._is_reset_due = last_contact < calendar.previous_reset(now)
+        self._is_resuming = state.next_in > 1
+        return SequenceState() if self._is_reset_due else SequenceState(0, state.next_in, state.next_out)
+
+    def on_events(self, events: Sequence[Event], numbers: SequenceState, now: int) -> bytes | None:
+        """Process the events of one read. Return the body of a TradeCaptureReportRequest(AD) if one is due."""
+        state = self._state
+        if self._is_reset_due:
+            self._start_epoch("the session was down at the venue's scheduled reset", HoleKind.SESSION_RESET, now)
+        elif events and not state.epoch:
+            self._start_epoch("first connection", None, now)
+        state.next_out = max(state.next_out, numbers.next_out) if self.must_reconnect else numbers.next_out
+        rejects = {id(event.fields): event.text for event in events if type(event) is MessageRejected}
+        for event in events:
+            if type(event) is MessageReceived:
+                self._on_message(event, rejects.get(id(event.fields)), now)
+            elif not isinstance(event, ApplicationMessage) and not self.must_reconnect:
+                self._on_session_event(event, now)
+        if not events or not state.connected:
+            return None
+        self._update_liveness(now)
+        return self._verifier.take_request(now) if self._verifier else None
+
+    def on_disconnected(self, reason: str) -> str:
+        """End a connection or an attempt, given the initiator's reason, if any. Return the reason for the operator."""
+        state = self._state
+        if self._end_reason or reason:
+            state.reason = self._end_reason or reason
+        elif self._has_logged_on:
+            state.reason = "the venue closed the connection"
+        else:
+            state.reason = (
+                "the venue did not answer the Logon; check the password, CompIDs and fix_version in [source],"
+                " and that no other client uses the session"
+            )
+        state.connected = False
+        self._clear_connection()
+        return state.reason
+
+    def take_batch(self, now: int) -> tuple[SourceState, Batch]:
+        """Return a copy of the state, and the rows since the last call."""
+        batch, self._batch = self._batch, Batch()
+        feed_state = self._verifier.encode_state() if self._verifier else None
+        return replace(self._state, updated_at=now, feed_state=feed_state), batch
+
+    def _update_liveness(self, now: int) -> None:
+        state, verifier = self._state, self._verifier
+        if self._highest_queued >= state.next_in:
+            state.recovering, state.reason = True, f"waiting for the venue to resend from MsgSeqNum {state.next_in}"
+            return
+        state.in_sync_at = now
+        self._witnessed = {number for number in self._witnessed if number >= state.next_in}
+        state.recovering = verifier is not None and verifier.is_recovering
+        state.current_at = verifier.current_at if verifier else self._delivered_at
+        state.reason = verifier.reason if verifier else None
+
+    # Messages.
+
+    def _on_message(self, message: MessageReceived, problem: str | None, now: int) -> None:
+        sequence_index, number, in_sequence, frame, fields = message
+        state = self._state
+        if sequence_index != self._sequence_index:
+            self._on_reset(sequence_index, now)
+        msg_type = fields.get(Tag.MSG_TYPE) or frame.partition(b"\x0135=")[2].partition(b"\x01")[0]
+        if problem:
+            problem = f"the session rejected the message: {problem}"
+        elif not in_sequence and (
+            number < 0 or (fields.get(Tag.SENDER_COMP_ID), fields.get(Tag.TARGET_COMP_ID)) != self._comp_ids
+        ):
+            problem = "the message has no MsgSeqNum, or the BeginString or CompIDs of another session"
+        is_harmless = msg_type in _HARMLESS_TYPES
+        if is_harmless:
+            self._append(number, msg_type, self._mask_frame(frame), None, now)
+        else:
+            self._append(number, msg_type, frame, problem, now)
+        if self.must_reconnect:
+            return
+        if in_sequence:
+            state.next_in, self._is_epoch_unused = number + 1, False
+        if problem:
+            return
+        if is_harmless:
+            self._witness(number, now)
+        elif in_sequence or self._skipped.pop(number, b"") == msg_type:
+            self._on_new_message(fields, self._batch.rows[-1])
+
+    def _on_new_message(self, fields: Fields, row: LogRow) -> None:
+        self._is_resuming = False
+        if self._verifier:
+            finding = self._verifier.on_message(fields, row)
+            if isinstance(finding, Resolution):
+                self._batch.resolutions.append(finding)
+            elif finding:
+                self._add_hole(finding)
+        elif row.msg_type in ("8", "AE"):
+            self._delivered_at = row.received_at
+        elif fields.get(b"148") in (b"HISTORY_REMOVED", b"NOT_DELIVERED"):  # Ordinal without feed heartbeats
+            detail = decode_text(b"%b: %b" % (fields[b"148"], fields.get(Tag.TEXT, b"")))
+            self._add_hole(Hole(row.position, HoleKind.UNRECOVERABLE, row.epoch, row.received_at, detail))
+
+    def _append(self, number: int, msg_type: bytes, frame: bytes, problem: str | None, now: int) -> None:
+        state = self._state
+        state.last_position += 1
+        msg_seq_num, type_text = number if number >= 0 else None, decode_text(msg_type) or None
+        self._batch.rows.append(LogRow(state.last_position, state.epoch, msg_seq_num, type_text, now, frame, problem))
+
+    def _mask(self, value: bytes) -> bytes:
+        return value.replace(self._password, b"*" * len(self._password))
+
+    def _mask_frame(self, frame: bytes) -> bytes:
+        """Hide our password, which some venues echo in a Logon, Logout or Reject."""
+        return _ECHOED_FIELD.sub(lambda field: field[1] + self._mask(field[2]), frame)
+
+    def _on_session_event(self, event: Event, now: int) -> None:
+        state = self._state
+        match event:
+            case LoggedOn():
+                state.connected = self._has_logged_on = True
+                state.current_at, self.is_logon_rejected = None, False
+                if self._verifier:
+                    self._verifier.on_logon()
+            case LoggedOut(text):
+                self._on_logout(text, now)
+            case MessageQueued(sequence_index, number, msg_type):
+                if sequence_index != self._sequence_index:
+                    self._on_reset(sequence_index, now)
+                self._highest_queued, self._is_epoch_unused = max(self._highest_queued, number), False
+                if msg_type in _HARMLESS_TYPES:
+                    self._witness(number, now)
+            case SeqNumsSkipped():
+                self._on_skipped(event, now)
+            case GarbledResend(number, frame):
+                self._append(number, b"", self._mask_frame(frame), "the resend has a wrong BodyLength or CheckSum", now)
+                state.next_in = number + 1
+            case SeqNumTooLow(expected, received):
+                row = self._batch.rows.pop()  # it belongs to the new epoch, after the hole
+                state.last_position -= 1
+                self._on_unannounced_reset(f"it sent MsgSeqNum {received} instead of {expected}", now)
+                msg_type = (row.msg_type or "").encode()
+                self._append(received, msg_type, row.raw, row.unreadable, now)
+                if msg_type in _HARMLESS_TYPES:
+                    self._witness(received, now)
+            case ResendRequested(begin=1) if self._is_resuming:
+                # This is the only sign of a reset after which the venue's numbers have overtaken ours.
+                self._on_unannounced_reset("it requested our messages from MsgSeqNum 1", now)
+
+    def _on_logout(self, text: bytes, now: int) -> None:
+        state, shown = self._state, decode_text(self._mask(text)) or "no reason given"
+        state.connected = False
+        if self._has_logged_on:
+            self._end_reason = f"the session was logged out: {shown}"
+        elif (expected := _EXPECTED_SEQ_NUM.search(text)) and int(expected[1]) >= state.next_out:
+            # ResetSeqNumFlag would also work, but would discard the messages that we need resent.
+            self._end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
+            state.next_out, self.must_reconnect = int(expected[1]), True
+            if state.next_in > 1:
+                detail = f"{self._end_reason}: it was restored, or another client has used the session"
+                self._add_hole(Hole(state.last_position, HoleKind.DATABASE_BEHIND, state.epoch, now, detail))
+        else:
+            self._end_reason = f"the venue rejected the Logon: {shown}; check the password and other keys in [source]"
+            self.is_logon_rejected = True
+
+    # Gaps.
+
+    def _witness(self, number: int, now: int) -> None:
+        """Note an administrative message whose MsgSeqNum is not consumed yet, because the venue will gap-fill it."""
+        if number >= self._state.next_in and number not in self._witnessed and len(self._witnessed) < _MAX_WITNESSED:
+            self._witnessed.add(number)
+            self._batch.witnesses.append(Witness(self._state.epoch, number, number, "administrative", now))
+
+    def _on_skipped(self, skipped: SeqNumsSkipped, now: int) -> None:
+        state, window_s = self._state, self._profile.resend_window_s
+        first, last, is_gap_fill, queued = skipped
+        state.next_in, self._skipped = last + 1, dict(queued)
+        witnessed = {number for number in self._witnessed if first <= number <= last}
+        self._witnessed -= witnessed
+        known = witnessed.union(it for it, msg_type in queued.items() if it >= first and msg_type != SEQUENCE_RESET)
+        bounds = [first - 1, *sorted(known), last + 1]
+        unknown = [(low + 1, high - 1) for low, high in pairwise(bounds) if high - low > 1]
+        has_expired = window_s and state.in_sync_at and now - state.in_sync_at > window_s * SECOND
+        if is_gap_fill and self._profile.gap_fills_only_admin and not has_expired:
+            self._batch.witnesses += (Witness(state.epoch, *numbers, "declared", now) for numbers in unknown)
+        elif unknown:
+            first, last = unknown[0][0], unknown[-1][1]
+            kind, name = (HoleKind.GAP_FILL, "gap fill") if is_gap_fill else (HoleKind.SEQUENCE_RESET, "SequenceReset")
+            detail = f"the venue's {name} skipped MsgSeqNum {first} to {last}"
+            self._add_hole(Hole(state.last_position, kind, state.epoch, now, detail, first, last))
+
+    def _add_hole(self, hole: Hole) -> None:
+        self._batch.holes.append(hole)
+        if self._verifier:
+            self._verifier.on_hole(hole)
+
+    # Resets.
+
+    def _on_reset(self, sequence_index: int, now: int) -> None:
+        """Handle the venue's Logon with ResetSeqNumFlag(141)=Y."""
+        self._sequence_index = sequence_index
+        if self._is_epoch_unused:
+            return
+        if self._state.connected and self._highest_queued < self._state.next_in:
+            self._start_epoch("the venue reset the sequence numbers in session", None, now)
+        else:
+            reason = f"the venue reset the sequence numbers, and cannot resend from MsgSeqNum {self._state.next_in}"
+            self._start_epoch(reason, HoleKind.SESSION_RESET, now)
+
+    def _on_unannounced_reset(self, evidence: str, now: int) -> None:
+        self._end_reason = f"the venue reset or lost its sequence numbers: {evidence}"
+        self._start_epoch(self._end_reason, HoleKind.UNANNOUNCED_RESET, now)
+        self._state.connected, self.must_reconnect = False, True
+
+    def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: int) -> None:
+        state = self._state
+        if hole_kind:
+            self._add_hole(Hole(state.last_position + 1, hole_kind, state.epoch, now, reason, state.next_in))
+        state.epoch += 1
+        state.next_in, self._highest_queued, self._epoch_started_at = 1, 0, now
+        self._is_epoch_unused, self._is_reset_due, self._is_resuming = True, False, False
+        self._witnessed.clear()
+        self._batch.epochs.append(Epoch(state.epoch, state.last_position + 1, now, reason))

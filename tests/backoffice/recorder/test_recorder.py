@@ -1,0 +1,66 @@
+"""The recorder over TCP, against a scripted venue and both databases."""
+
+import pytest
+from sqlalchemy import text
+
+from backoffice.database.store import Database
+from backoffice.errors import RoleLockError
+from tests.backoffice.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
+from tests.backoffice.scripted_venue import ScriptedVenue
+
+
+async def test_half_received_report_arrives_with_the_resend(database: Database) -> None:
+    async with ScriptedVenue() as venue, recording(database, venue.address):
+        await venue.logged_on.wait()
+        for number in range(21):
+            venue.send("8", f"17={number}|150=F|453=2|448=A|448=B|20001=x|", deliver=number < 20)
+        venue.write(venue.frame("8", 22, "17=20|150=F|")[:40])
+        venue.disconnect()
+        await until(lambda: read_source(database).next_in == 24)
+    assert read_fill_ids(database) == [str(number) for number in range(21)]
+    assert read_holes(database) == []
+    assert query(database, "SELECT count(*), max(position), count(unreadable) FROM dropcopy_log") == [(25, 25, 0)]
+    assert (venue.received[-1]["35"], read_source(database).connected) == ("5", False)
+
+
+async def test_wrong_password_is_explained_and_never_stored(database: Database) -> None:
+    async with ScriptedVenue() as venue:
+        async with recording(database, venue.address, password="hunter2"):
+            await until(lambda: "rejected" in (read_source(database).reason or ""))
+            assert read_source(database).reason == (
+                "the venue rejected the Logon: wrong password *******; check the password and other keys in [source]"
+            )
+        venue.password = "hunter2"
+        async with recording(database, venue.address, password="hunter2"):
+            await until(lambda: read_source(database).in_sync_at)
+    stored = b"".join(row.raw for row in query(database, "SELECT raw FROM dropcopy_log"))
+    assert (b"hunter2" in stored, b"\x01554=*******\x01" in stored) == (False, True)
+    assert read_holes(database) == []  # the gap fill covers the Logout that the first run witnessed
+
+
+async def test_failed_commit_stops_the_recorder_and_loses_nothing(database: Database) -> None:
+    async with ScriptedVenue() as venue:
+        with pytest.raises(RoleLockError):
+            async with recording(database, venue.address) as task:
+                await until(lambda: read_source(database).connected)
+                with database.write() as connection:
+                    connection.execute(text("UPDATE roles SET token = token + 1"))
+                venue.send("8", "17=A|150=F|")
+                await until(task.done)
+        assert read_fill_ids(database) == []
+        async with recording(database, venue.address):
+            await until(lambda: read_fill_ids(database) == ["A"])
+    assert read_holes(database) == []
+
+
+async def test_unannounced_reset_is_a_hole_and_the_new_epoch_is_resent(database: Database) -> None:
+    async with ScriptedVenue() as venue, recording(database, venue.address):
+        await venue.logged_on.wait()
+        venue.send("8", "17=A|150=F|")
+        venue.disconnect()
+        venue.reset()
+        venue.send("8", "17=B|150=F|")
+        await until(lambda: read_fill_ids(database) == ["A", "B"])
+    assert query(database, "SELECT position, kind FROM holes") == [(3, "unannounced_reset")]
+    assert query(database, "SELECT epoch, first_position FROM epochs ORDER BY epoch") == [(1, 1), (2, 3)]
+    assert not any("141" in message for message in venue.received)
