@@ -136,10 +136,8 @@ class VenueProfile(Table):
     lone_half_timeout_s: Seconds
     gap_fills_only_admin: bool
     """Whether the venue guarantees that a gap fill never covers an application message."""
-    replay: Literal["none", "ordinal"]
-    """How to recover a hole without an operator."""
     feed_heartbeats: bool
-    """Whether the venue sends Ordinal's feed heartbeats."""
+    """Whether to verify the feed with Ordinal's feed heartbeats, and recover holes with its trade replay."""
     reset: ResetCalendar | None = None
     resend_window_s: Seconds | None = None
     """How long the venue keeps each message for resends, if that is limited."""
