@@ -1,12 +1,17 @@
 # The demo venue with one container for each process. They share the volume that holds the log and the Unix sockets.
 # Ports are published on loopback only, because the containers use plain TCP without TLS.
 #   docker-compose up --build
+# To also book the member ACME's drop copy into PostgreSQL:
+#   docker-compose --profile dropcopy up --build
 
-x-process: &process
+x-connected-process: &connected-process
   image: ordinal-exchange
   build: .
   restart: unless-stopped
   volumes: ["data:/data"]
+
+x-process: &process
+  <<: *connected-process
   network_mode: none
 
 services:
@@ -39,16 +44,14 @@ services:
     command: ["process", "config/demo.toml", "clock-b", "--data", "/data"]
 
   gateway-1:
-    <<: *process
-    network_mode: bridge
+    <<: *connected-process
     ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002"]
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "config/demo.toml", "gateway-1", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
 
   monitor:
-    <<: *process
-    network_mode: bridge
+    <<: *connected-process
     ports: ["127.0.0.1:9080:9080"]
     command: ["process", "config/demo.toml", "monitor", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
 
@@ -58,5 +61,23 @@ services:
     restart: on-failure
     command: ["process", "config/demo.toml", "operator", "--data", "/data"]
 
+  dropcopy:
+    profiles: ["dropcopy"]
+    image: ordinal-exchange
+    build: .
+    restart: unless-stopped
+    ports: ["127.0.0.1:9180:9180"]
+    depends_on: [postgres, gateway-1]
+    environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
+    command: ["dropcopy", "run", "config/dropcopy.toml", "--connect", "gateway-1:9002", "--http", "0.0.0.0:9180"]
+
+  postgres:
+    profiles: ["dropcopy"]
+    image: postgres:15-bookworm
+    restart: unless-stopped
+    environment: {POSTGRES_USER: dropcopy, POSTGRES_PASSWORD: demo}
+    volumes: ["postgres:/var/lib/postgresql/data"]
+
 volumes:
   data: {}
+  postgres: {}

@@ -4,7 +4,7 @@ import datetime as dt
 from typing import Literal, get_args
 from zoneinfo import ZoneInfo
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, field_validator
 
 SECOND = 1_000_000_000
 Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
@@ -22,6 +22,13 @@ class ResetCalendar(BaseModel):
     days: tuple[Weekday, ...] = Field(default=_WEEKDAYS, min_length=1)
     time: dt.time
     time_zone: ZoneInfo
+
+    @field_validator("time")
+    @classmethod
+    def _check_local(cls, time: dt.time) -> dt.time:
+        if time.tzinfo:
+            raise ValueError('expected a local time such as "16:00"')
+        return time
 
     def previous_reset(self, now: int) -> int:
         """Return the last reset at or before `now`."""

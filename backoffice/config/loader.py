@@ -47,8 +47,8 @@ def _merge(*layers: Mapping[str, Any]) -> dict[str, Any]:
     for layer in layers:
         for key, value in layer.items():
             if isinstance(value, dict):
-                if isinstance(below := merged.get(key, {}), dict):
-                    merged[key] = _merge(below, value)
+                below = merged.get(key)
+                merged[key] = _merge(below if isinstance(below, dict) else {}, value)
             elif value is not None:
                 merged[key] = value
     return merged

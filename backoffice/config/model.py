@@ -208,6 +208,11 @@ class DropCopyConfig(Table):
     reporting: Reporting | None = None
     monitoring: Monitoring = Monitoring()
 
+    @property
+    def consumers(self) -> tuple[str, ...]:
+        """The names of the enabled consumers."""
+        return ("trades", "reporting") if self.reporting else ("trades",)
+
     @model_validator(mode="after")
     def _check_instruments(self) -> Self:
         seen = set()

@@ -15,6 +15,7 @@ HOLE = "HOLE"
 MISSING_LOG_ROW = "MISSING_LOG_ROW"
 UNREADABLE_MESSAGE = "UNREADABLE_MESSAGE"
 WATERMARK_AHEAD = "WATERMARK_AHEAD"
+_SOURCE_STATE = select(source.c.last_position, source.c.current_at, source.c.recovering)
 
 
 class ConsumerStopError(Exception):
@@ -61,7 +62,11 @@ class ConsumerLoop:
     def __init__(self, lock: RoleLock, consumer: Consumer, page_rows: int = PAGE_ROWS) -> None:
         self._lock, self._consumer, self._page_rows = lock, consumer, page_rows
         self._own_row = consumer_watermarks.c.name == lock.role
+        self.at_end = False
+        """Whether the last step reached the end of the log."""
         self._swept_at = 0
+        # An end of the log and the source's `current_at` at that end. The consumer inherits the time on arrival.
+        self._target: tuple[int, int] | None = None
         with lock.write() as connection:
             if connection.scalar(select(consumer_watermarks.c.name).where(self._own_row)) is None:
                 connection.execute(insert(consumer_watermarks).values(name=lock.role, watermark=0, updated_at=0))
@@ -70,8 +75,14 @@ class ConsumerLoop:
         """Process at most one page, and return the number of positions by which the watermark advanced."""
         with self._lock.database.read() as connection:
             state = connection.execute(select(consumer_watermarks).where(self._own_row)).one()
-            end = connection.execute(select(source.c.last_position)).scalar_one()
+            end, current_at, recovering = connection.execute(_SOURCE_STATE).one()
             page = self._read_page(connection, state.watermark, end, 1 if state.stop_code else self._page_rows)
+        # This stop is permanent: a growing log would hide its cause, and the new rows would be skipped.
+        if state.watermark > end or state.stop_code == WATERMARK_AHEAD:
+            detail = "the watermark was beyond the end of the log; restore the whole database from one backup"
+            page = _Page(state.watermark, stop=_Stop(WATERMARK_AHEAD, state.watermark + 1, detail))
+        if current_at is not None and not recovering and (self._target is None or page.watermark == end):
+            self._target = end, current_at
         before: int = state.watermark
         stored_stop = _Stop(state.stop_code, state.stop_last_position, state.stop_detail) if state.stop_code else None
         while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND:
@@ -83,13 +94,11 @@ class ConsumerLoop:
                     raise
                 stop = _Stop(error.code, error.position, error.detail.replace("\0", "\\x00"))  # PostgreSQL rejects NUL
                 page = _Page(error.position - 1, page.rows[: error.position - before - 1], stop)
+        self.at_end = page.watermark == end
         return page.watermark - before
 
     def _read_page(self, connection: Connection, watermark: int, end: int, limit: int) -> _Page:
         first, last = watermark + 1, min(end, watermark + limit)
-        if watermark > end:
-            detail = f"the log ends at position {end}; restore the whole database from one backup"
-            return _Page(watermark, stop=_Stop(WATERMARK_AHEAD, first, detail))
         for hole in read_open_holes(connection, watermark, limit=1):
             if hole.position == first:
                 return _Page(watermark, stop=_Stop(HOLE, first, hole.detail))
@@ -116,10 +125,16 @@ class ConsumerLoop:
 
     def _commit(self, page: _Page, end: int, now: int) -> None:
         code, last_position, detail = page.stop or (None, None, None)
+        current_at = self._target[1] if self._target and page.watermark >= self._target[0] and not page.stop else None
         with self._lock.write() as connection:
             if page.rows:
                 self._consumer.process(connection, page.rows, now)
-            if page.watermark == end and not page.stop and abs(now - self._swept_at) >= SECOND:
+            if (
+                page.watermark == end
+                and not page.stop
+                and abs(now - self._swept_at) >= SECOND
+                and not read_open_holes(connection, end, limit=1)
+            ):
                 self._consumer.sweep(connection, now)
                 self._swept_at = now
             connection.execute(
@@ -128,8 +143,11 @@ class ConsumerLoop:
                 .values(
                     watermark=page.watermark,
                     updated_at=now,
+                    current_at=current_at or consumer_watermarks.c.current_at,
                     stop_code=code,
                     stop_last_position=last_position,
                     stop_detail=detail,
                 )
             )
+        if current_at:
+            self._target = None

@@ -126,6 +126,7 @@ consumer_watermarks = Table(
     Column("name", Text, primary_key=True),
     Column("watermark", BigInteger, nullable=False),  # the last position processed
     Column("updated_at", BigInteger, nullable=False),  # refreshed every second while the consumer runs
+    Column("current_at", BigInteger),  # the latest `source.current_at` up to which everything is processed
     Column("stop_code", Text),  # a stop covers the positions from watermark + 1 to stop_last_position
     Column("stop_last_position", BigInteger),
     Column("stop_detail", Text),

@@ -7,8 +7,6 @@ import errno
 import json
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import asdict
 from importlib.metadata import version
 from pathlib import Path
@@ -17,9 +15,6 @@ from typing import Annotated
 import msgspec
 import typer
 import uvloop
-from rich.console import Console
-from rich.progress import Progress as ProgressBars
-from rich.progress import TaskID
 
 from exchange.records.positions import End
 from exchange.records.record import Record
@@ -33,15 +28,15 @@ from operations.audit.continuous_audit import follow_audit
 from operations.audit.replay import (
     AuditedStream,
     DifferenceError,
-    Progress,
     UnprovedRange,
     audit_venue,
     format_audit_result,
 )
 from operations.cli import completion
 from operations.cli.admin_commands import admin_app
+from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
-from operations.cli.parameters import Config, Data, console, read_password
+from operations.cli.parameters import Config, Data, Json, console, progress_bars, read_password
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
@@ -66,7 +61,6 @@ PlainTcp = Annotated[
     bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
 ]
 
-Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 app = typer.Typer(
     name="ordinal",
@@ -74,6 +68,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
 )
 app.add_typer(admin_app, name="admin")
+app.add_typer(dropcopy_app, name="dropcopy")
 
 
 def _print_version(wanted: bool) -> None:
@@ -273,7 +268,7 @@ def book(
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     settled = uvloop.run(settled_ends(venue, data_dir))
-    with _progress_bars() as progress:
+    with progress_bars() as progress:
         view = view_book(venue, data_dir, settled, symbol, as_of, progress)
     if as_json:
         print(json.dumps(msgspec.to_builtins(view)))
@@ -297,7 +292,7 @@ def trace(
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     settled = uvloop.run(settled_ends(venue, data_dir))
-    with _progress_bars() as progress:
+    with progress_bars() as progress:
         traced, units = trace_order(venue, data_dir, settled, order_id, progress)
     if as_json:
         print("\n".join(json.dumps(entry.to_json()) for entry in traced))
@@ -330,7 +325,7 @@ def audit(
     proved: dict[str, End] = {}
     unproved: list[UnprovedRange] = []
     try:
-        with _progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
+        with progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
             if follow:
                 audited, proved = follow_audit(venue, data_dir, partition, progress)
             else:
@@ -369,27 +364,6 @@ def hash_password() -> None:
     Example: ordinal hash-password
     """
     print(hashed_password(read_password("hash-password", "Password")))
-
-
-@contextmanager
-def _progress_bars(follow_notice: str = "") -> Iterator[Progress]:
-    """Show a progress bar per partition if stderr is a terminal.
-
-    `follow_notice` is printed once when the first bar is full, for commands that keep running.
-    """
-    with ProgressBars(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
-        tasks: dict[str, TaskID] = {}
-
-        def progress(name: str, done: int, total: int) -> None:
-            nonlocal follow_notice
-            if name not in tasks:
-                tasks[name] = bars.add_task(name, total=total)
-            bars.update(tasks[name], completed=done, total=total)
-            if done == total and follow_notice and not bars.disable:
-                bars.print(follow_notice)
-                follow_notice = ""
-
-        yield progress
 
 
 def run_command(arguments: list[str]) -> int:

@@ -1,22 +1,48 @@
 """Shared by the `ordinal` commands: common parameters, password input and console output."""
 
 import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated
 
 import typer
 from rich.console import Console
+from rich.progress import Progress as ProgressBars
+from rich.progress import TaskID
 
 from operations.errors import UsageError
 
 Config = Annotated[Path, typer.Argument(metavar="CONFIG", help="The venue's config, such as config/demo.toml.")]
 Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Default: ./data/<name of the config>.")]
+Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 
 def console() -> Console:
     """Return a console for tables. In a pipe it is wide enough that no column is truncated."""
     # Without emoji=False, rich would replace the ":X:" in a symbol such as "A:X:B".
     return Console(width=None if sys.stdout.isatty() else 200, emoji=False)
+
+
+@contextmanager
+def progress_bars(follow_notice: str = "") -> Iterator[Callable[[str, int, int], None]]:
+    """Show a progress bar per name if stderr is a terminal.
+
+    `follow_notice` is printed once when the first bar is full, for commands that keep running.
+    """
+    with ProgressBars(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
+        tasks: dict[str, TaskID] = {}
+
+        def progress(name: str, done: int, total: int) -> None:
+            nonlocal follow_notice
+            if name not in tasks:
+                tasks[name] = bars.add_task(name, total=total)
+            bars.update(tasks[name], completed=done, total=total)
+            if done == total and follow_notice and not bars.disable:
+                bars.print(follow_notice)
+                follow_notice = ""
+
+        yield progress
 
 
 def read_password(command: str, prompt: str) -> str:

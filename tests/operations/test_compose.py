@@ -15,11 +15,12 @@ from tests.operations.running_demo import DEADLINE_S, ORDINAL, wait_until_health
 from tests.operations.venues import demo_venue
 
 COMPOSE = Path(__file__).parents[2] / "docker-compose.yml"
+VENUE_SERVICES = COMPOSE.read_text().split("\nservices:\n")[1].split("\n  dropcopy:\n")[0]
 
 
 def services() -> dict[str, list[str]]:
     """Return each service's command. Commands are written as JSON arrays, which are also valid YAML."""
-    body = COMPOSE.read_text().split("\nservices:\n")[1].split("\nvolumes:\n")[0]
+    body = VENUE_SERVICES
     names = re.findall(r"^  ([a-z0-9-]+):$", body, re.MULTILINE)
     commands = [json.loads(text) for text in re.findall(r"^    command: (\[.*\])$", body, re.MULTILINE)]
     return dict(zip(names, commands, strict=True))
@@ -39,7 +40,7 @@ def test_each_service_runs_the_process_it_is_named_after() -> None:
 
 
 def test_published_ports_match_the_config() -> None:
-    published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', COMPOSE.read_text())
+    published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', VENUE_SERVICES)
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
     ports = [port for process in demo_venue().processes.values() for port in process.ports.values()]
     assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080"]
@@ -48,9 +49,12 @@ def test_published_ports_match_the_config() -> None:
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
 def test_docker_compose_accepts_the_file() -> None:
     listed = subprocess.run(
-        ["docker-compose", "-f", str(COMPOSE), "config", "--services"], capture_output=True, text=True, check=True
+        ["docker-compose", "-f", str(COMPOSE), "--profile", "dropcopy", "config", "--services"],
+        capture_output=True,
+        text=True,
+        check=True,
     )
-    assert sorted(listed.stdout.split()) == sorted(services())
+    assert sorted(listed.stdout.split()) == sorted([*services(), "dropcopy", "postgres"])
 
 
 def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> None:

@@ -154,6 +154,7 @@ def _create_consumer_watermarks() -> None:
         sa.Column("name", sa.Text(), nullable=False),
         sa.Column("watermark", sa.BigInteger(), nullable=False),
         sa.Column("updated_at", sa.BigInteger(), nullable=False),
+        sa.Column("current_at", sa.BigInteger(), nullable=True),
         sa.Column("stop_code", sa.Text(), nullable=True),
         sa.Column("stop_last_position", sa.BigInteger(), nullable=True),
         sa.Column("stop_detail", sa.Text(), nullable=True),

@@ -1,0 +1,53 @@
+"""Records an operator's decision to continue without some messages."""
+
+from sqlalchemy import insert, select
+
+from backoffice.consumers.loop import HOLE, MISSING_LOG_ROW, WATERMARK_AHEAD
+from backoffice.database.log import read_open_holes, resolve_hole
+from backoffice.database.schema import consumer_watermarks, dropcopy_log, holes, resolutions
+from backoffice.database.store import Database
+from backoffice.errors import BackofficeError
+
+
+def accept_hole(database: Database, hole_id: int, who: str, why: str, now: int) -> str:
+    """Let all consumers pass a hole, and describe it. Raise BackofficeError unless the hole is open."""
+    with database.write() as connection:
+        hole = connection.execute(select(holes).where(holes.c.id == hole_id)).first()
+        if hole is None or hole not in read_open_holes(connection, hole.position - 1):
+            raise BackofficeError(f"--hole: {hole_id} is not an open hole; `ordinal dropcopy status` lists them")
+        resolve_hole(connection, hole_id, "accepted", who, why, now)
+    return f"hole {hole_id}: {hole.detail}"
+
+
+def accept_stop(database: Database, position: int, who: str, why: str, now: int) -> str:
+    """Let consumers skip the rows that stop them at `position`, and describe the stop.
+
+    Every consumer skips a row that is missing or marked unreadable. Only the stopped consumer skips any other row.
+    Raises BackofficeError unless a consumer has stopped there, so that a mistyped position cannot discard a fill.
+    """
+    state, log = consumer_watermarks.c, dropcopy_log.c
+    with database.write() as connection:
+        stopped = select(consumer_watermarks).where(
+            state.watermark == position - 1, state.stop_code.not_in((HOLE, WATERMARK_AHEAD))
+        )
+        if (stop := connection.execute(stopped.order_by(state.name)).first()) is None:
+            raise BackofficeError(
+                f"--position: no consumer has stopped at a message at {position}; see `ordinal dropcopy status`"
+            )
+        row = connection.execute(
+            select(log.unreadable).where(log.position.between(position, stop.stop_last_position)).limit(1)
+        ).first()
+        if row is not None and stop.stop_code == MISSING_LOG_ROW:
+            raise BackofficeError(f"--position: rows from {position} on have been restored; run the consumers first")
+        connection.execute(
+            insert(resolutions).values(
+                consumer=stop.name if row is not None and row.unreadable is None else None,
+                first_position=position,
+                last_position=stop.stop_last_position,
+                kind="accepted",
+                who=who,
+                why=why,
+                resolved_at=now,
+            )
+        )
+    return f"{stop.stop_code} at log position {position}"

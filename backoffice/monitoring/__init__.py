@@ -1,0 +1,1 @@
+"""Health, metrics and the order gate, all derived from the database."""

@@ -1,0 +1,285 @@
+"""The `ordinal dropcopy` commands. They import `backoffice` lazily, because SQLAlchemy would slow every command."""
+
+import json
+import logging
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+import uvloop
+
+from backoffice.errors import BackofficeError, DatabaseUnavailableError, InvalidInputError
+from operations.cli.dropcopy_output import LogFormatter, format_time, print_health, print_table
+from operations.cli.parameters import Json, progress_bars
+from operations.errors import CheckFailedError, UnreachableError, UsageError
+from operations.history.record_text import printable
+
+if TYPE_CHECKING:
+    from sqlalchemy import Connection
+
+    from backoffice.config.model import DropCopyConfig
+    from backoffice.database.store import Database
+    from backoffice.monitoring.health import Health
+
+_MAX_ID = 2**63 - 1
+_FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
+
+ConfigFile = Annotated[Path, typer.Argument(metavar="CONFIG", help="A drop-copy config, such as config/dropcopy.toml.")]
+Db = Annotated[
+    str | None,
+    typer.Option("--db", metavar="URL", envvar="ORDINAL_DROPCOPY_DB", help="Database URL. Overrides the config."),
+]
+Connect = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="The venue's address. Overrides the config.")]
+Http = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Serve health and metrics on this address.")]
+
+dropcopy_app = typer.Typer(no_args_is_help=True, help="Record a member's drop copy from any FIX venue, and book it.")
+
+
+@dropcopy_app.command()
+def run(file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None) -> None:
+    """Run the recorder, the consumers and the health endpoints until SIGTERM or Ctrl-C. Creates the schema.
+
+    Example: ordinal dropcopy run config/dropcopy.toml
+    """
+    config = _load(file, db, connect, http)
+    _serve(config, ("recorder", *config.consumers), http=True)
+
+
+@dropcopy_app.command()
+def record(file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None) -> None:
+    """Run only the recorder.
+
+    Example: ordinal dropcopy record config/dropcopy.toml
+    """
+    _serve(_load(file, db, connect, http), ("recorder",), http is not None)
+
+
+@dropcopy_app.command()
+def consume(
+    file: ConfigFile,
+    db: Db = None,
+    http: Http = None,
+    only: Annotated[str | None, typer.Option(metavar="NAME", help="Run one consumer: trades or reporting.")] = None,
+) -> None:
+    """Run only the consumers.
+
+    Example: ordinal dropcopy consume config/dropcopy.toml --only trades
+    """
+    config = _load(file, db, http=http)
+    if only is not None and only not in config.consumers:
+        raise UsageError(f"--only: {only} is not enabled in {file}; allowed: {', '.join(config.consumers)}")
+    _serve(config, (only,) if only else config.consumers, http is not None)
+
+
+@dropcopy_app.command()
+def status(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
+    """Show health, watermarks, holes and the resend window. Exits with 1 if the order gate is closed.
+
+    Example: ordinal dropcopy status config/dropcopy.toml
+    """
+    with _open(file, db) as (config, database), database.read() as connection:
+        health = _read_health(connection, config)
+    if as_json:
+        print(json.dumps(asdict(health)))
+    else:
+        print_health(health)
+    raise typer.Exit(int(health.status == "failed"))
+
+
+@dropcopy_app.command()
+def positions(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
+    """Show net positions, average prices, realized PnL before fees, and fees.
+
+    Example: ordinal dropcopy positions config/dropcopy.toml --json
+    """
+    from backoffice.booking.queries import read_positions
+
+    with _open(file, db) as (config, database), database.read() as connection:
+        rows = read_positions(connection, config)
+        _warn_if_unhealthy(connection, config)
+    if as_json:
+        print(json.dumps(rows))
+    else:
+        print_table(("account", "symbol", "quantity", "average_price", "realized_pnl", "fees"), rows)
+
+
+@dropcopy_app.command()
+def fills(
+    file: ConfigFile,
+    db: Db = None,
+    account: Annotated[str | None, typer.Option(help="Only this account.")] = None,
+    symbol: Annotated[str | None, typer.Option(help="Only this symbol.")] = None,
+    limit: Annotated[int, typer.Option(min=1, max=10**9, help="Show at most this many of the latest fills.")] = 100,
+    as_json: Json = False,
+) -> None:
+    """Show the latest booked fills in execution order, after busts and corrections.
+
+    Example: ordinal dropcopy fills config/dropcopy.toml --symbol ALFA
+    """
+    from backoffice.booking.queries import read_fills
+
+    with _open(file, db) as (config, database), database.read() as connection:
+        rows = read_fills(connection, account, symbol, limit + 1)
+        _warn_if_unhealthy(connection, config)
+    if len(rows) > limit:
+        del rows[0]
+        print(f"showing the latest {limit} fills; raise --limit for more", file=sys.stderr)
+    if as_json:
+        print(json.dumps(rows))
+    else:
+        print_table(_FILL_COLUMNS, [row | {"time": format_time(row["transact_time"])} for row in rows])
+
+
+@dropcopy_app.command()
+def reconcile(
+    file: ConfigFile,
+    csv: Annotated[Path, typer.Argument(metavar="CSV", help="The clearing records.")],
+    hole: Annotated[
+        list[int] | None, typer.Option(metavar="ID", help="A hole that the file covers. Repeatable.")
+    ] = None,
+    who: Annotated[str, typer.Option(help="The person responsible. Required with --hole.")] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Compare, but change nothing.")] = False,
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Book the clearing records that are missing, and list differences. Exits with 1 if a record conflicts.
+
+    Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --who ann
+    """
+    from backoffice.booking.reconcile import reconcile
+
+    if hole and not who.strip():
+        raise UsageError("--who: missing; name the person who confirms that the file covers the hole")
+    with _open(file, db) as (config, database), progress_bars() as progress:
+        result = reconcile(
+            database, config, csv, hole or (), who, time.time_ns(), partial(progress, "reconciling"), dry_run
+        )
+    summary = (
+        f"{result.booked} {'to book' if dry_run else 'booked'}, {result.matched} matched,"
+        f" {result.conflicts} in conflict, {result.unlisted} not in the file"
+    )
+    lines = [*result.differences, summary, *(f"resolved hole {number}" for number in result.resolved_holes)]
+    print(json.dumps(asdict(result)) if as_json else "\n".join(map(printable, lines)))
+    if result.conflicts:
+        raise CheckFailedError(f"{csv}: conflicts with the fill journal; no hole was resolved")
+
+
+@dropcopy_app.command("accept-loss")
+def accept_loss(
+    file: ConfigFile,
+    who: Annotated[str, typer.Option(help="The person responsible.")],
+    why: Annotated[str, typer.Option(help="The reason, for the audit trail.")],
+    hole: Annotated[int | None, typer.Option(metavar="ID", help="An open hole.")] = None,
+    position: Annotated[int | None, typer.Option(help="The log position at which a consumer has stopped.")] = None,
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Continue past a hole or a message that cannot be processed. The decision is recorded permanently.
+
+    Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --who ann --why "venue confirms no fills"
+    """
+    from backoffice.consumers.accept_loss import accept_hole, accept_stop
+
+    number = hole or position or 0
+    if (hole is None) == (position is None) or not 1 <= number <= _MAX_ID:
+        raise UsageError("accept-loss: give either --hole or --position, as shown by `ordinal dropcopy status`")
+    if not who.strip() or not why.strip():
+        raise UsageError("accept-loss: --who and --why must not be empty")
+    with _open(file, db) as (_, database):
+        accepted = (accept_hole if hole else accept_stop)(database, number, who, why, time.time_ns())
+    print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
+
+
+@dropcopy_app.command()
+def prune(
+    file: ConfigFile,
+    keep_days: Annotated[int, typer.Option(min=0, max=36_500, help="Keep the messages of this many days.")],
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Delete old log rows that every consumer has processed. Fills are never deleted.
+
+    Example: ordinal dropcopy prune config/dropcopy.toml --keep-days 30
+    """
+    from backoffice.consumers.retention import prune
+
+    with _open(file, db) as (config, database), progress_bars() as progress:
+        result = prune(database, config, time.time_ns() - keep_days * 86_400 * 10**9, partial(progress, "pruning"))
+    summary = f"deleted {result.rows} rows; the log starts at {result.first_position}, limited by {result.limited_by}"
+    print(json.dumps(result._asdict()) if as_json else summary)
+
+
+@dropcopy_app.command("rebuild-reporting")
+def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
+    """Rewrite the Parquet reporting copy from the log.
+
+    Example: ordinal dropcopy rebuild-reporting config/dropcopy.toml
+    """
+    from backoffice.consumers.reporting import rebuild_reporting
+
+    with _open(file, db) as (config, database), progress_bars() as progress:
+        files = rebuild_reporting(database, config, partial(progress, "rebuilding"))
+    print(f"wrote {files} files")
+
+
+def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":
+    from backoffice.config.loader import load_config
+
+    overrides: dict[str, Any] = {"database": db}
+    if connect is not None:
+        overrides["source"] = {"connect": connect}
+    if http is not None:
+        overrides["monitoring"] = {"http": http}
+    with _translate_errors():
+        return load_config(file, overrides)
+
+
+@contextmanager
+def _open(file: Path, db: str | None) -> Iterator[tuple["DropCopyConfig", "Database"]]:
+    from backoffice.database.store import Database
+
+    config = _load(file, db)
+    with _translate_errors(), closing(Database(config.database)) as database:
+        database.verify(config.source.identity)
+        yield config, database
+
+
+def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
+    from backoffice.service import create_role, run_until_signal
+
+    handler = logging.StreamHandler()
+    handler.setFormatter(LogFormatter())
+    logging.basicConfig(handlers=[handler])
+    logging.getLogger("backoffice").setLevel(logging.INFO)
+    with _translate_errors():
+        uvloop.run(run_until_signal(config, {name: create_role(name, config) for name in roles}, http))
+
+
+def _read_health(connection: "Connection", config: "DropCopyConfig") -> "Health":
+    from backoffice.monitoring.facts import read_facts
+    from backoffice.monitoring.health import assess_health
+
+    return assess_health(read_facts(connection), config, time.time_ns())
+
+
+def _warn_if_unhealthy(connection: "Connection", config: "DropCopyConfig") -> None:
+    if (health := _read_health(connection, config)).status == "failed":
+        print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except InvalidInputError as error:
+        raise UsageError(str(error).splitlines()) from error
+    except DatabaseUnavailableError as error:
+        raise UnreachableError(str(error)) from error
+    except BackofficeError as error:
+        raise CheckFailedError(str(error)) from error

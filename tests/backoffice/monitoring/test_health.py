@@ -1,0 +1,74 @@
+"""Health keeps connected, caught up and current apart."""
+
+from dataclasses import replace
+
+import pytest
+
+from backoffice.config.calendar import SECOND
+from backoffice.monitoring.facts import ConsumerFacts, Facts, OpenHole, SourceFacts
+from backoffice.monitoring.health import assess_health
+from backoffice.monitoring.metrics import render_metrics
+from tests.backoffice.rig import NOW, make_config
+
+OLD = NOW - 11 * SECOND
+HOUR = 3600 * SECOND
+SOURCE = SourceFacts(9, NOW, True, False, NOW, NOW, None)
+TRADES = ConsumerFacts("trades", 9, NOW, NOW)
+
+
+def assess(source=SOURCE, trades=TRADES, holes=(), now=NOW, **config):
+    return assess_health(Facts(source, (trades,), holes), make_config(**config), now)
+
+
+def summarize(health, index):
+    check = health.checks[index]
+    assert health.status == ("failed" if check.code else "ok")
+    assert f"ordinal_dropcopy_ready {0 if check.code else 1}.0" in render_metrics(health).decode()
+    return check.connected, check.caught_up, check.current, check.code
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({}, (True, True, True, None)),
+        ({"current_at": OLD}, (True, True, False, "STALE")),
+        ({"current_at": None}, (True, True, False, "STALE")),
+        ({"recovering": True}, (True, False, True, "RECOVERING")),
+        ({"connected": False}, (False, False, False, "DISCONNECTED")),
+        ({"updated_at": OLD}, (False, False, False, "NOT_RUNNING")),
+        ({"updated_at": NOW + HOUR}, (False, False, False, "NOT_RUNNING")),
+    ],
+)
+def test_source_check(change, expected):
+    assert summarize(assess(replace(SOURCE, **change)), 0) == expected
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({"watermark": 8, "pending_since": NOW}, (True, True, True, None)),
+        ({"watermark": 8, "pending_since": OLD}, (True, False, True, "LAGGING")),
+        ({"watermark": 1, "pending_since": NOW, "current_at": OLD}, (True, True, False, "STALE")),
+        ({"updated_at": OLD}, (False, True, True, "NOT_RUNNING")),
+        ({"stop_code": "UNREADABLE_MESSAGE"}, (True, False, False, "UNREADABLE_MESSAGE")),
+        ({"name": "other"}, (False, False, False, "NOT_RUNNING")),
+    ],
+)
+def test_consumer_check(change, expected):
+    assert summarize(assess(trades=replace(TRADES, **change)), 1) == expected
+
+
+def test_a_hole_fails_before_a_consumer_reaches_it():
+    assert assess(holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),)).problems == [
+        "source: HOLE: hole 3 at log position 10: gap fill; run `reconcile` or `accept-loss` with --hole 3"
+    ]
+
+
+def test_a_stale_reporting_copy_only_degrades():
+    assert assess(reporting={"directory": "x"}).status == "degraded"
+
+
+@pytest.mark.parametrize(("window_s", "outage_h", "remaining_h"), [(None, 0, 106), (None, 107, 0), (48 * 3600, 2, 46)])
+def test_the_resend_window_starts_at_the_outage(window_s, outage_h, remaining_h):
+    health = assess(now=NOW + outage_h * HOUR, profile={"name": "shared-exec-ids", "resend_window_s": window_s})
+    assert health.resend_window.remaining_s == remaining_h * 3600
