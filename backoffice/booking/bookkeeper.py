@@ -33,6 +33,11 @@ class Bookkeeper:
         if known := self._journal.by_identity.get(identity):
             self._merge_duplicate(known, report, received_at)
             return False
+        amendments = self._journal.by_ref_exec_id.get(report.exec_id, [])
+        for amendment in amendments:
+            if amendment.status != "pending" and self._rules.may_amend(amendment, report):
+                detail = f"ExecID {report.exec_id} matches {amendment.action} {amendment.exec_id}, which was applied"
+                raise BookingError(f"{detail} to another trade generation; {_ASK_VENUE}", CONFLICTING_AMENDMENT)
         report.generation = identity[1]
         self._journal.add(report)
         if report.action == "fill":
@@ -41,8 +46,7 @@ class Bookkeeper:
             report.multiplier, fee_rate = self._rules.find_terms(report)
             report.fee = _compute_fee(report, report.reported_fee, fee_rate)
             self._pair(report, received_at)
-            if report.exec_id in self._journal.pending:
-                self._attach(self._journal.pending[report.exec_id])
+            self._attach(amendments)
         else:
             self._attach([report])
         if report.account == self._rules.booking.placeholder_account:
@@ -66,9 +70,10 @@ class Bookkeeper:
             raise BookingError(
                 f"ExecID {report.exec_id}: {'; '.join(differences)}; {_ASK_VENUE}", CONFLICTING_DUPLICATE
             )
-        if (report.liquidity and not known.liquidity) or (report.order_id and not known.order_id):
-            self._journal.edit(known)
-            known.liquidity, known.order_id = known.liquidity or report.liquidity, known.order_id or report.order_id
+        for name in ("liquidity", "order_id", "account"):  # only a pending amendment can lack its account
+            if not getattr(known, name) and (value := getattr(report, name)):
+                self._journal.edit(known)
+                setattr(known, name, value)
         if report.trade_id and not known.trade_id:
             self._journal.edit(known)
             known.trade_id = report.trade_id
@@ -121,7 +126,7 @@ class Bookkeeper:
                 self._journal.edit(amendment)
                 amendment.fill_id, amendment.account = fill.id, amendment.account or target.account
                 self._restate(fill)
-                remaining += self._journal.pending.get(amendment.exec_id, ())
+                remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
 
     def _find_target(self, amendment: Entry) -> Entry | None:
         candidates = self._journal.by_exec_id[amendment.ref_exec_id or ""]

@@ -2,6 +2,7 @@
 
 import re
 from decimal import ROUND_HALF_EVEN, Context, Decimal
+from operator import attrgetter
 from typing import Literal
 
 from msgspec import Struct
@@ -18,6 +19,8 @@ CONFLICTING_HALVES = "CONFLICTING_HALVES"
 CONFLICTING_AMENDMENT = "CONFLICTING_AMENDMENT"
 
 Action = Literal["fill", "bust", "correction", "placeholder"]
+_COMPARED = ("action", "ref_exec_id", "account", "symbol", "side", "liquidity", "quantity", "price", "reported_fee")
+_get_compared = attrgetter(*_COMPARED)
 _NUMBER = re.compile(rb"[0-9]+")
 
 
@@ -94,17 +97,7 @@ def list_differences(known: Entry, report: Entry) -> list[str]:
     """Describe how a report contradicts the entry with its key. An absent value contradicts nothing."""
     differences = [
         f"{name} is {reported}, but the journal has {stored}"
-        for name, stored, reported in (
-            ("action", known.action, report.action),
-            ("ref_exec_id", known.ref_exec_id, report.ref_exec_id),
-            ("account", known.account, report.account),
-            ("symbol", known.symbol, report.symbol),
-            ("side", known.side, report.side),
-            ("liquidity", known.liquidity, report.liquidity),
-            ("quantity", known.quantity, report.quantity),
-            ("price", known.price, report.price),
-            ("fee", known.reported_fee, report.reported_fee),
-        )
+        for name, stored, reported in zip(_COMPARED, _get_compared(known), _get_compared(report), strict=True)
         if stored != reported and stored not in (None, "") and reported not in (None, "")
     ]
     if not is_same_time(known.transact_time, report.transact_time):

@@ -6,7 +6,7 @@ from copy import copy
 from operator import attrgetter
 
 from msgspec.structs import astuple
-from sqlalchemy import ColumnElement, Connection, bindparam, func, literal_column, select, update
+from sqlalchemy import ColumnElement, Connection, bindparam, func, select, update
 
 from backoffice.booking.entry import Entry
 from backoffice.booking.positions import update_positions
@@ -16,7 +16,6 @@ from backoffice.database.bulk import insert_rows, is_among, prefer_indexes
 from backoffice.database.schema import fill_journal
 
 _COLUMNS = fill_journal.c
-IS_PENDING = _COLUMNS.status == literal_column("'pending'")  # a parameter would not match the partial index
 _LONGEST_GENERATION = 8 * 86_400 * SECOND
 _get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
 
@@ -38,34 +37,27 @@ class Journal:
         self.by_identity: dict[Identity, Entry] = {}
         self.by_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
         self.by_trade_id: defaultdict[str, list[Entry]] = defaultdict(list)
-        self.pending: defaultdict[str, list[Entry]] = defaultdict(list)
-        """By ExecRefID, the amendments that were pending at some point in this transaction."""
+        self.by_ref_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
 
     def load_related(self, reports: Sequence[Entry]) -> None:
         """Load every entry that the reports may duplicate, amend, pair with or be amended by."""
-        # A fill that was booked under another calendar, or under none, has another stored generation.
         oldest = self._rules.find_generation(min(report.transact_time for report in reports))
-        generations = [_COLUMNS.generation >= oldest - _LONGEST_GENERATION]
-        if oldest:
-            generations.append(_COLUMNS.generation == 0)
-        for generation in generations:
-            self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, generation)
-        trade_ids = {
-            report.trade_id
-            for report in reports
-            if report.trade_id
-            and not ((known := self.by_identity.get(self._rules.identify(report))) and known.trade_id)
-        }
-        for generation in generations:
-            self._load_among(_COLUMNS.trade_id, trade_ids, generation)
-        self._load_among(_COLUMNS.exec_id, {report.ref_exec_id for report in reports if report.ref_exec_id})
-        if self._connection.scalar(select(_COLUMNS.id).where(IS_PENDING).limit(1)):
-            searched: set[str] = set()
-            exec_ids = {report.exec_id for report in reports}
-            while exec_ids:
-                searched |= exec_ids
-                amendments = self._load_among(_COLUMNS.ref_exec_id, exec_ids, IS_PENDING)
-                exec_ids = {amendment.exec_id for amendment in amendments} - searched
+        self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
+        exec_ids, trade_ids, references = set(), set(), set()
+        for report in reports:
+            known = self.by_identity.get(self._rules.identify(report))
+            if report.trade_id and not (known and known.trade_id):
+                trade_ids.add(report.trade_id)
+            if not known:
+                exec_ids.add(report.exec_id)
+                if report.ref_exec_id:
+                    references.add(report.ref_exec_id)
+        self._load_among(_COLUMNS.trade_id, trade_ids, oldest)
+        self._load_among(_COLUMNS.exec_id, references, 0)
+        searched: set[str] = set()
+        while exec_ids:
+            searched |= exec_ids
+            exec_ids = {entry.exec_id for entry in self._load_among(_COLUMNS.ref_exec_id, exec_ids, oldest)} - searched
 
     def load_lone_halves(self, until: int, limit: int) -> list[Entry]:
         """Return fills that have waited for their counterpart since the time `until` or longer."""
@@ -112,10 +104,15 @@ class Journal:
             self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
         update_positions(self._connection, (entry for entry in changes if entry.status == "booked"))
 
-    def _load_among(
-        self, column: ColumnElement[str], values: set[str], *conditions: ColumnElement[bool]
-    ) -> list[Entry]:
-        return self._load(is_among(self._connection, column, values), *conditions) if values else []
+    def _load_among(self, column: ColumnElement[str], values: set[str], oldest_generation: int) -> list[Entry]:
+        if not values:
+            return []
+        among = is_among(self._connection, column, values)
+        if not oldest_generation:
+            return self._load(among)
+        # A fill that was booked under another calendar, or under none, has another stored generation.
+        recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION)
+        return recent + self._load(among, _COLUMNS.generation == 0)
 
     def _load(self, *conditions: ColumnElement[bool], limit: int | None = None) -> list[Entry]:
         rows = self._connection.execute(select(fill_journal).where(*conditions).limit(limit)).all()
@@ -128,6 +125,6 @@ class Journal:
             self.by_exec_id[entry.exec_id].append(entry)
             if entry.trade_id:
                 self.by_trade_id[entry.trade_id].append(entry)
-            if entry.ref_exec_id and entry.status == "pending":
-                self.pending[entry.ref_exec_id].append(entry)
+            if entry.ref_exec_id:
+                self.by_ref_exec_id[entry.ref_exec_id].append(entry)
         return entry

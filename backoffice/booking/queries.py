@@ -2,10 +2,9 @@
 
 from typing import Any
 
-from sqlalchemy import Connection, select
+from sqlalchemy import Connection, select, text
 
 from backoffice.booking.entry import Entry
-from backoffice.booking.journal import IS_PENDING
 from backoffice.booking.positions import NetPosition
 from backoffice.config.model import DropCopyConfig
 from backoffice.database.amount import format_amount
@@ -68,7 +67,8 @@ def read_fills(
 
 def describe_pending_amendment(connection: Connection) -> str | None:
     """Describe a bust or correction whose fill is unknown, if there is one. The books are then incomplete."""
-    query = select(fill_journal).where(IS_PENDING).order_by(fill_journal.c.ref_exec_id).limit(1)
+    is_pending = text("status = 'pending'")  # a parameter would not match the partial index
+    query = select(fill_journal).where(is_pending).order_by(fill_journal.c.transact_time).limit(1)
     if (row := connection.execute(query).first()) is None:
         return None
     return (

@@ -47,7 +47,7 @@ class TradeConsumer:
             raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
         journal.flush()
         if duplicates:
-            _log.debug("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
+            _log.info("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
 
     def sweep(self, connection: Connection, now: int) -> None:
         """Book placeholders for up to a page of lone halves that have timed out."""

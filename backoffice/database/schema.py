@@ -170,7 +170,8 @@ fill_journal = Table(
     _partial_index("trade_halves", "trade_id IS NOT NULL", "trade_id", "generation"),
     _partial_index("lone_halves", "waiting_since IS NOT NULL", "waiting_since"),
     _partial_index("fill_dependents", "fill_id IS NOT NULL", "fill_id"),
-    _partial_index("pending_amendments", "status = 'pending'", "ref_exec_id"),
+    _partial_index("pending_amendments", "status = 'pending'", "transact_time"),
+    _partial_index("amendment_references", "ref_exec_id IS NOT NULL", "ref_exec_id", "generation"),
     info={"forbid": ("DELETE",)},
 )
 

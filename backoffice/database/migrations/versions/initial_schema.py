@@ -191,6 +191,14 @@ def _create_fill_journal() -> None:
         sa.Column("waiting_since", sa.BigInteger(), nullable=True),
         sa.PrimaryKeyConstraint("id"),
     )
+    op.create_index(
+        "amendment_references",
+        "fill_journal",
+        ["ref_exec_id", "generation"],
+        unique=False,
+        sqlite_where=sa.text("ref_exec_id IS NOT NULL"),
+        postgresql_where=sa.text("ref_exec_id IS NOT NULL"),
+    )
     op.create_index("execution_order", "fill_journal", ["account", "symbol", "sort_key"], unique=False)
     op.create_index(
         "fill_dependents",
@@ -214,7 +222,7 @@ def _create_fill_journal() -> None:
     op.create_index(
         "pending_amendments",
         "fill_journal",
-        ["ref_exec_id"],
+        ["transact_time"],
         unique=False,
         sqlite_where=sa.text("status = 'pending'"),
         postgresql_where=sa.text("status = 'pending'"),

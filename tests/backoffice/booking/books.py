@@ -1,0 +1,65 @@
+"""Builds reports, and runs the trade consumer over them."""
+
+from sqlalchemy import select
+
+from backoffice.booking.queries import describe_pending_amendment, read_fills, read_positions
+from backoffice.consumers.trades import TradeConsumer
+from backoffice.database.schema import consumer_watermarks
+from backoffice.database.store import Database
+from tests.backoffice.rig import NOW, append, drain, make_config
+
+NOON = "20260105-12:00:00"
+NEXT_WEEK = "20260112-12:00:00"
+
+
+def frame(text: str) -> bytes:
+    return f"{text}|".replace("|", "\x01").encode("latin-1")
+
+
+def fill(exec_id: str, quantity: object = 10, price: object = 100, extra: str = "", time: str = NOON) -> bytes:
+    """Return an ExecutionReport. A negative quantity is a sale. `extra` replaces fields; an empty value removes one."""
+    side = 2 if str(quantity).startswith("-") else 1
+    text = (
+        f"35=8|37=O1|17={exec_id}|150=F|55=ALFA|54={side}|32={str(quantity).lstrip('-')}|31={price}|60={time}|{extra}"
+    )
+    fields = dict(field.split("=") for field in text.split("|") if field)
+    return frame("|".join(f"{tag}={value}" for tag, value in fields.items() if value))
+
+
+def bust(exec_id: str, reference: str, extra: str = "", time: str = NOON) -> bytes:
+    return fill(exec_id, 0, 0, f"150=H|19={reference}|{extra}", time)
+
+
+def correct(exec_id: str, reference: str, quantity: object, price: object, extra: str = "", time: str = NOON) -> bytes:
+    return fill(exec_id, quantity, price, f"150=G|19={reference}|{extra}", time)
+
+
+class Books:
+    def __init__(self, database: Database, name: str = "generic", instrument: object = (), **profile: object) -> None:
+        self.database = database
+        self.config = make_config(profile={"name": name, **profile}, instrument=instrument)
+
+    def consume(self, *frames: bytes, now: int = NOW) -> tuple[int, str | None]:
+        append(self.database, *frames)
+        return drain(self.database, TradeConsumer(self.config), now=now)
+
+    def book(self, *frames: bytes, now: int = NOW) -> list[str]:
+        assert self.consume(*frames, now=now)[1] is None, self.stop_detail()
+        return self.positions()
+
+    def positions(self) -> list[str]:
+        """Return `account symbol quantity average_price realized_pnl fees` for each net position."""
+        with self.database.read() as connection:
+            return [" ".join(position.values()) for position in read_positions(connection, self.config)]
+
+    def fills(self, columns: str = "exec_id", **filters) -> list[str]:
+        with self.database.read() as connection:
+            return [" ".join(str(row[name]) for name in columns.split()) for row in read_fills(connection, **filters)]
+
+    def pending(self) -> str | None:
+        with self.database.read() as connection:
+            return describe_pending_amendment(connection)
+
+    def stop_detail(self) -> str | None:
+        with self.database.read() as connection:
+            return connection.scalar(select(consumer_watermarks.c.stop_detail))

@@ -1,0 +1,87 @@
+"""Reconciliation with a CSV file of clearing records."""
+
+import pytest
+from sqlalchemy import select
+
+from backoffice.booking.reconcile import Reconciliation, reconcile
+from backoffice.database.schema import resolutions
+from backoffice.errors import InvalidInputError
+from tests.backoffice.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill
+from tests.backoffice.rig import NOW, add_hole
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    monkeypatch.setattr("backoffice.booking.reconcile.PAGE_RECORDS", 2)
+
+    def run(books, *lines, columns="", holes=(), **options):
+        path = tmp_path / "clearing.csv"
+        header = "exec_id,transact_time,account,symbol,side,quantity,price" + columns
+        path.write_text("\r\n".join([header, *lines, ""]), encoding="utf-8-sig")
+        return reconcile(books.database, books.config, path, holes, "ann", NOW, **options)
+
+    return run
+
+
+def record(exec_id, rest="buy,10,100", time=NOON):
+    return f"{exec_id},{time},ACME,ALFA,{rest}"
+
+
+def test_reconcile_closes_a_hole_before_unconsumed_rows_and_can_be_repeated(database, run):
+    books, hole = Books(database, "ordinal"), add_hole(database, 2)
+    assert books.consume(fill("A", extra="851=1"), fill("C", 10, 120, "851=2|527=T", f"{NOON}.5")) == (1, "HOLE")
+    lines = record("C", "BUY,10,120"), record("A", time="2026-01-05T06:00:00-06:00"), record("B", "sell,10,110")
+    assert run(books, *lines, holes=[hole], dry_run=True) == Reconciliation(booked=2, matched=1)
+    assert run(books, *lines, holes=[hole]) == Reconciliation(booked=2, matched=1, resolved_holes=[hole])
+    assert run(books, *lines, holes=[hole]) == Reconciliation(matched=3)
+    assert books.book() == ["ACME ALFA 10 120 100 0"]
+    assert run(books, *lines) == Reconciliation(matched=3)
+    with database.read() as connection:
+        assert connection.execute(select(resolutions.c.kind, resolutions.c.who)).all() == [("reconciled", "ann")]
+
+
+def test_differences_are_listed_and_a_conflict_keeps_the_hole_open(database, run):
+    books = Books(database)
+    books.book(fill("A"), fill("B"), fill("C"), bust("X", "C"), fill("D", time=NEXT_WEEK))
+    result = run(books, record("A", "buy,10,101"), record("C"), record("E"), holes=[add_hole(database, 6)])
+    assert (result.booked, result.matched, result.conflicts, result.unlisted) == (1, 0, 2, 1)
+    assert result.differences == [
+        "line 2: ExecID A: price is 101, but the journal has 100",
+        "line 3: ExecID C: the journal has bust X, but the file does not",
+        "ExecID B (ACME buy 10 ALFA at 100) is booked, but not in the file",
+    ]
+    assert books.consume() == (5, "HOLE")
+    assert books.positions() == ["ACME ALFA 40 100 0 0"]
+
+
+def test_corrected_fill_matches_by_its_history_or_its_final_values(database, run):
+    books = Books(database)
+    history = record("A", "buy,10,100,,"), record("B", "buy,8,99,correction,A", NEXT_WEEK)
+    assert run(books, *history, columns=",action,ref_exec_id") == Reconciliation(booked=2)
+    assert run(books, *history, columns=",action,ref_exec_id") == Reconciliation(matched=2)
+    assert books.book(fill("A"), correct("B", "A", 8, 99, time=NEXT_WEEK)) == ["ACME ALFA 8 99 0 0"]
+    assert run(books, record("A", "buy,8,99")) == run(books, record("B", "buy,8,99")) == Reconciliation(matched=1)
+    assert run(books, record("A")).conflicts == 1
+
+
+def test_ref_time_resolves_an_ambiguous_bust(database, run):
+    books = Books(database, "shared-exec-ids")
+    frames = fill("1", 10), fill("1", 7, time=NEXT_WEEK), bust("2", "1", time=NEXT_WEEK)
+    assert books.consume(*frames) == (2, "CONFLICTING_AMENDMENT")
+    run(books, record("2", f"buy,,,bust,1,{NEXT_WEEK}", NEXT_WEEK), columns=",action,ref_exec_id,ref_time")
+    assert books.book() == ["ACME ALFA 10 100 0 0"]
+
+
+def test_invalid_input_changes_nothing(database, run):
+    books = Books(database)
+    for line, options, message in [
+        (record("C", "buy,1e3,1"), {}, "clearing.csv:4: quantity is '1e3'"),
+        (record("C", "buy,1,000,1"), {}, "clearing.csv:4: found 8 values; expected 7"),
+        (record("C", time="2026-01-05T12:00:00"), {}, "clearing.csv:4: transact_time is"),
+        ('"C', {}, "unexpected end of data"),
+        ("", {"columns": ",fees"}, "clearing.csv:1: the header is"),
+        ("", {"holes": [9]}, "hole 9 does not exist"),
+    ]:
+        with pytest.raises(InvalidInputError, match=message):
+            run(books, record("A"), record("B"), line, **options)
+    assert books.positions() == []
