@@ -20,7 +20,6 @@ from tests.operations.venues import write_demo
 from tests.processes.test_drop_copies import kill_gateway, until_open
 
 pytestmark = pytest.mark.long
-FAST = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0.2")
 
 
 @pytest.fixture
@@ -72,7 +71,7 @@ def copy_database(source: Path, target: Path) -> None:
 async def test_recorder_heals_without_an_operator(
     scratch: Path, database: Database, version: str, dialect: str
 ) -> None:
-    config = write_demo(scratch, FAST, ('comp_id = "ACME-DC"', f'comp_id = "ACME-DC"\ndialect = "{dialect}"'))
+    config = write_demo(scratch, ('comp_id = "ACME-DC"', f'comp_id = "ACME-DC"\ndialect = "{dialect}"'))
     with running_venue(scratch, config) as venue:
         await venue.wait_until_open()
         address = f"127.0.0.1:{venue.drop_copy_port}"
@@ -105,7 +104,7 @@ async def test_recorder_heals_without_an_operator(
 
 async def test_wiped_venue_needs_an_operator(scratch: Path, database: Database) -> None:
     for is_wiped in (False, True):
-        with running_venue(scratch, write_demo(scratch, FAST)) as venue:
+        with running_venue(scratch, write_demo(scratch)) as venue:
             await venue.wait_until_open()
             await trade(venue)
             now = time.time_ns()
