@@ -7,6 +7,8 @@ from operations.config.loader import load_venue
 from operations.config.venue import Venue
 
 DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
+NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
+"""A replacement for tests that assert every message that ACME-DC receives."""
 
 
 def write_demo(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:

@@ -8,15 +8,14 @@ from pathlib import Path
 
 from bench.venue_process import VenueProcess, running_venue, venue_on
 from tests.gateway.fix_client import FixClient, numbers, values
-from tests.operations.venues import write_demo
+from tests.operations.venues import NO_FEED_HEARTBEATS, write_demo
 from tests.processes.stock_quickfix import StockClient
 
-DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 ORDERS = 2_000
 
 
 async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratch: Path) -> None:
-    with running_venue(scratch, DEMO) as venue:
+    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
         with StockClient(scratch, port, "ACME-1") as acme, StockClient(scratch, port + 1, "ACME-DC") as copy:
@@ -40,7 +39,7 @@ async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratc
 
 async def test_quickfix_with_empty_store_receives_every_drop_copy(scratch: Path) -> None:
     """Its first Logons have too low a MsgSeqNum. QuickFIX counts the Logout reply in place of a drop copy."""
-    with running_venue(scratch, DEMO) as venue:
+    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
         copy = await FixClient.connect(port + 1, "ACME-DC")
@@ -78,7 +77,7 @@ async def kill_gateway(venue: VenueProcess) -> None:
 
 
 async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> None:
-    with running_venue(scratch, DEMO) as venue:
+    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
         await venue.wait_until_open()
         port = venue.order_entry_port
         copy, _ = await until_open(port + 1, "ACME-DC", 1, "98=0|108=30|141=Y|554=demo|")
@@ -108,9 +107,10 @@ async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
     scratch: Path,
 ) -> None:
     data, log = scratch / "data", scratch / "log"
-    extended = write_demo(scratch, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"'))
+    strict = write_demo(scratch, NO_FEED_HEARTBEATS).rename(scratch / "strict.toml")
+    extended = write_demo(scratch, NO_FEED_HEARTBEATS, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"'))
     reset, resume = "98=0|108=30|141=Y|554=demo|", "98=0|108=30|554=demo|"
-    with venue_on(data, log, DEMO) as venue:
+    with venue_on(data, log, strict) as venue:
         await venue.wait_until_open()
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", 1, reset)
         acme, _ = await until_open(venue.order_entry_port, "ACME-1", 1, reset)
@@ -143,7 +143,7 @@ async def test_replay_respects_the_session_commit_level(scratch: Path) -> None:
     waiting = ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"\ncommitted = 2')
     committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "other-disk"\n'
     reset = "98=0|108=30|141=Y|554=demo|"
-    with running_venue(scratch, write_demo(scratch, waiting, append=committer)) as venue:
+    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS, waiting, append=committer)) as venue:
         await venue.wait_until_open()
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", 1, reset)
         acme, _ = await until_open(venue.order_entry_port, "ACME-1", 1, reset)

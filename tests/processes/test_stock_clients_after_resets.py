@@ -9,7 +9,7 @@ import pytest
 
 from bench.venue_process import VenueProcess, running_venue
 from tests.operations.running_demo import ordinal
-from tests.operations.venues import write_demo
+from tests.operations.venues import NO_FEED_HEARTBEATS, write_demo
 from tests.processes.stock_quickfix import StockClient
 
 SESSIONS = ("ACME-1", "ACME-DC")
@@ -56,7 +56,7 @@ def check_reset(scratch: Path, venue: VenueProcess, reset: Callable[[], None]) -
 
 
 async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
-    config = write_demo(scratch)
+    config = write_demo(scratch, NO_FEED_HEARTBEATS)
     with running_venue(scratch, config) as venue:
         await venue.wait_until_open()
 
@@ -79,7 +79,7 @@ async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
 @pytest.mark.long
 async def test_quickfix_recovers_from_scheduled_reset(scratch: Path) -> None:
     due = time.strftime("%H:%M", time.gmtime(time.time() + 1.5 * MINUTE_S))
-    config = write_demo(scratch, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'))
+    config = write_demo(scratch, NO_FEED_HEARTBEATS, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'))
     with running_venue(scratch, config) as venue:
         await venue.wait_until_open()
         check_reset(scratch, venue, lambda: None)
