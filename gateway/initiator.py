@@ -71,7 +71,8 @@ class Initiator:
         self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
         try:
             reason = await self._serve(reader, writer)
-            writer.close()
+            if not writer.is_closing():  # in Python 3.11, a TLS transport that was closed twice fails in abort()
+                writer.close()
             with suppress(OSError):
                 await asyncio.wait_for(writer.wait_closed(), self._limits.logout_timeout_s)
             return reason

@@ -43,9 +43,9 @@ class ScriptedVenue:
 
     def disconnect(self) -> None:
         self.logged_on.clear()
-        if self._writer:
+        if self._writer and not self._writer.is_closing():
             self._writer.close()
-            self._writer = None
+        self._writer = None
 
     def frame(self, msg_type: str, number: int, body: str) -> bytes:
         return framed(f"35={msg_type}|49=ORDINAL|56=ACME-DC|34={number}|52={utc_now()}|{body}", self.begin_string)
@@ -75,7 +75,8 @@ class ScriptedVenue:
                 await self._answer(fields, writer)
         if self._writer is writer:
             self.disconnect()
-        writer.close()
+        if not writer.is_closing():
+            writer.close()
 
     async def _answer(self, fields: dict[str, str], writer: asyncio.StreamWriter) -> None:
         if fields["35"] == "A":

@@ -108,7 +108,9 @@ async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
 ) -> None:
     data, log = scratch / "data", scratch / "log"
     strict = write_demo(scratch, NO_FEED_HEARTBEATS).rename(scratch / "strict.toml")
-    extended = write_demo(scratch, NO_FEED_HEARTBEATS, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"'))
+    extended = write_demo(
+        scratch, NO_FEED_HEARTBEATS, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"')
+    )
     reset, resume = "98=0|108=30|141=Y|554=demo|", "98=0|108=30|554=demo|"
     with venue_on(data, log, strict) as venue:
         await venue.wait_until_open()

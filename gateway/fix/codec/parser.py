@@ -4,6 +4,7 @@ The fast path splits on delimiters. Data fields, groups, repeated tags and empty
 field by field and reports violations. Both paths give the same result for any message that the fast path accepts.
 """
 
+import re
 from collections.abc import Mapping
 
 from gateway.fix.codec.fields import SOH, Fields, FieldViolation, parse_unsigned
@@ -19,6 +20,7 @@ _MAX_VIOLATIONS = 64
 """Parsing stops after this many violations, because each costs more than a valid field."""
 _TAG_DIGITS = 9
 """The maximum length of a tag. FIX engines store tags and RefTagID(371) in 32 bits."""
+_VALID_FIELD = re.compile(rb"\x01([1-9]\d{0,%d})=([^\x01]+)" % (_TAG_DIGITS - 1))
 
 
 def split_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViolation:
@@ -73,8 +75,12 @@ def _read_fields_leniently(body: bytes, dictionary: DataDictionary) -> Fields | 
 
     A repeated tag may belong to an unknown group, and a malformed field may be part of an unknown data field.
     """
-    fields: Fields = {}
-    at = 0
+    pairs = _VALID_FIELD.findall(SOH + body)
+    fields: Fields = dict(pairs)
+    if Tag.MSG_TYPE in fields and dictionary.data_tags.keys().isdisjoint(fields):  # no value can contain SOH
+        fields.update(reversed(pairs))
+        return fields
+    fields, at = {}, 0
     while at < len(body):
         try:
             tag, value, end = _read_field(body, at)

@@ -66,7 +66,8 @@ def copy_database(source: Path, target: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "dialect"), [("FIX.4.2", "strict"), ("FIX.4.4", "extended"), ("FIX.5.0SP2", "strict")]
+    ("version", "dialect"),
+    [("FIX.4.2", "strict"), ("FIX.5.0SP2", "strict"), pytest.param("FIX.4.4", "extended", marks=pytest.mark.soak)],
 )
 async def test_recorder_heals_without_an_operator(
     scratch: Path, database: Database, version: str, dialect: str
@@ -102,6 +103,7 @@ async def test_recorder_heals_without_an_operator(
                     await expect_healed(other, 10)
 
 
+@pytest.mark.soak
 async def test_wiped_venue_needs_an_operator(scratch: Path, database: Database) -> None:
     for is_wiped in (False, True):
         with running_venue(scratch, write_demo(scratch)) as venue:

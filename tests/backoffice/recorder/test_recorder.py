@@ -1,6 +1,10 @@
 """The recorder over TCP, against a scripted venue and both databases."""
 
+import ssl
+from pathlib import Path
+
 import pytest
+import trustme
 from sqlalchemy import text
 
 from backoffice.database.store import Database
@@ -36,6 +40,42 @@ async def test_wrong_password_is_explained_and_never_stored(database: Database) 
     stored = b"".join(row.raw for row in query(database, "SELECT raw FROM dropcopy_log"))
     assert (b"hunter2" in stored, b"\x01554=*******\x01" in stored) == (False, True)
     assert read_holes(database) == []  # the gap fill covers the Logout that the first run witnessed
+
+
+@pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
+async def test_tls_needs_a_trusted_certificate(database: Database, tmp_path: Path) -> None:
+    authority, context = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    async with ScriptedVenue("FIXT.1.1", context) as venue:
+        async with recording(database, venue.address, tls={}):
+            await until(lambda: "CERTIFICATE_VERIFY_FAILED" in (read_source(database).reason or ""))
+        async with recording(
+            database, venue.address, fix_version="FIX.5.0SP2", tls={"authorities": tmp_path / "ca.pem"}
+        ):
+            await until(lambda: read_source(database).connected)
+    assert [message["35"] for message in venue.received] == ["A", "5"]
+
+
+async def test_silently_omitted_fill_is_recovered_across_a_kill(database: Database) -> None:
+    beacon = "148=BEACON|58=sym-1/ACME position 1 day 20260105 from 1 reports 1 fills 1 digest d3d99e8b tick_age_ms 0|"
+    async with ScriptedVenue() as venue:
+        async with recording(database, venue.address, "ordinal") as task:
+            await venue.logged_on.wait()
+            venue.send("B", "148=NOT_DELIVERED|")
+            venue.send("B", beacon)
+            venue.send("B", "628=sym-1/ACME|630=2|148=NOT_DELIVERED|")
+            await until(lambda: venue.received[-1]["35"] == "AD")
+            task.cancel()
+        venue.disconnect()
+        async with recording(database, venue.address, "ordinal"):
+            await venue.logged_on.wait()
+            venue.send("B", beacon)
+            await until(lambda: venue.received[-1]["35"] == "AD")
+            venue.send("AQ", f"568={venue.received[-1]['568']}|748=1|750=0|")
+            venue.send("AE", f"568={venue.received[-1]['568']}|17=A|150=F|")
+            await until(lambda: read_fill_ids(database) == ["A"])
+    assert read_holes(database) == [("unrecoverable", None), ("totals_mismatch", "recovered"), ("unrecoverable", None)]
 
 
 async def test_failed_commit_stops_the_recorder_and_loses_nothing(database: Database) -> None:
