@@ -34,7 +34,7 @@ def read(raw, columns="action exec_id side quantity price", reader=READER):
 @pytest.mark.parametrize("version", Version)
 def test_ordinal_report_and_its_replay_give_the_same_entry(version, dialect):
     def translate(message):
-        msg_type, body = translate_message(WireFormat(version.value, dialect.value), *message)
+        msg_type, body = translate_message(WireFormat(version.begin_string, dialect.value), *message)
         return [astuple(entry)[:12] for entry in READER.read(msg_type.decode(), body)]
 
     liquidity, trade_id = ("", None) if version is Version.FIX_4_2 else ("add", "sym-1-57-T2")

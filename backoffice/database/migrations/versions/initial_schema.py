@@ -195,7 +195,6 @@ def _create_fill_journal() -> None:
         "amendment_references",
         "fill_journal",
         ["ref_exec_id", "generation"],
-        unique=False,
         sqlite_where=sa.text("ref_exec_id IS NOT NULL"),
         postgresql_where=sa.text("ref_exec_id IS NOT NULL"),
     )
@@ -204,7 +203,6 @@ def _create_fill_journal() -> None:
         "fill_dependents",
         "fill_journal",
         ["fill_id"],
-        unique=False,
         sqlite_where=sa.text("fill_id IS NOT NULL"),
         postgresql_where=sa.text("fill_id IS NOT NULL"),
     )
@@ -215,7 +213,6 @@ def _create_fill_journal() -> None:
         "lone_halves",
         "fill_journal",
         ["waiting_since"],
-        unique=False,
         sqlite_where=sa.text("waiting_since IS NOT NULL"),
         postgresql_where=sa.text("waiting_since IS NOT NULL"),
     )
@@ -223,7 +220,6 @@ def _create_fill_journal() -> None:
         "pending_amendments",
         "fill_journal",
         ["transact_time"],
-        unique=False,
         sqlite_where=sa.text("status = 'pending'"),
         postgresql_where=sa.text("status = 'pending'"),
     )
@@ -231,7 +227,6 @@ def _create_fill_journal() -> None:
         "trade_halves",
         "fill_journal",
         ["trade_id", "generation"],
-        unique=False,
         sqlite_where=sa.text("trade_id IS NOT NULL"),
         postgresql_where=sa.text("trade_id IS NOT NULL"),
     )
