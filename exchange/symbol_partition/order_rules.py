@@ -23,9 +23,9 @@ _HALTED = TradingPhase.HALTED
 
 
 class Limits(Protocol):
-    """An instrument's order entry limits. Prices are in ticks and `largest_order` is in lots."""
+    """An instrument's order entry limits. Prices are in ticks and `max_order_qty` is in lots."""
 
-    largest_order: int
+    max_order_qty: int
     phase: TradingPhase
     lowest_price: int
     highest_price: int
@@ -51,7 +51,7 @@ def validate_order_attributes(
         return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     if quantity <= 0:
         return RejectReason.QUANTITY_MALFORMED
-    if quantity > limits.largest_order:
+    if quantity > limits.max_order_qty:
         return RejectReason.QUANTITY_TOO_LARGE
     return None
 

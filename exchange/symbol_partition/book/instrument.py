@@ -17,14 +17,22 @@ class Instrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
-        "book", "highest_price", "largest_order", "last_price", "lowest_price",
-        "phase", "price_band", "sides", "symbol", "units",
+        "book",
+        "highest_price",
+        "last_price",
+        "lowest_price",
+        "max_order_qty",
+        "phase",
+        "price_band",
+        "sides",
+        "symbol",
+        "units",
     )  # fmt: skip
 
-    def __init__(self, symbol: str, units: Units, largest_order: int, price_band: int | None) -> None:
+    def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
         self.symbol = symbol
         self.units = units
-        self.largest_order = largest_order
+        self.max_order_qty = max_order_qty
         """In lots."""
         self.price_band = price_band
         """In basis points of the last trade price; None for no band."""

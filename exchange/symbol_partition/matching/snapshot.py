@@ -39,7 +39,7 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
 
     symbol: str
     units: Units
-    largest_order: int
+    max_order_qty: int
     price_band: int | None
     last_price: int | None
     phase: TradingPhase
@@ -108,13 +108,13 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         for order in instrument.book.orders()
     ]  # fmt: skip
     return InstrumentSnapshot(
-        instrument.symbol, instrument.units, instrument.largest_order, instrument.price_band, instrument.last_price,
+        instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
         instrument.phase, orders,
     )  # fmt: skip
 
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
-    instrument = Instrument(state.symbol, state.units, state.largest_order, state.price_band)
+    instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
     market.instruments[state.symbol] = instrument
     instrument.phase = state.phase
     if state.last_price is not None:

@@ -79,11 +79,11 @@ class SymbolPartition(EmptyPartition):
     """ALFA and BETA trade; ACME, BOLT and CRUX are participants."""
 
     def __init__(
-        self, largest_order: int = 1_000_000, remembered_orders: int | None = None, price_band: int | None = None
+        self, max_order_qty: int = 1_000_000, remembered_orders: int | None = None, price_band: int | None = None
     ) -> None:
         super().__init__()
         for symbol in ("ALFA", "BETA"):
-            self.put("refdata", InstrumentAdded(symbol, UNITS, largest_order, options=InstrumentOptions(price_band)))
+            self.put("refdata", InstrumentAdded(symbol, UNITS, max_order_qty, options=InstrumentOptions(price_band)))
         for participant in ("ACME", "BOLT", "CRUX"):
             self.put("refdata", ParticipantAdded(participant, "user-1"))
         if remembered_orders is not None:

@@ -15,7 +15,7 @@ from exchange.symbol_partition.order_rules import (
 
 @dataclass
 class Limits:
-    largest_order: int = 100
+    max_order_qty: int = 100
     phase: TradingPhase = TradingPhase.CONTINUOUS
     lowest_price: int = 900
     highest_price: int = 1100

@@ -180,7 +180,13 @@ async def test_participant_added_by_command_can_trade_in_a_new_partition(
         assert summarize_reports(await dune.frames(1)) == [("0", "")]
         dune.close()
         (added,) = (fields for _, _, fields in records(venue, "sym-3", "refdata") if "DUNE" in fields.values())
-        assert added == {"participant": "DUNE", "user_partition": "user-2", "who": "ana", "why": "joined"}
+        assert added == {
+            "participant": "DUNE",
+            "user_partition": "user-2",
+            "who": "ana",
+            "why": "joined",
+            "options": {},
+        }
 
 
 async def can_log_on(venue: RunningVenue, comp_id: str, password: str) -> bool:

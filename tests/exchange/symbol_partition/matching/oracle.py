@@ -78,7 +78,7 @@ ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectRe
 class SlowInstrument:
     symbol: str
     units: Units
-    largest_order: int
+    max_order_qty: int
     price_band: int | None
     halted: bool = False
     last_price: int | None = None
@@ -730,7 +730,7 @@ class SlowMatcher:
             yield RejectReason.PRICE_MALFORMED
         if quantity is not None and quantity < 1:
             yield RejectReason.QUANTITY_MALFORMED
-        if quantity is not None and quantity > instrument.largest_order:
+        if quantity is not None and quantity > instrument.max_order_qty:
             yield RejectReason.QUANTITY_TOO_LARGE
 
     def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
@@ -814,7 +814,7 @@ class SlowMatcher:
         instrument = self.instruments[request.symbol]
         value, low, high, unit = request.price, 1, 2**63 - 1, instrument.units[:2]
         if reject_reason == RejectReason.QUANTITY_TOO_LARGE:
-            value, high, unit = request.quantity, instrument.largest_order, instrument.units[2:]
+            value, high, unit = request.quantity, instrument.max_order_qty, instrument.units[2:]
         else:
             last = instrument.last_price
             width = max(1, last * instrument.price_band // 10_000)

@@ -595,7 +595,7 @@ def test_duplicate_reference_data_is_ignored() -> None:
     ],
 )
 def test_notional_is_exact_beyond_64_bits_and_across_snapshots(lots: int, price: int, notional: int | str) -> None:
-    partition = SymbolPartition(largest_order=10**18)
+    partition = SymbolPartition(max_order_qty=10**18)
     partition.order("ACME-1", "A1", SELL, 10**18, price)
     for cl_ord_id in ("B1", "B2"):
         (_, trade) = partition.order("BOLT-1", cl_ord_id, BUY, lots, None, order_type=MARKET)
@@ -617,7 +617,7 @@ def test_unsupported_snapshot_format_is_rejected() -> None:
 
 def test_snapshot_layout_is_stable() -> None:
     order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960)
-    instrument = {"symbol": "ALFA", "units": UNITS, "largest_order": 1_000, "price_band": 150, "last_price": 990}
+    instrument = {"symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "price_band": 150, "last_price": 990}
     connection = {"fencing_token": 1, "gateway": "gateway-1", "cancels": True, "connections": [(1, 2)]}
     expected = {
         "instruments": [{**instrument, "phase": 2, "orders": [order]}],
