@@ -4,10 +4,8 @@ The first field is the kind.
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any, TypeVar
 
-import msgpack
 import msgspec
 
 from exchange.records.kinds import Kind
@@ -22,10 +20,6 @@ The largest payloads list the accounts of a drop-copy scope, which may number th
 """
 
 _Record = TypeVar("_Record")
-
-
-class MalformedPayloadError(ValueError):
-    """A payload is not a valid record. Decoders catch this error and never propagate it."""
 
 
 class Payload(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -66,25 +60,3 @@ def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record |
 
 encode: Callable[[Payload | Sequence[Any]], bytes] = msgspec.msgpack.Encoder().encode
 """Encode a record as canonical bytes. There is no wrapper function, because this runs for every record."""
-
-decode: Callable[[bytes], tuple[Any, ...]] = partial(msgpack.unpackb, use_list=False)
-"""Decode a trusted payload, written by a decoder. Raises ValueError or a subclass for invalid msgpack.
-
-There is no wrapper function because it runs for every report. Use `decode_fields` for untrusted payloads.
-"""
-
-
-def decode_fields(payload: bytes) -> tuple[Any, ...]:
-    """Decode a payload into its fields, kind first. An empty payload is a clock tick.
-
-    Raises MalformedPayloadError unless the payload is one msgpack array of two or more fields, starting with an int.
-    """
-    if not payload:
-        return (int(Kind.TICK),)
-    try:
-        fields = msgpack.unpackb(payload, use_list=False)
-    except Exception as error:  # msgpack raises many exception types, including UnicodeDecodeError and size errors
-        raise MalformedPayloadError(str(error) or type(error).__name__) from error
-    if type(fields) is not tuple or len(fields) < 2 or type(fields[0]) is not int:
-        raise MalformedPayloadError("expected an array that starts with a record kind")
-    return fields

@@ -99,7 +99,7 @@ class Scope:
         This is the session that entered the order or sent the rejected request. If only the requester of a cancel or
         replace is in scope, it is the requester.
         """
-        if isinstance(event, OrderReport):
+        if type(event) is Fill or type(event) is OrderAccepted or isinstance(event, OrderReport):
             account = event.attributes.account
         elif event.reject_reason in ADMISSION_REJECTS:
             return None  # a request that failed admission never became an order

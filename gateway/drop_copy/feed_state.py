@@ -144,7 +144,7 @@ class DropCopyFeedState:
             if message is not None and position >= unsent:
                 batch.positions.append(position)
                 batch.messages.append(message)
-                batch.causes.append(cause_of(record))
+                batch.causes.append(cause_of(record) if copied is None else copied.cause)
         totals.end = max(counted, first + len(records))
         return output
 

@@ -73,7 +73,7 @@ class ScopeHistory:
 
         Every event in a projection counts as in scope, even one selected by an earlier or later filter.
         """
-        scope = self.at(event.transact_time)
+        scope = self._latest if event.transact_time >= self._since else self.at(event.transact_time)
         session = scope.reporting_session(event)
         return self._session_in_any_scope(event) if session is None and scope.projections else session
 

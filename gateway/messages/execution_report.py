@@ -25,6 +25,7 @@ from exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderStatus,
     ReplaceRejected,
     Report,
     RequestRejected,
@@ -43,7 +44,7 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.reject_reasons import OTHER
 from gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
-from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price
+from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price, format_optional
 
 # ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
 _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
@@ -57,6 +58,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""
 
+_RequestReject = CancelRejected | OrderRejected | ReplaceRejected
 _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
     OrderRejected: NEW_ORDER_SINGLE,
     CancelRejected: ORDER_CANCEL_REQUEST,
@@ -64,7 +66,7 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
 }
 _MASS_CANCEL: Final = CancelReason.MASS_CANCEL
 _DIGITS: Final = "0123456789ABCDEF"
-"""The FIX character of a Side, OrdStatus or Liquidity, by value. Indexing is faster than formatting an enum."""
+"""The FIX character of an OrdStatus or Liquidity, by value. Indexing is faster than formatting an enum."""
 
 
 def render(report: Report, partition: str, session: str, routed: bool = True) -> Message:
@@ -74,17 +76,37 @@ def render(report: Report, partition: str, session: str, routed: bool = True) ->
     has no message of its own.
     """
     msg_type = EXECUTION_REPORT
-    # Tests of the exact type, in order of frequency, are the fastest dispatch that mypy can check.
+    # Acknowledgements and fills are formatted inline: `_format_order` would make them a third slower.
     if type(report) is OrderAccepted:
-        event = f"17={partition}-{report.cause}-{report.ordinal}\x01150=0\x0139=0\x0111={report.cl_ord_id}\x01"
-        text = _format_order(report, partition, event)
-    elif type(report) is Fill:
-        cause = f"{partition}-{report.cause}"
-        event = (
-            f"17={cause}-{report.ordinal}\x01527={cause}-T{report.trade_number}\x01150=F\x01"
-            f"39={'1' if report.leaves_qty else '2'}\x0111={report.cl_ord_id}\x01"
+        order, texts = report.attributes, UNIT_TEXTS[report.units]
+        shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
+        order_id, quantity = f"{partition}-{report.cause}", texts.quantities[order.quantity]
+        text = (
+            f"37={order_id}\x0117={order_id}-{report.ordinal}\x01150=0\x0139=0\x0111={report.cl_ord_id}\x01"
+            f"{texts.attributes[shared]}38={quantity}\x01{texts.price_fields[order.price]}"
+            f"151={quantity}\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
         )
-        text = _format_order(report, partition, event)
+    elif type(report) is Fill:
+        order, texts = report.attributes, UNIT_TEXTS[report.units]
+        shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
+        cause, quantities = f"{partition}-{report.cause}", texts.quantities
+        notional, cum_qty = report.notional, report.cum_qty
+        if type(notional) is int and not notional % cum_qty:
+            avg_px = texts.averages[notional // cum_qty]
+        else:
+            avg_px = average_price(notional, cum_qty, report.units)
+        # CPython builds an f-string of more than 30 parts through a list, which is slower than two f-strings.
+        text = (
+            f"37={partition}-{report.order_position}\x0117={cause}-{report.ordinal}\x01"
+            f"527={cause}-T{report.trade_number}\x01150=F\x0139={'1' if report.leaves_qty else '2'}\x01"
+            f"11={report.cl_ord_id}\x01{texts.attributes[shared]}38={quantities[order.quantity]}"
+        )
+        text = (
+            f"{text}\x01{texts.price_fields[order.price]}32={quantities[report.last_qty]}\x01"
+            f"31={texts.prices[report.last_px]}\x01851={_DIGITS[report.liquidity]}\x01"
+            f"151={quantities[report.leaves_qty]}\x0114={quantities[cum_qty]}\x016={avg_px}\x01"
+            f"60={TIME_TEXTS[report.transact_time]}\x01"
+        )
     elif type(report) is OrderCanceled:
         text = _format_canceled(report, partition, session)
     elif type(report) is OrderReplaced:
@@ -95,7 +117,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True) ->
         event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
         # ExecRestatementReason(378)=1: a good-till order is renewed, without a corporate action (FIX 4.4 vol. 6).
         text = _format_order(report, partition, event) + "378=1\x01"
-    elif isinstance(report, StatusReport):
+    elif type(report) is OrderStatus or type(report) is OrderListed:
         text = _format_status(report, partition)
     else:
         msg_type, text = _format_reject(report, partition)
@@ -104,14 +126,9 @@ def render(report: Report, partition: str, session: str, routed: bool = True) ->
     return msg_type, report.route + body if report.route and routed and session == report.session else body
 
 
-def _format_attributes(attributes: OrderAttributes, texts: UnitTexts) -> str:
-    """Format the order as the member specified it. Every ExecutionReport about a converted order has these fields."""
-    account = "" if attributes.account is None else f"1={attributes.account}\x01"
-    price = "" if attributes.price is None else f"44={texts.prices[attributes.price]}\x01"
-    return (
-        f"{account}55={attributes.symbol}\x0154={_DIGITS[attributes.side]}\x0140={attributes.order_type}\x01"
-        f"59={attributes.time_in_force}\x0138={texts.quantities[attributes.quantity]}\x01{price}"
-    )
+def _format_attributes(order: OrderAttributes, texts: UnitTexts) -> str:
+    shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
+    return f"{texts.attributes[shared]}38={texts.quantities[order.quantity]}\x01{texts.price_fields[order.price]}"
 
 
 def _format_order(report: OrderReport, partition: str, event: str, priority: str = "") -> str:
@@ -120,20 +137,13 @@ def _format_order(report: OrderReport, partition: str, event: str, priority: str
     `event` holds the fields from ExecID(17) to the ClOrdIDs, and `priority` the PriorityIndicator(638) of a replace.
     """
     texts = UNIT_TEXTS[report.units]
-    quantities = texts.quantities
-    last_fill, totals = "", "14=0\x016=0\x01"
-    if cum_qty := report.cum_qty:
-        ticks, remainder = divmod(int(report.notional), cum_qty)
-        avg_px = average_price(report.notional, cum_qty, report.units) if remainder else texts.averages[ticks]
-        totals = f"14={quantities[cum_qty]}\x016={avg_px}\x01"
-        if type(report) is Fill:
-            last_fill = (
-                f"32={quantities[report.last_qty]}\x0131={texts.prices[report.last_px]}\x01"
-                f"851={_DIGITS[report.liquidity]}\x01"
-            )
+    totals = "14=0\x016=0"
+    if report.cum_qty:
+        avg_px = average_price(report.notional, report.cum_qty, report.units)
+        totals = f"14={texts.quantities[report.cum_qty]}\x016={avg_px}"
     return (
-        f"37={partition}-{report.order_position}\x01{event}{_format_attributes(report.attributes, texts)}{last_fill}"
-        f"151={quantities[report.leaves_qty]}\x01{totals}{priority}60={TIME_TEXTS[report.transact_time]}\x01"
+        f"37={partition}-{report.order_position}\x01{event}{_format_attributes(report.attributes, texts)}"
+        f"151={texts.quantities[report.leaves_qty]}\x01{totals}\x01{priority}60={TIME_TEXTS[report.transact_time]}\x01"
     )
 
 
@@ -181,9 +191,9 @@ def _format_status(report: StatusReport, partition: str) -> str:
 
 
 def _format_reject(report: Report, partition: str) -> tuple[bytes, str]:
-    if isinstance(report, StatusUnknown):
+    if type(report) is StatusUnknown:
         return EXECUTION_REPORT, _format_status_unknown(report) + _format_reason(report.reject_reason, "")
-    if not isinstance(report, OrderRejected | RequestRejected):
+    if not isinstance(report, _RequestReject):
         raise ValueError(f"records of kind {report.kind} are not reported")
     reason = _format_reason(report.reject_reason, report.detail)
     if report.reject_reason in ADMISSION_REJECTS:
@@ -227,7 +237,7 @@ def _format_request_rejected(report: RequestRejected, partition: str) -> str:
     )
 
 
-def _format_admission_reject(report: OrderRejected | RequestRejected) -> str:
+def _format_admission_reject(report: _RequestReject) -> str:
     """Format a BusinessMessageReject(j) for a request that failed admission. Its ClOrdID remains unused.
 
     BusinessRejectReason(380) is Other, because FIX 4.4 has no value for throttling.
@@ -244,8 +254,3 @@ def _format_symbol_and_side(report: OrderRejected | StatusUnknown) -> str:
 def _format_reason(reject_reason: int, detail: str) -> str:
     text = format_request_reject(reject_reason, detail).replace("\x01", " ")
     return f"58={text}\x01"
-
-
-def format_optional(tag: str, value: str | None) -> str:
-    """Format a field, or return an empty string if the value is None."""
-    return "" if value is None else f"{tag}={value}\x01"

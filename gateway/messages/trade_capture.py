@@ -11,8 +11,8 @@ from gateway.fix.codec.groups import group_entries
 from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import OTHER
-from gateway.messages.execution_report import derive_ord_status, format_optional
-from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, average_price
+from gateway.messages.execution_report import derive_ord_status
+from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, average_price, format_optional
 
 FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""

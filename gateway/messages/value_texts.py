@@ -1,9 +1,10 @@
-"""Formats the quantities, prices and times of reports as FIX text, with caches for values that repeat."""
+"""Formats the order attributes, quantities, prices and times of reports as FIX text, and caches the results."""
 
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 from exchange.records.decimal_text import decimal_text
+from exchange.records.trading.order_entry import OrderOptions
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import Notional
 from gateway.fix.codec.fields import timestamp_text
@@ -12,6 +13,8 @@ AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
 
 _CACHE_SIZE: Final = 16_384
+_SharedAttributes = tuple[str | None, str, int, int, int, OrderOptions | None]
+"""The account, symbol, side, order type, time in force and options of an order."""
 _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
 
@@ -31,15 +34,27 @@ class _Cache(dict[_Key, _Value]):
 
 
 class UnitTexts:
-    """An instrument's quantities (keyed by lots), and its prices and average prices (keyed by ticks)."""
+    """An instrument's quantities (keyed by lots), and its prices and average prices (keyed by ticks).
 
-    __slots__ = ("averages", "prices", "quantities")
+    `attributes` and `price_fields` hold complete fields. The Price(44) field of None, a market order, is empty.
+    """
+
+    __slots__ = ("attributes", "averages", "price_fields", "prices", "quantities")
 
     def __init__(self, units: Units) -> None:
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
         self.quantities = _Cache[int, str](lambda lots: decimal_text(lots * lot_mantissa, lot_decimals).decode())
         self.prices = _Cache[int, str](lambda ticks: decimal_text(ticks * tick_mantissa, tick_decimals).decode())
         self.averages = _Cache[int, str](lambda ticks: average_price(ticks, 1, units))
+        self.price_fields = _Cache[int | None, str](
+            lambda ticks: "" if ticks is None else f"44={self.prices[ticks]}\x01"
+        )
+        self.attributes = _Cache(self._format_attributes)
+
+    def _format_attributes(self, shared: _SharedAttributes) -> str:
+        """Format the attributes that precede OrderQty(38) in every type of ExecutionReport, including any options."""
+        account, symbol, side, order_type, time_in_force, _options = shared
+        return f"{format_optional('1', account)}55={symbol}\x0154={side}\x0140={order_type}\x0159={time_in_force}\x01"
 
 
 UNIT_TEXTS: Final = _Cache(UnitTexts)
@@ -62,3 +77,8 @@ def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
     denominator = cum_qty * 10**decimals
     text = decimal_text((2 * numerator + denominator) // (2 * denominator), places)
     return text.rstrip(b"0").rstrip(b".").decode()
+
+
+def format_optional(tag: str, value: str | None) -> str:
+    """Format a field, or return an empty string if the value is None."""
+    return "" if value is None else f"{tag}={value}\x01"

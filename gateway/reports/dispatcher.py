@@ -14,10 +14,11 @@ from itertools import groupby
 from typing import NamedTuple, Protocol
 
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.records.trading.trade_tape import ConnectionStateReported, OrderReport, Report
+from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderReport, Report
 from exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
     FeedHeartbeat,
+    Fill,
     UserFeedPayload,
     decode_user_feed,
     feed_heartbeat_stream,
@@ -283,7 +284,8 @@ def render_reports(
             is_response = request_sequence_index is not None and position >= session.poss_resend_end(feed.name)
             if is_response:
                 session.on_response()
-            if not isinstance(record, OrderReport):
+            # The exact types come first, because a test for a base class of a schema is three times slower.
+            if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
                     before += [*filter(None, (batches.pop(name, None),)), ControlRecord(session, position, record)]
                     continue

@@ -2,8 +2,8 @@
 
 import pytest
 
-from exchange.records.codec import decode_fields
 from exchange.records.kinds import Kind
+from exchange.records.registry import decode_record
 from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, replay
 
 
@@ -19,7 +19,7 @@ def test_decoder_reproduces_its_golden_file(name: str) -> None:
 def test_golden_files_cover_every_output_kind() -> None:
     payloads = [payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"]
     output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
-    assert {decode_fields(payload)[0] for payload in payloads} == output_kinds
+    assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
 
 def test_golden_files_cover_a_lasting_snapshot_part() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.codec import decode
+from exchange.records.registry import decode_record
 from exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.gateway.fix_client import values
@@ -46,5 +46,5 @@ async def test_damage_fails_health_until_the_operator_accepts_it(tmp_path: Path)
         assert (values(frames, 11), values(frames, 58)) == (["A0", "A2", "new"], ["sym-1/ACME 2 to 2"])
         client.close()
     (record,) = open_log(data).stream_records("command", "damage")
-    _, name, _, _, who, why = decode(record.payload)
-    assert (name, who, why) == (f"log/{file.name}", "ada", "rot")
+    accepted = decode_record(record.payload)
+    assert (accepted.file, accepted.who, accepted.why) == (f"log/{file.name}", "ada", "rot")

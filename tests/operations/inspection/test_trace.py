@@ -195,8 +195,8 @@ async def test_table_shows_decimal_prices_and_json_the_raw_record(tmp_path: Path
             "sym-1", "7", f"{ACME}[1]", "new_order", "-", "ACME-1", "1", "2", "cl_ord_id=A2", "side=SELL",
             "symbol=ALFA", "order_type=LIMIT", "time_in_force=DAY", "quantity=100", "price=10.50",
         ],
-        ["sym-1", "10", "tape[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2"],
-        ["user-1", "2", "sym-1/ACME[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2"],
+        ["sym-1", "10", "tape[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2", "cum_qty=0", "leaves_qty=100"],
+        ["user-1", "2", "sym-1/ACME[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2", "cum_qty=0", "leaves_qty=100"],
     ]  # fmt: skip
     first = traced[0].to_json()
     assert {key: first[key] for key in ("partition", "position", "exec_id", "request")} == {
@@ -220,8 +220,8 @@ async def test_narrow_terminal_drops_columns(tmp_path: Path) -> None:
         "sym-1      7         new_order       cl_ord_id=A2 side=SELL symbol=ALFA",
         "                                     order_type=LIMIT time_in_force=DAY",
         "                                     quantity=100 price=10.50",
-        "sym-1      10        order_accepted",
-        "user-1     2         order_accepted",
+        "sym-1      10        order_accepted  cum_qty=0 leaves_qty=100",
+        "user-1     2         order_accepted  cum_qty=0 leaves_qty=100",
     ]
     assert shown(130)[0].split() == ["partition", "position", "time", "kind", "ExecID", "session", "details"]
     assert len(shown(300)) == 4
