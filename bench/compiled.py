@@ -33,7 +33,6 @@ WARM_UP_ORDERS = 4_000
 
 # Sans-I/O modules only: asyncio subclasses and enums with a constructor stay interpreted.
 HOT_MODULES = {
-    "exchange/records": ("codec",),
     "exchange/streams": ("access", "local/appender", "positional_rule"),
     "exchange/streams/local/protocol": ("block", "block_reader", "wire"),
     "exchange/decoding": ("runner",),

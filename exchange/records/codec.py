@@ -4,7 +4,7 @@ The first field is the kind.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -58,5 +58,5 @@ def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record |
         return None
 
 
-encode: Callable[[Payload | Sequence[Any]], bytes] = msgspec.msgpack.Encoder().encode
+encode: Callable[[Payload | Sequence[object]], bytes] = msgspec.msgpack.Encoder().encode
 """Encode a record as canonical bytes. There is no wrapper function, because this runs for every record."""

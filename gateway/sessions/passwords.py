@@ -3,7 +3,6 @@
 import asyncio
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import encode
@@ -26,7 +25,7 @@ class Passwords:
 
     def __init__(self, client: StreamClient) -> None:
         self._client = client
-        self._known: dict[str, tuple[Any, PasswordSet | None]] = {}
+        self._known: dict[str, tuple[tuple[int, int], PasswordSet | None]] = {}
         """By session: the epoch and end of its password stream when last read, and the last record."""
 
     async def current_entry(self, entry: SessionEntry) -> SessionEntry:

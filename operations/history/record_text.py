@@ -127,12 +127,14 @@ def value_text(name: str, value: object) -> str:
 
 def price_text(ticks: int, units: Units) -> str:
     """Format a price in ticks with the decimals of the tick size: `10.50`."""
-    return decimal_text(ticks * units[0], units[1]).decode()
+    mantissa, decimals, _, _ = units
+    return decimal_text(ticks * mantissa, decimals).decode()
 
 
 def quantity_text(lots: int, units: Units) -> str:
     """Format a quantity in lots with the decimals of the lot size."""
-    return decimal_text(lots * units[2], units[3]).decode()
+    _, _, mantissa, decimals = units
+    return decimal_text(lots * mantissa, decimals).decode()
 
 
 def time_text(nanoseconds: int) -> str:

@@ -21,10 +21,11 @@ class Reject(msgspec.Struct, frozen=True):
 
 def describe_limit(reason: RejectReason, instrument: Instrument, quantity: int | None, price: int | None) -> Reject:
     """Return a Reject, with the allowed range if the quantity (lots) or price (ticks) is outside it."""
+    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     if reason is RejectReason.QUANTITY_TOO_LARGE:
-        return Reject(reason, _describe_range(quantity, 1, instrument.max_order_qty, *instrument.units[2:]))
+        return Reject(reason, _describe_range(quantity, 1, instrument.max_order_qty, lot_mantissa, lot_decimals))
     if reason is RejectReason.PRICE_OUTSIDE_BAND:
-        detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, *instrument.units[:2])
+        detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, tick_mantissa, tick_decimals)
         return Reject(reason, detail)
     return Reject(reason)
 

@@ -11,7 +11,7 @@ from exchange.records.platform.projection import Projected
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.registry import decode_record
-from exchange.records.trading.order_entry import CancelOrder, OrderAttributes, Side
+from exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
 from exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
 from exchange.records.trading.user_feed import Fill
 from exchange.symbol_partition.projection import Projection, ProjectionEntry
@@ -74,6 +74,13 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
             assert decode_record(draft.payload) == Projected("sym-1", "tape", index, 7, payload)
             found.append(name)
     assert found == expected
+
+
+@pytest.mark.parametrize(("key", "value"), [("instrument", "ALFA"), ("account", "HOUSE")])
+def test_filter_applies_to_the_order_inside_a_poss_dup_request(key: str, value: str) -> None:
+    projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
+    payloads = [encode(PossDupRequest(1, 2, 0, False, RECORDS[name])) for name in ("order of ALFA", "order of BETA")]
+    assert [len(projection.outputs(0, "orders/ACME/ACME-1", 0, 6, 7, payload)) for payload in payloads] == [1, 0]
 
 
 def test_instrument_projection_has_every_trade() -> None:

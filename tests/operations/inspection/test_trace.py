@@ -189,14 +189,15 @@ async def test_table_shows_decimal_prices_and_json_the_raw_record(tmp_path: Path
     out = StringIO()
     print_trace(traced, units, Console(file=out, width=80))
     lines = [line.split() for line in out.getvalue().splitlines()]
+    unfilled = ["cum_qty=0", "leaves_qty=100"]
     assert [line[:3] + line[4:] for line in lines] == [
         ["partition", "position", "stream", "kind", "ExecID", "session", "seq_index", "MsgSeqNum", "details"],
         [
             "sym-1", "7", f"{ACME}[1]", "new_order", "-", "ACME-1", "1", "2", "cl_ord_id=A2", "side=SELL",
             "symbol=ALFA", "order_type=LIMIT", "time_in_force=DAY", "quantity=100", "price=10.50",
         ],
-        ["sym-1", "10", "tape[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2", "cum_qty=0", "leaves_qty=100"],
-        ["user-1", "2", "sym-1/ACME[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2", "cum_qty=0", "leaves_qty=100"],
+        ["sym-1", "10", "tape[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2", *unfilled],
+        ["user-1", "2", "sym-1/ACME[1]", "order_accepted", "sym-1-7-0", "ACME-1", "1", "2", *unfilled],
     ]  # fmt: skip
     first = traced[0].to_json()
     assert {key: first[key] for key in ("partition", "position", "exec_id", "request")} == {
