@@ -55,7 +55,7 @@ def test_error_reasons_are_never_empty() -> None:
         for node in ast.walk(handler)
         if _text_of(node) == handler.name
     ]
-    assert violations == ["exchange.records.codec: str(error)"]  # cannot import the helper; adds the type itself
+    assert violations == []
 
 
 def _is_foreign(caught: ast.expr) -> bool:
