@@ -62,7 +62,7 @@ class _Workload:
 
     def _apply(self, stream: str, payload: bytes) -> int:
         position = next(self._positions)
-        self._matcher.outputs(position, stream, position, position, position, payload)
+        self._matcher.apply(position, stream, position, position, position, payload)
         return position
 
     def add_order(self) -> None:

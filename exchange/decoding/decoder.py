@@ -1,10 +1,10 @@
 """The contract of a decoder (architecture, decoders)."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Protocol
 
 from exchange.decoding.snapshot import Part
-from exchange.records.record import Draft, Outputs, Record
+from exchange.records.record import Outputs
 
 
 class Decoder(Protocol):
@@ -31,15 +31,12 @@ class Decoder(Protocol):
     def reads(self, stream: str) -> bool:
         """Whether records of this stream are input. A decoder does not read its own output streams."""
 
-    def apply(self, record: Record) -> Sequence[Draft]:
-        """Apply one record and return all its output. Invalid input produces a reject record, never an exception."""
-
-    def outputs(
+    def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """Apply a record given as fields and return (destination, payload) pairs.
+        """Apply one record and return all its output. Invalid input produces a reject record, never an exception.
 
-        The runner calls this to avoid allocating a Record and Drafts for each record. `apply` only wraps it.
+        The arguments are the fields of a Record, passed separately so that the runner need not allocate one.
         """
 
     def reject_quarantined(
@@ -47,7 +44,7 @@ class Decoder(Protocol):
     ) -> Outputs:
         """Return the output for a quarantined record: a reject to its sender, and nothing else.
 
-        Called instead of `outputs`. It must not change state or raise, and should run as little as possible of the code
+        Called instead of `apply`. It must not change state or raise, and should run as little as possible of the code
         that the record may crash.
         """
 

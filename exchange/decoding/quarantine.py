@@ -4,11 +4,11 @@ Replicas, auditors and tools must all wrap their decoders with `under_quarantine
 sequencer. Otherwise they would derive different output from the record.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.snapshot import Part
-from exchange.records.record import Draft, Outputs, Record
+from exchange.records.record import Outputs
 
 
 def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:
@@ -17,7 +17,7 @@ def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:
 
 
 class _QuarantineWrapper:
-    """After the last quarantined position, `outputs` is rebound to the decoder's own, which removes the overhead."""
+    """After the last quarantined position, `apply` is rebound to the decoder's own, which removes the overhead."""
 
     def __init__(self, decoder: Decoder, positions: Collection[int]) -> None:
         self._decoder = decoder
@@ -25,22 +25,19 @@ class _QuarantineWrapper:
         self._last = max(positions)
         self.kind = decoder.kind
         self.version = decoder.version
-        self.outputs = self._outputs
+        self.apply = self._apply
 
     def reads(self, stream: str) -> bool:
         return self._decoder.reads(stream)
 
-    def apply(self, record: Record) -> Sequence[Draft]:
-        return [Draft(*destination, payload) for destination, payload in self.outputs(*record)]
-
-    def _outputs(
+    def _apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         if position in self._positions:
             return self.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
         if position > self._last:
-            self.outputs = self._decoder.outputs
-        return self._decoder.outputs(position, stream, stream_position, event_time, sequencing_time, payload)
+            self.apply = self._decoder.apply
+        return self._decoder.apply(position, stream, stream_position, event_time, sequencing_time, payload)
 
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes

@@ -36,7 +36,7 @@ def rederive(
         if not decoder.reads(record.stream):
             continue
         try:
-            outputs = decoder.outputs(*record)
+            outputs = decoder.apply(*record)
         except Exception as error:
             raise DecoderCrashedError(record.position, record.stream, error) from error
         for (partition, stream), payload in outputs:

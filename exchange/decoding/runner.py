@@ -74,14 +74,14 @@ class Runner:
         Raises DecoderCrashedError for a record that the decoder cannot apply.
         """
         stream, position, stream_position, event_time, sequencing_time, payloads = run
-        outputs, collected = self.decoder.outputs, self._collected
+        apply, collected = self.decoder.apply, self._collected
         last = _NO_DESTINATION
         buffer: list[bytes] = []
         offset = stream_position - position
         current: int = position
         try:
             for current, payload in enumerate(payloads, position):
-                for destination, output in outputs(
+                for destination, output in apply(
                     current, stream, current + offset, event_time, sequencing_time, payload
                 ):
                     # Consecutive outputs usually share a destination, so skip the lookup.

@@ -1,4 +1,4 @@
-"""Decoder input and output types: sequenced records in, drafts out (architecture, vocabulary)."""
+"""Decoder input and output types (architecture, vocabulary)."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -17,20 +17,11 @@ class Record(NamedTuple):
     payload: bytes
 
 
-class Draft(NamedTuple):
-    """One output record of a decoder before it is published.
-
-    It has no position: a draft's stream position is how many drafts its decoder has emitted to that stream
-    before it (architecture, rule 2).
-    """
-
-    partition: str
-    stream: str
-    payload: bytes
-
-
 Destination = tuple[str, str]
 """A partition and a stream in it."""
 
 Outputs = Sequence[tuple[Destination, bytes]]
-"""(destination, payload) pairs: the same content as drafts, without a Draft object for each."""
+"""The (destination, payload) pairs that a decoder derives from one record.
+
+An output's stream position is the number of earlier outputs to that stream (architecture, rule 2).
+"""

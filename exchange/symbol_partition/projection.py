@@ -4,7 +4,7 @@ For consumers that want one instrument, one member's fills, one account or one k
 everything to find them.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from hashlib import sha256
 from typing import NamedTuple
@@ -23,7 +23,7 @@ from exchange.records.platform.projection import (
     projection_stream,
     scope_projection_of,
 )
-from exchange.records.record import Destination, Draft, Outputs, Record
+from exchange.records.record import Destination, Outputs
 from exchange.records.registry import SCHEMAS, decode_record
 from exchange.records.trading import clock, user_feed
 from exchange.records.trading.order_entry import (
@@ -86,14 +86,10 @@ class Projection:
             return False
         return not self._is_user_partition or scope_projection_of(stream) is None
 
-    def apply(self, record: Record) -> Sequence[Draft]:
-        """Republish the record if it matches the filter."""
-        return [Draft(*destination, payload) for destination, payload in self.outputs(*record)]
-
-    def outputs(
+    def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """Process one record, passed as separate fields; see exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         try:
             record = decode_record(payload)
         except DECODE_ERRORS:

@@ -4,13 +4,13 @@ Each participant has one stream per symbol partition, in its user partition. A t
 involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
 from exchange.decoding.snapshot import Part
 from exchange.records.codec import DECODE_ERRORS, encode, try_decode
-from exchange.records.record import Destination, Draft, Outputs, Record
+from exchange.records.record import Destination, Outputs
 from exchange.records.trading import heartbeat, reference_data, trade_tape
 from exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
 from exchange.records.trading.trade_tape import Report, Trade, TradeHalf, decode_tape
@@ -49,14 +49,10 @@ class UserPartitioner:
         """Return True for the tape, heartbeats and reference data. Requests are seen only through their responses."""
         return stream in _INPUT_STREAMS
 
-    def apply(self, record: Record) -> Sequence[Draft]:
-        """Return the user stream records for one input; none if it is malformed or its participant is unknown."""
-        return [Draft(*destination, payload) for destination, payload in self.outputs(*record)]
-
-    def outputs(
+    def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """Process one record, passed as separate fields; see exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         if stream == _TAPE:
             return self._deliver(payload)
         if stream == heartbeat.STREAM:

@@ -78,7 +78,7 @@ def view_book(
 def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
     """Return a matcher that has applied all records of the partition below `end`."""
     matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
-    outputs = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).outputs
+    apply = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).apply
     runs = log.runs(partition, Position(cut.end), end, matcher.reads)
     with _gc_disabled():
         for count, (name, first, stream_first, event_time, sequencing_time, payloads) in enumerate(runs):
@@ -87,7 +87,7 @@ def replay_matcher(log: History, partition: str, end: End, progress: Progress) -
             position, stream_offset = int(first), stream_first - first
             try:
                 for position, payload in enumerate(payloads, first):
-                    outputs(position, name, position + stream_offset, event_time, sequencing_time, payload)
+                    apply(position, name, position + stream_offset, event_time, sequencing_time, payload)
             except Exception as error:
                 reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
                 raise CheckFailedError(f"{reason}; --as-of {position} shows the book before it") from error

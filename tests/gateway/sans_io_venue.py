@@ -91,9 +91,9 @@ class SansIoVenue:
             return
         record = (self._ends[partition], stream, 0, self.now, self.now, payload)
         self._ends[partition] += 1
-        for (_, to_stream), caused in self._matchers[partition].outputs(*record):
+        for (_, to_stream), caused in self._matchers[partition].apply(*record):
             self.sequence(partition, to_stream, caused)
-        for _, user_record in self._partitioners[partition].outputs(*record):
+        for _, user_record in self._partitioners[partition].apply(*record):
             self._report(partition, user_record)
 
     def _report(self, partition: str, payload: bytes) -> None:

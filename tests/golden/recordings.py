@@ -71,7 +71,7 @@ def _run(decoder: Decoder, records: Sequence[Record]) -> Iterator[tuple[Any, ...
         if decoder.reads(record.stream):
             if record.position % QUARANTINE_INTERVAL == 0:
                 yield from (("quarantine", record.position, *output) for output in decoder.reject_quarantined(*record))
-            yield from (("output", record.position, *output) for output in decoder.outputs(*record))
+            yield from (("output", record.position, *output) for output in decoder.apply(*record))
         if record.position % SNAPSHOT_INTERVAL == 0 or record is records[-1]:
             for part in decoder.snapshot():
                 yield "snapshot", record.position, (part.name, part.immutable), part.encode()

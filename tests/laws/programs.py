@@ -13,7 +13,7 @@ from exchange.decoding.decoder import Decoder
 from exchange.records.codec import Payload, encode
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
-from exchange.records.record import Draft, Record
+from exchange.records.record import Outputs, Record
 from exchange.records.trading.connection_state import (
     DisconnectCompleted,
     GatewayAlive,
@@ -93,9 +93,9 @@ class SequencedPartition:
         """Sequence one payload and its outputs."""
         record = self._append(stream, payload)
         if self._matcher.reads(stream):
-            for draft in self._matcher.apply(record):
-                self._append(draft.stream, draft.payload)
-                if draft.stream == "tape" and isinstance(report := decode_tape(draft.payload), OrderAccepted):
+            for (_, to_stream), output in self._matcher.apply(*record):
+                self._append(to_stream, output)
+                if to_stream == "tape" and isinstance(report := decode_tape(output), OrderAccepted):
                     self.accepted.append(report)
 
     def _append(self, stream: str, payload: bytes) -> Record:
@@ -161,7 +161,7 @@ def user_program(seed: int, length: int, partition: str = "sym-1") -> list[Recor
     user_records: list[Record] = []
     ends: Counter[str] = Counter()
     for record in program(seed, length):
-        for (_, stream), payload in partitioner.outputs(*record) if partitioner.reads(record.stream) else ():
+        for (_, stream), payload in partitioner.apply(*record) if partitioner.reads(record.stream) else ():
             location = Position(len(user_records)), stream, StreamPosition(ends[stream])
             user_records.append(Record(*location, record.event_time, record.sequencing_time, payload))
             ends[stream] += 1
@@ -261,9 +261,9 @@ def _request_on(choice: random.Random, position: int, cl_ord_id: str, accepted: 
     return InvalidReplace(1, position, b"", *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
 
 
-def apply_all(decoder: Decoder, records: Sequence[Record]) -> list[list[Draft]]:
+def apply_all(decoder: Decoder, records: Sequence[Record]) -> list[Outputs]:
     """Return the outputs of each record that the decoder reads."""
-    return [list(decoder.apply(record)) for record in records if decoder.reads(record.stream)]
+    return [list(decoder.apply(*record)) for record in records if decoder.reads(record.stream)]
 
 
 DESK = ProjectionEntry(

@@ -12,9 +12,9 @@ def main() -> None:
         for seed in range(3):
             decoder = case.make()
             digest = sha256()
-            for drafts in apply_all(decoder, case.inputs(seed, 600)):
-                for draft in drafts:
-                    digest.update(repr(draft).encode())
+            for outputs in apply_all(decoder, case.inputs(seed, 600)):
+                for output in outputs:
+                    digest.update(repr(output).encode())
             digest.update(encode_snapshot(decoder.snapshot()))
             print(case.name, seed, digest.hexdigest())
 

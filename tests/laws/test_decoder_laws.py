@@ -65,7 +65,7 @@ def test_restore_at_any_record_equals_an_uninterrupted_run(case: Case) -> None:
     snapshots = [encode_snapshot(uninterrupted.snapshot())]
     outputs = []
     for record in records:
-        outputs.append(list(uninterrupted.apply(record)))
+        outputs.append(list(uninterrupted.apply(*record)))
         snapshots.append(encode_snapshot(uninterrupted.snapshot()))
     for end, snapshot in enumerate(snapshots):
         restored = case.make()
@@ -79,7 +79,7 @@ def test_snapshot_round_trips(case: Case) -> None:
     decoder = case.make()
     for count, record in enumerate(case.inputs(6, 600)):
         if decoder.reads(record.stream):
-            decoder.apply(record)
+            decoder.apply(*record)
         if count % 7 == 0:
             snapshot = encode_snapshot(decoder.snapshot())
             restored = case.make()
@@ -95,7 +95,7 @@ def test_a_lasting_part_has_the_same_bytes_in_every_snapshot(case: Case) -> None
     published: dict[str, bytes] = {}
     for count, record in enumerate(case.inputs(8, 600)):
         if decoder.reads(record.stream):
-            decoder.apply(record)
+            decoder.apply(*record)
         parts = list(decoder.snapshot())
         assert len({part.name for part in parts}) == len(parts)
         for part in parts:
@@ -185,11 +185,11 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     position = len(history)
     for stream, payload in hostile:
         position += 1
-        drafts = decoder.apply(_record(position, stream, payload))
-        assert drafts or not (stream.startswith("orders/") and case.name == "matcher")
-        for draft in drafts:
-            output = decode_record(draft.payload)
-            assert draft.stream != "tape" or output.cause == position
+        outputs = decoder.apply(*_record(position, stream, payload))
+        assert outputs or not (stream.startswith("orders/") and case.name == "matcher")
+        for (_, to_stream), encoded in outputs:
+            output = decode_record(encoded)
+            assert to_stream != "tape" or output.cause == position
     restored = case.make()
     restored.restore(decode_snapshot(encode_snapshot(decoder.snapshot())))
     assert encode_snapshot(restored.snapshot()) == encode_snapshot(decoder.snapshot())
@@ -198,7 +198,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
         "orders/ACME/ACME-1",
         encode(NewOrder(1, 2, b"", "FRESH", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96))),
     )
-    assert decoder.apply(valid) == restored.apply(valid)
+    assert decoder.apply(*valid) == restored.apply(*valid)
 
 
 @given_hostile_records
@@ -223,7 +223,7 @@ def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
             continue  # no member reads it
         for _, output in outputs:
             reports = (
-                partitioner.outputs(position, "tape", 0, position, position, output)
+                partitioner.apply(position, "tape", 0, position, position, output)
                 if case.name == "matcher"
                 else outputs
             )

@@ -63,14 +63,14 @@ def stale_epoch(_: World) -> Iterator[Replacement]:
 
 def wall_clock_in_matcher(world: World) -> Iterator[Replacement]:
     """Make the matcher use its machine's clock instead of the sequencing time."""
-    original = Matcher.outputs
+    original = Matcher.apply
 
-    def outputs(self: Matcher, *fields: Any) -> Any:
+    def apply(self: Matcher, *fields: Any) -> Any:
         *others, sequencing_time, payload = fields
         now = sequencing_time if world.running is None else world.running.clock.time_ns()
         return original(self, *others, now, payload)
 
-    yield Matcher, "outputs", outputs
+    yield Matcher, "apply", apply
 
 
 def iterated_set(world: World) -> Iterator[Replacement]:

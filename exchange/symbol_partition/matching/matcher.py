@@ -4,14 +4,12 @@ This module decodes each record and passes it to a handler. Handlers validate, t
 TapeWriter collects the output. All state is in the Market (docs/decisions/0046-matcher-structure.md).
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-
-import msgspec
+from collections.abc import Iterator, Mapping
 
 from exchange.decoding.snapshot import Part
 from exchange.records.codec import encode, try_decode
 from exchange.records.platform import epochs, projection
-from exchange.records.record import Destination, Draft, Outputs, Record
+from exchange.records.record import Destination, Outputs
 from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
 from exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
 from exchange.records.trading.operator_commands import decode_operator_command
@@ -47,7 +45,6 @@ VERSION = 1
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
-_decode_epoch_began = msgspec.msgpack.Decoder(epochs.EpochBegan).decode
 
 
 class Matcher:
@@ -79,11 +76,7 @@ class Matcher:
         """Return True except for the matcher's own output, projections and stream bindings."""
         return stream not in _IGNORED_STREAMS and not stream.startswith(projection.STREAMS)
 
-    def apply(self, record: Record) -> Sequence[Draft]:
-        """Return the output of one input record. Reference data and unrelated streams produce none."""
-        return [Draft(*destination, payload) for destination, payload in self.outputs(*record)]
-
-    def outputs(
+    def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
     ) -> Outputs:
         """Return all the output of one input record. Reference data and unrelated streams produce none."""
@@ -160,7 +153,7 @@ class Matcher:
             else:
                 self._tape.write_input_rejected(stream)
         elif stream == epochs.STREAM:
-            if try_decode(_decode_epoch_began, payload):
+            if isinstance(try_decode(epochs.decode_epoch_record, payload), epochs.EpochBegan):
                 self._market.connections.on_epoch_began()
         elif stream.startswith(GATEWAY_STREAMS):
             if alive := try_decode(decode_gateway_alive, payload):

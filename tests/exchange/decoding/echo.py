@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from exchange.decoding.snapshot import Part
-from exchange.records.record import Destination, Draft, Record
+from exchange.records.record import Destination
 
 
 class Echo:
@@ -18,10 +18,7 @@ class Echo:
     def reads(self, stream: str) -> bool:
         return stream == "in"
 
-    def apply(self, record: Record) -> Sequence[Draft]:
-        return [Draft(*destination, payload) for destination, payload in self.outputs(*record)]
-
-    def outputs(
+    def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Sequence[tuple[Destination, bytes]]:
         self.seen += 1

@@ -62,7 +62,7 @@ async def test_restarted_replica_resumes_from_its_checkpoint(tmp_path: Path) -> 
 
 async def test_checkpoints_need_no_access_to_a_former_output_partition(tmp_path: Path) -> None:
     class Silent(Echo):
-        def outputs(self, *_: object) -> tuple[()]:
+        def apply(self, *_: object) -> tuple[()]:
             return ()
 
     async with echo_venue(tmp_path) as venue:

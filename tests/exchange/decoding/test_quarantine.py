@@ -28,10 +28,10 @@ def test_a_quarantined_record_is_rejected_and_never_applied() -> None:
 @pytest.mark.parametrize("end", range(7))
 def test_a_decoder_that_is_restored_anywhere_rejects_the_same_records(end: int) -> None:
     decoder = under_quarantine(Echo(), {2, 4})
-    first = [draft.payload for record in RECORDS[:end] for draft in decoder.apply(record)]
+    first = [payload for record in RECORDS[:end] for _, payload in decoder.apply(*record)]
     restored = under_quarantine(Echo(), {2, 4})
     restored.restore({part.name: part.encode() for part in decoder.snapshot()})
-    assert first + [draft.payload for record in RECORDS[end:] for draft in restored.apply(record)] == DERIVED
+    assert first + [payload for record in RECORDS[end:] for _, payload in restored.apply(*record)] == DERIVED
 
 
 def test_decisions_are_filtered_by_decoder_kind_and_partition() -> None:

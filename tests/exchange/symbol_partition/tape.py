@@ -6,7 +6,7 @@ from typing import Any
 
 from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
 from exchange.records.codec import encode
-from exchange.records.record import Draft, Record
+from exchange.records.record import Outputs, Record
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -50,22 +50,20 @@ class EmptyPartition:
         """The sequencing time of the next record."""
         return time_of(self.next_position) + self.time_offset
 
-    def put_bytes(self, stream: str, payload: bytes) -> Sequence[Draft]:
-        """Sequence one payload and return the raw drafts."""
+    def put_bytes(self, stream: str, payload: bytes) -> Outputs:
+        """Sequence one payload and return the raw outputs."""
         record = Record(self.next_position, stream, self._stream_ends[stream], self.now - self.delay, self.now, payload)
         self.next_position += 1
         self._stream_ends[stream] += 1
-        return self.matcher.apply(record)
+        return self.matcher.apply(*record)
 
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
         """Sequence one record (None for a clock tick) and return its decoded tape records."""
-        drafts = self.put_bytes(stream, b"" if request is None else encode(request))
-        drafts = [draft for draft in drafts if draft.stream != "heartbeat"]
-        outputs = [decode_tape(draft.payload) for draft in drafts]
-        for draft, record in zip(drafts, outputs, strict=True):
-            assert type(draft) is Draft
-            assert draft == ("sym-1", "tape", encode(record))
-        return outputs
+        outputs = self.put_bytes(stream, b"" if request is None else encode(request))
+        outputs = [output for output in outputs if output[0] != ("sym-1", "heartbeat")]
+        records = [decode_tape(payload) for _, payload in outputs]
+        assert outputs == [(("sym-1", "tape"), encode(record)) for record in records]
+        return records
 
     def restart(self) -> None:
         """Replace the matcher with one restored from a snapshot."""

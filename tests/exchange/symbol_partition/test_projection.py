@@ -69,9 +69,9 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
     for index, (name, record) in enumerate(RECORDS.items()):
         payload = encode(record)
         given = Record(Position(40 + index), "tape", StreamPosition(index), Nanoseconds(6), Nanoseconds(7), payload)
-        for draft in projection.apply(given):
-            assert (draft.partition, draft.stream) == ("user-1", "projection/sym-1/mine")
-            assert decode_record(draft.payload) == Projected("sym-1", "tape", index, 7, payload)
+        for destination, output in projection.apply(*given):
+            assert destination == ("user-1", "projection/sym-1/mine")
+            assert decode_record(output) == Projected("sym-1", "tape", index, 7, payload)
             found.append(name)
     assert found == expected
 
@@ -86,8 +86,8 @@ def test_filter_applies_to_the_order_inside_a_poss_dup_request(key: str, value: 
 def test_instrument_projection_has_every_trade() -> None:
     records = program(3, 600)
     projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
-    drafts = [draft for drafts in apply_all(projection, records) for draft in drafts]
-    kinds = Counter(decode_record(decode_record(draft.payload).record).kind for draft in drafts)
+    outputs = [output for outputs in apply_all(projection, records) for output in outputs]
+    kinds = Counter(decode_record(decode_record(payload).record).kind for _, payload in outputs)
     trades = [decode_tape(record.payload) for record in records if record.stream == "tape"]
     assert kinds[Kind.TRADE] == sum(isinstance(trade, Trade) and trade.symbol == "ALFA" for trade in trades) > 10
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.record import Draft, Record
+from exchange.records.record import Outputs, Record
 from exchange.records.trading.heartbeat import MatcherHeartbeat
 from exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from exchange.records.trading.reference_data import ParticipantAdded
@@ -28,13 +28,13 @@ class PartitionerHarness:
         for participant, user_partition in (("ACME", "user-1"), ("BOLT", "user-2"), ("CRUX", "user-1")):
             self.put("refdata", encode(ParticipantAdded(participant, user_partition)))
 
-    def put(self, stream: str, payload: bytes) -> Sequence[Draft]:
+    def put(self, stream: str, payload: bytes) -> Outputs:
         record = Record(self.position, stream, 40, time_of(self.position), time_of(self.position), payload)
         self.position += 1
-        return self.partitioner.apply(record)
+        return list(self.partitioner.apply(*record))
 
-    def tape(self, records: Sequence[Any]) -> list[Draft]:
-        return [draft for record in records for draft in self.put("tape", encode(record))]
+    def tape(self, records: Sequence[Any]) -> Outputs:
+        return [output for record in records for output in self.put("tape", encode(record))]
 
 
 def test_non_trade_records_are_forwarded_unchanged() -> None:
@@ -48,10 +48,10 @@ def test_non_trade_records_are_forwarded_unchanged() -> None:
         *symbols.cancel("ACME-2", "A2", "A1", BUY),
     ]
     assert harness.tape(records) == [
-        Draft("user-1", "sym-1/ACME", encode(records[0])),
-        Draft("user-2", "sym-1/BOLT", encode(records[1])),
-        Draft("user-1", "sym-1/CRUX", encode(records[2])),
-        Draft("user-1", "sym-1/ACME", encode(records[3])),
+        (("user-1", "sym-1/ACME"), encode(records[0])),
+        (("user-2", "sym-1/BOLT"), encode(records[1])),
+        (("user-1", "sym-1/CRUX"), encode(records[2])),
+        (("user-1", "sym-1/ACME"), encode(records[3])),
     ]
 
 
@@ -64,8 +64,8 @@ def test_trade_becomes_maker_then_taker_fill_without_counterparty() -> None:
     maker = Fill(6, 1, time_of(6), *sell, 4, 0, 4000, 1000, 4, Liquidity.ADDED, 1)
     taker = Fill(6, 2, time_of(6), *buy, 4, 6, 4000, 1000, 4, Liquidity.REMOVED, 1)
     assert harness.tape([trade]) == [
-        Draft("user-1", "sym-1/ACME", encode(maker)),
-        Draft("user-2", "sym-1/BOLT", encode(taker)),
+        (("user-1", "sym-1/ACME"), encode(maker)),
+        (("user-2", "sym-1/BOLT"), encode(taker)),
     ]
 
 
@@ -73,17 +73,17 @@ def test_self_trade_yields_two_fills() -> None:
     harness = PartitionerHarness()
     harness.symbols.order("ACME-1", "A1", SELL, 4, 1000)
     _, trade = harness.symbols.order("ACME-2", "A2", BUY, 4, 1000)
-    drafts = harness.tape([trade])
-    assert [draft.stream for draft in drafts] == ["sym-1/ACME"] * 2
-    assert [decode_user_feed(draft.payload).cl_ord_id for draft in drafts] == ["A1", "A2"]
+    outputs = harness.tape([trade])
+    assert [stream for (_, stream), _ in outputs] == ["sym-1/ACME"] * 2
+    assert [decode_user_feed(payload).cl_ord_id for _, payload in outputs] == ["A1", "A2"]
 
 
 def test_one_feed_heartbeat_is_sent_per_user_partition() -> None:
     harness = PartitionerHarness()
     payload = encode(FeedHeartbeat(12, 3, 999))
     assert harness.put("heartbeat", encode(MatcherHeartbeat(12, 999))) == [
-        Draft("user-1", "sym-1/*", payload),
-        Draft("user-2", "sym-1/*", payload),
+        (("user-1", "sym-1/*"), payload),
+        (("user-2", "sym-1/*"), payload),
     ]
     assert list(harness.put("heartbeat", b"\x92\x1e\x01")) == []
 
@@ -96,9 +96,9 @@ def test_unknown_participant_is_skipped_but_its_counterparty_gets_a_fill() -> No
     _, trade = harness.symbols.order("BOLT-1", "B1", BUY, 4, 1000)
     for half, expected in (("maker", ["sym-1/BOLT"]), ("taker", ["sym-1/ACME"])):
         with_unknown = amend(trade, **{half: amend(getattr(trade, half), participant="NOBODY")})
-        drafts = harness.tape([with_unknown])
-        assert [draft.stream for draft in drafts] == expected
-        assert decode_user_feed(drafts[0].payload).ordinal == (2 if half == "maker" else 1)
+        outputs = harness.tape([with_unknown])
+        assert [stream for (_, stream), _ in outputs] == expected
+        assert decode_user_feed(outputs[0][1]).ordinal == (2 if half == "maker" else 1)
 
 
 def test_input_rejected_is_not_forwarded() -> None:
@@ -110,7 +110,7 @@ def test_a_participants_user_partition_never_changes() -> None:
     harness = PartitionerHarness()
     assert list(harness.put("refdata", encode(ParticipantAdded("ACME", "user-9")))) == []
     (accepted,) = harness.symbols.order("ACME-1", "A1", BUY, 10, 990)
-    assert [draft.partition for draft in harness.tape([accepted])] == ["user-1"]
+    assert [partition for (partition, _), _ in harness.tape([accepted])] == ["user-1"]
 
 
 @pytest.mark.parametrize(
@@ -142,8 +142,8 @@ def test_trade_that_cannot_be_reencoded_is_dropped() -> None:
 def test_deep_nesting_does_not_raise(depth: int) -> None:
     payload = encode(TRADE)
     for marker in ("ALFA", "ACME"):
-        drafts = PartitionerHarness().put("tape", payload.replace(encode(marker), b"\x91" * depth + b"\x01", 1))
-        assert len(drafts) == 0
+        outputs = PartitionerHarness().put("tape", payload.replace(encode(marker), b"\x91" * depth + b"\x01", 1))
+        assert len(outputs) == 0
 
 
 def test_partitioner_reads_tape_heartbeats_and_reference_data() -> None:

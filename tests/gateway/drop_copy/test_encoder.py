@@ -357,7 +357,7 @@ def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
     partitioner = UserPartitioner("sym-1")
     reported, copied, copied_by_session = set(), [], set()
     for record in program(seed, 1_500):
-        for (_, name), payload in partitioner.outputs(*record) if partitioner.reads(record.stream) else ():
+        for (_, name), payload in partitioner.apply(*record) if partitioner.reads(record.stream) else ():
             event = decode_user_feed(payload)
             participant = name.partition("/")[2]
             reports = order_entry_reports(name, event)

@@ -63,7 +63,7 @@ def projection_of(records: list[Record], scope: Scope) -> list[Record]:
     ends: dict[str, int] = defaultdict(int)
     republished = []
     for record in records:
-        for _, stream, payload in projection.apply(record) if projection.reads(record.stream) else ():
+        for (_, stream), payload in projection.apply(*record) if projection.reads(record.stream) else ():
             republished.append(
                 record._replace(stream=stream, stream_position=StreamPosition(ends[stream]), payload=payload)
             )

@@ -99,7 +99,7 @@ class Network:
     def sequence(self, partition: str, stream: str, payload: bytes) -> None:
         position = self.positions[partition]
         self.positions[partition] += 1
-        for _, caused in self.matchers[partition].outputs(position, stream, 0, 0, position, payload):
+        for _, caused in self.matchers[partition].apply(position, stream, 0, 0, position, payload):
             output = decode_record(caused)
             if isinstance(output, OrderAccepted):
                 self.orders[partition, int(output.cl_ord_id)] = "lives"

@@ -55,8 +55,8 @@ class CorrectMatcher(Matcher):
 class CorruptStateMatcher(CorrectMatcher):
     """Stores one lot too many for the order at position 15."""
 
-    def outputs(self, position: int, *fields: object) -> Outputs:
-        outputs = super().outputs(position, *fields)  # type: ignore[arg-type]
+    def apply(self, position: int, *fields: object) -> Outputs:
+        outputs = super().apply(position, *fields)  # type: ignore[arg-type]
         if position == 15:
             next(reversed([*self.instruments["ALFA"].book.bids.orders()])).leaves += 1
         return outputs
@@ -65,8 +65,8 @@ class CorruptStateMatcher(CorrectMatcher):
 class ClockReadingMatcher(CorrectMatcher):
     """Timestamps trades with its own clock, which is one nanosecond ahead."""
 
-    def outputs(self, position: int, *fields: object) -> Outputs:
-        return [(destination, _stamped(payload)) for destination, payload in super().outputs(position, *fields)]  # type: ignore[arg-type]
+    def apply(self, position: int, *fields: object) -> Outputs:
+        return [(destination, _stamped(payload)) for destination, payload in super().apply(position, *fields)]  # type: ignore[arg-type]
 
 
 def _stamped(payload: bytes) -> bytes:
@@ -241,5 +241,5 @@ def state_at(log: History, end: End) -> bytes:
     matcher = CorrectMatcher()
     for record in log.records("sym-1", end=end):
         if matcher.reads(record.stream):
-            matcher.apply(record)
+            matcher.apply(*record)
     return encode_snapshot(matcher.snapshot())

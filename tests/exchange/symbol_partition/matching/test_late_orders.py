@@ -7,7 +7,7 @@ from tests.exchange.symbol_partition.tape import BUY, SELL, SymbolPartition, out
 
 def test_each_tick_is_acknowledged() -> None:
     heartbeat = encode((58, 0, 1_750_000_000_000_005_000))
-    assert SymbolPartition().put_bytes("clock", b"") == [("sym-1", "heartbeat", heartbeat)]
+    assert SymbolPartition().put_bytes("clock", b"") == [(("sym-1", "heartbeat"), heartbeat)]
 
 
 def test_late_orders_and_replaces_are_rejected_and_late_cancels_are_not() -> None:

@@ -563,9 +563,9 @@ def test_remembered_orders_defaults_to_100_000_and_can_be_set() -> None:
 )
 def test_malformed_input_is_rejected(stream: str, payload: bytes) -> None:
     partition = SymbolPartition()
-    (draft,) = partition.put_bytes(stream, payload)
-    assert draft.partition == "sym-1"
-    assert decode_tape(draft.payload) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
+    ((destination, reject),) = partition.put_bytes(stream, payload)
+    assert destination == ("sym-1", "tape")
+    assert decode_tape(reject) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
 
 
 def test_reference_data_idle_ticks_and_unknown_streams_write_no_tape() -> None:

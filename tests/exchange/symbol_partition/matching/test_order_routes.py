@@ -38,8 +38,8 @@ class RoutedPartition(SymbolPartition):
     def send(self, session: str, make: Any, *fields: Any, route: bytes = NONE) -> list[tuple[Any, ...]]:
         """Build a request with `make` and sequence it. `fields` are those after the route."""
         payload = encode(make(SEQ_INDEX, self.next_position, route, *fields))
-        drafts = self.put_bytes(f"orders/{session.split('-')[0]}/{session}", payload)
-        return [_routes_of(decode_tape(draft.payload)) for draft in drafts]
+        outputs = self.put_bytes(f"orders/{session.split('-')[0]}/{session}", payload)
+        return [_routes_of(decode_tape(payload)) for _, payload in outputs]
 
     def enter(
         self, session: str, cl_ord_id: str, side: int, quantity: int, route: bytes = NONE, time_in_force: int = GTC
@@ -72,8 +72,8 @@ def test_unsolicited_reports_use_the_latest_route_of_the_order() -> None:
     assert partition.replace_bid("ACME-1", "A3", "A2", 8, NONE) == [(Kind.ORDER_REPLACED, NONE)]
     assert partition.enter("BOLT-1", "B3", SELL, 1) == [(Kind.ORDER_ACCEPTED, NONE), (Kind.TRADE, NONE, NONE)]
     assert partition.replace_bid("ACME-1", "A4", "A3", 7, DESK) == [(Kind.ORDER_REPLACED, DESK)]
-    (canceled,) = partition.put_bytes("operator", encode(CancelOnBehalf(5, "jane", "by phone")))
-    assert _routes_of(decode_tape(canceled.payload)) == (Kind.ORDER_CANCELED, DESK)
+    ((_, canceled),) = partition.put_bytes("operator", encode(CancelOnBehalf(5, "jane", "by phone")))
+    assert _routes_of(decode_tape(canceled)) == (Kind.ORDER_CANCELED, DESK)
 
 
 def test_response_uses_the_request_route() -> None:
@@ -124,8 +124,8 @@ def test_expiry_and_restatement_use_the_order_route() -> None:
     partition.enter("ACME-1", "A1", BUY, 10, DESK, DAY)
     partition.enter("ACME-1", "A2", BUY, 10, FIRM)
     partition.time_offset += 86_400_000_000_000
-    *drafts, _heartbeat = partition.put_bytes("clock", b"")
-    assert [_routes_of(decode_tape(draft.payload)) for draft in drafts] == [
+    *outputs, _heartbeat = partition.put_bytes("clock", b"")
+    assert [_routes_of(decode_tape(payload)) for _, payload in outputs] == [
         (Kind.ORDER_EXPIRED, DESK), (Kind.ORDER_RESTATED, FIRM),
     ]  # fmt: skip
 
@@ -134,8 +134,8 @@ def test_resent_and_quarantined_requests_keep_their_route() -> None:
     partition = RoutedPartition()
     order = NewOrder(SEQ_INDEX, 5, DESK, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990))
     payload = encode(PossDupRequest(None, 2, 0, True, order))
-    (accepted,) = partition.put_bytes("orders/ACME/ACME-1", payload)
-    assert _routes_of(decode_tape(accepted.payload)) == (Kind.ORDER_ACCEPTED, DESK)
+    ((_, accepted),) = partition.put_bytes("orders/ACME/ACME-1", payload)
+    assert _routes_of(decode_tape(accepted)) == (Kind.ORDER_ACCEPTED, DESK)
     ((_, reject),) = partition.matcher.reject_quarantined(6, "orders/ACME/ACME-1", 1, 0, 0, payload)
     assert _routes_of(decode_tape(reject)) == (Kind.ORDER_REJECTED, DESK)
 
