@@ -52,6 +52,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     "unfilled quantity of an immediate-or-cancel order\x01",
     CancelReason.MARKET_REMAINDER: "378=99\x0158=MARKET_REMAINDER: unfilled quantity of a market order\x01",
     CancelReason.FILL_OR_KILL: "378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
+    CancelReason.MIN_QTY_NOT_MET: "378=99\x0158=MIN_QTY_NOT_MET: the minimum quantity could not trade at once\x01",
     CancelReason.OPERATOR: "378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
     CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
     "the session that entered the order was disconnected\x01",

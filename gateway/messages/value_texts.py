@@ -53,8 +53,11 @@ class UnitTexts:
 
     def _format_attributes(self, shared: _SharedAttributes) -> str:
         """Format the attributes that precede OrderQty(38) in every type of ExecutionReport, including any options."""
-        account, symbol, side, order_type, time_in_force, _options = shared
-        return f"{format_optional('1', account)}55={symbol}\x0154={side}\x0140={order_type}\x0159={time_in_force}\x01"
+        account, symbol, side, order_type, time_in_force, options = shared
+        text = f"{format_optional('1', account)}55={symbol}\x0154={side}\x0140={order_type}\x0159={time_in_force}\x01"
+        if options is not None and options.min_qty:
+            text += f"110={self.quantities[options.min_qty]}\x01"
+        return text
 
 
 UNIT_TEXTS: Final = _Cache(UnitTexts)

@@ -7,6 +7,7 @@ decoded as Latin-1, which preserves every byte.
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -23,6 +24,7 @@ from exchange.records.trading.order_entry import (
     MassStatusRequest,
     NewOrder,
     OrderAttributes,
+    OrderOptions,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
@@ -353,11 +355,14 @@ class OrderEntry:
                 _check_supported(fields, listing, order_type, unsupported)
             price = listing.ticks[fields.get(b"44")] if order_type == _LIMIT else None
             quantity = listing.lots[fields.get(b"38")]
+            options = _parse_options(fields, listing) if b"110" in fields else None
         except _InvalidRequestError as error:
             invalid = _build_invalid_request(home_partition, message, route, error.reject_reason, error.detail)
             return home_partition, invalid
         account_text = None if account is None else account.decode("latin-1")
-        attributes = OrderAttributes(account_text, listing.symbol, side, order_type, time_in_force, quantity, price)
+        attributes = OrderAttributes(
+            account_text, listing.symbol, side, order_type, time_in_force, quantity, price, options
+        )
         order = NewOrder(message.sequence_index, message.msg_seq_num, route, cl_ord_id.decode("latin-1"), attributes)
         return listing.partition, order
 
@@ -423,7 +428,29 @@ def _build_change_request(
     _check_supported(fields, listing, order_type, unsupported)
     price = listing.ticks[fields[b"44"]] if b"44" in fields else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
-    return ReplaceOrder(*shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price)
+    options = _parse_options(fields, listing)
+    return ReplaceOrder(*shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options)
+
+
+def _parse_options(fields: Fields, listing: _Listing) -> OrderOptions | None:
+    """Parse the optional attributes of an order or replace that is otherwise valid. Raises _InvalidRequestError."""
+    min_qty = _parse_min_qty(fields, listing)
+    return OrderOptions(min_qty=min_qty) if min_qty else None
+
+
+def _parse_min_qty(fields: Fields, listing: _Listing) -> int:
+    text = fields.get(b"110", b"0")
+    if ZERO.fullmatch(text):
+        return 0
+    if _ORDER_TYPES[fields[b"40"]] == _LIMIT and fields.get(b"59", b"0") in _RESTING_TIMES_IN_FORCE:
+        # Smaller orders could not trade with a resting minimum, so the book could become crossed.
+        template = b"MinQty(110)=%b on a Day or GTC limit order; omit it or send an IOC order"
+    else:
+        with suppress(_InvalidRequestError):
+            if listing.lots[text] <= listing.lots[fields[b"38"]]:
+                return listing.lots[text]
+        template = b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)"
+    raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=template % text[:MAX_ECHO_BYTES])
 
 
 def _parse_change_fields(

@@ -30,6 +30,7 @@ from exchange.records.trading.order_entry import (
     MassStatusRequest,
     NewOrder,
     OrderAttributes,
+    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     Request,
@@ -214,9 +215,9 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
             ),
         )
     if draw < 0.95:
-        return NewOrder(
-            1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 1, 3, choice.randrange(1, 40), None)
-        )
+        quantity = choice.randrange(1, 40)
+        options = OrderOptions(min_qty=quantity // 2) if quantity > 20 else None
+        return NewOrder(1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 1, 3, quantity, None, options))
     return InvalidOrder(1, position, b"", cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
 
 

@@ -20,3 +20,5 @@ class CancelReason(IntEnum):
     """A member's mass cancel."""
     CANCEL_ON_DISCONNECT = 7
     """The session that entered the order disconnected and did not log on again within its grace period."""
+    MIN_QTY_NOT_MET = 8
+    """Less than MinQty(110) could trade on entry. The order has no fills."""

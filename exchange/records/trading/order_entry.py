@@ -86,6 +86,9 @@ class MassScope(IntEnum):
 class OrderOptions(Options, frozen=True):
     """The attributes that most orders do not have. An order without any has None instead of an empty OrderOptions."""
 
+    min_qty: Unsigned = 0
+    """MinQty(110) in lots: the order is canceled without fills unless this much can trade on entry."""
+
 
 class OrderAttributes(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """An order as the member specified it. Requests, resting orders, snapshots and reports share this schema.

@@ -35,6 +35,10 @@ class Executor:
         if attributes.time_in_force == FILL_OR_KILL and not opposite.can_fill(attributes.price, order.leaves):
             self._cancel_remainder(order, CancelReason.FILL_OR_KILL)
             return
+        options = attributes.options
+        if options is not None and options.min_qty and not opposite.can_fill(attributes.price, options.min_qty):
+            self._cancel_remainder(order, CancelReason.MIN_QTY_NOT_MET)
+            return
         fills = opposite.match(attributes.price, order.leaves)
         if fills:
             self._apply_fills(instrument, order, fills)

@@ -124,9 +124,9 @@ A Logon 98* 108* 141 383 464 553 554 925 789~45 8013 1137~5*
 """
 """Administrative messages, which both sides send."""
 _INBOUND: Final = """
-D NewOrderSingle 11* 1 54* 55* 60* 38 40* 44 59
+D NewOrderSingle 11* 1 54* 55* 60* 38 40* 44 59 110
 F OrderCancelRequest 41 37 11* 1 55* 54* 60* 38
-G OrderCancelReplaceRequest 41 37 11* 1 55* 54* 60* 38 40* 44 59
+G OrderCancelReplaceRequest 41 37 11* 1 55* 54* 60* 38 40* 44 59 110
 H OrderStatusRequest 37 11* 790 1 55* 54*
 q~45 OrderMassCancelRequest 11* 530* 55 54 60*
 AD~45 TradeCaptureReportRequest 568* 569* 263 17 880 55 580(75 60)
@@ -134,8 +134,8 @@ AF~45 OrderMassStatusRequest 584* 585* 55 54
 """
 """Requests, with the tags that the venue acts on. To accept another order tag, add it to rows D and G."""
 _OUTBOUND: Final = """
-8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 38 44 32 31
-  851~45 151* 14* 6* 638~45 60 378 58 797~45
+8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 110 38 44
+  32 31 851~45 151* 14* 6* 638~45 60 378 58 797~45
 9 OrderCancelReject 37* 11* 41* 39* 1 434* 102 60 58
 B News 148* 33*(58*)
 j BusinessMessageReject 45 372* 379 380* 58

@@ -388,13 +388,16 @@ class SlowMatcher:
         available = sum(
             maker.leaves for maker in makers if maker.price in near and order.accepts_price(maker.price or 0)
         )
-        if order.time_in_force != FILL_OR_KILL or available >= order.quantity:
+        minimum = order.options.min_qty if order.options else 0
+        if available >= (order.quantity if order.time_in_force == FILL_OR_KILL else minimum):
             tape += self.trade(order)
         self.orders.append(order)
         if order.leaves == 0:
             self.use(participant, order.cl_ord_id, order.position)
         elif order.time_in_force == FILL_OR_KILL:
             tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.FILL_OR_KILL))
+        elif available < minimum:
+            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MIN_QTY_NOT_MET))
         elif order.order_type == MARKET:
             tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER))
         elif order.time_in_force == IMMEDIATE_OR_CANCEL:

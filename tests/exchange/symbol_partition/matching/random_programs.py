@@ -33,6 +33,7 @@ from exchange.records.trading.order_entry import (
     MassStatusRequest,
     NewOrder,
     OrderAttributes,
+    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     Request,
@@ -152,11 +153,13 @@ class RandomProgram:
             quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
             price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
         account = self.choice.choice((None, "HOUSE"))
+        has_minimum = quantity > 0 and (order_type == MARKET or time_in_force in (IOC, FOK)) and self.one_in(3)
+        options = OrderOptions(min_qty=self.choice.randrange(1, quantity + 1)) if has_minimum else None
         return self.request_step(
             session,
             NewOrder(
                 SEQ_INDEX, self.position, b"", self.cl_ord_id(session),
-                OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price),
+                OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price, options),
             ),
         )  # fmt: skip
 

@@ -20,8 +20,8 @@ def fields_of(body: str) -> dict[bytes, bytes]:
     ("body", "term"),
     [
         ("", None),
-        ("99=9.50|110=5|", b"StopPx(99)=9.50; omit it or send 0"),
-        ("110=5|99=9.50|", b"MinQty(110)=5; omit it or send 0"),
+        ("99=9.50|111=5|", b"StopPx(99)=9.50; omit it or send 0"),
+        ("111=5|99=9.50|", b"MaxFloor(111)=5; omit it"),
         ("111=5|", b"MaxFloor(111)=5; omit it"),
         ("18=1 G|", b"ExecInst(18)=1 G; omit it or send 1 or 5"),
         ("423=1|", b"PriceType(423)=1; omit it or send 2"),
