@@ -18,6 +18,7 @@ from operations.history.record_text import printable
 
 HELP = """\
 buy|sell SYMBOL QUANTITY [@ PRICE] [day|gtc|ioc|fok]   without a price: a market order
+buy|sell SYMBOL QUANTITY [@ PRICE] ioc min QUANTITY    trade only if the minimum is available
 short|short-exempt SYMBOL QUANTITY ...                 like sell, marked as a short sale
 replace NUMBER [QUANTITY] [@ PRICE]                    QUANTITY is the new total, including the filled quantity
 cancel NUMBER                                          NUMBER is shown after the #
@@ -32,7 +33,7 @@ _SIDES = {"buy": "1", "sell": "2", "short": "5", "short-exempt": "6"}
 _SIDE = f"(?P<side>{'|'.join(_SIDES)})"
 _ORDER = re.compile(
     rf"{_SIDE}\s+(?P<symbol>\S+)\s+(?P<quantity>\S+)(?:\s+@\s*(?P<price>\S+))?"
-    r"(?:\s+(?P<tif>day|gtc|ioc|fok))?",
+    r"(?:\s+(?P<tif>day|gtc|ioc|fok))?(?:\s+min\s+(?P<min_qty>\S+))?",
     re.IGNORECASE,
 )
 _REPLACE = re.compile(
@@ -162,6 +163,7 @@ class Terminal:
             (fix.TAG_ORDTYPE, "2" if order.price else "1"),
             (fix.TAG_PRICE, order.price),
             (fix.TAG_TIMEINFORCE, order.time_in_force),
+            (fix.TAG_MINQTY, match["min_qty"] or ""),
         )
 
     def _replace(self, match: re.Match[str], wall: int) -> bytes:

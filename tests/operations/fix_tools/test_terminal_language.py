@@ -55,6 +55,7 @@ def terminal_with_order() -> Terminal:
         ("short EUR/USD 100 @ 1.1", f"D|11=T-1|55=EUR/USD|54=5|{SENT}|38=100|40=2|44=1.1|59=0|"),
         ("short-exempt BRK.B 100", f"D|11=T-1|55=BRK.B|54=6|{SENT}|38=100|40=1|59=0|"),
         ("buy ALFA 100 ioc", f"D|11=T-1|55=ALFA|54=1|{SENT}|38=100|40=1|59=3|"),
+        ("buy ALFA 100 ioc min 40", f"D|11=T-1|55=ALFA|54=1|{SENT}|38=100|40=1|59=3|110=40|"),
         ("buy ALFA 100 @ 9 fok", f"D|11=T-1|55=ALFA|54=1|{SENT}|38=100|40=2|44=9|59=4|"),
         ("cancel sym-1-7 ALFA sell", f"F|41=NONE|37=sym-1-7|11=T-r1|55=ALFA|54=2|{SENT}|"),
         ("status sym-1-7 ALFA sell", "H|790=T-r1|37=sym-1-7|11=NONE|55=ALFA|54=2|"),
