@@ -29,7 +29,7 @@ class Relay:
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        return [(self._destination, b"")]
+        return [(self._destination, payload)]
 
     def snapshot(self) -> Iterator[Part]:
         yield Part("count", False, lambda: b"%d" % self._count)
