@@ -251,7 +251,7 @@ class MassRequests:
         return encode(kept) if kept else b""
 
     def restore(self, state: bytes, now: int) -> None:
-        """Restore the output of `state`. The `mass_answer_s` timeouts restart at `now`."""
+        """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
         for saved in _decode_state(state) if state else ():
             request = _OpenRequest(saved.request, None if saved.is_partly_answered else now)
             request.responses = saved.responses
