@@ -80,7 +80,7 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
 def test_filter_applies_to_the_order_inside_a_poss_dup_request(key: str, value: str) -> None:
     projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
     payloads = [encode(PossDupRequest(1, 2, 0, False, RECORDS[name])) for name in ("order of ALFA", "order of BETA")]
-    assert [len(projection.outputs(0, "orders/ACME/ACME-1", 0, 6, 7, payload)) for payload in payloads] == [1, 0]
+    assert [len(projection.apply(0, "orders/ACME/ACME-1", 0, 6, 7, payload)) for payload in payloads] == [1, 0]
 
 
 def test_instrument_projection_has_every_trade() -> None:
