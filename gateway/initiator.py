@@ -13,6 +13,7 @@ from gateway.fix.session.session import Session
 from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 
+_CONNECT_TIMEOUT_S = 30
 _READ_BYTES = 65_536
 """The maximum input per call of the handler. asyncio stops reading the socket once it has buffered twice as much."""
 
@@ -43,12 +44,12 @@ class Initiator:
         self._has_output = asyncio.Event()
 
     async def connect(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
-        """Open the connection. Raises OSError if that fails or takes longer than `logon_timeout_s`."""
+        """Open the connection. Raises OSError if that fails or takes longer than 30 seconds."""
         if self._has_unhandled_events:
             raise RuntimeError("the handler did not complete; create a new Initiator from the stored sequence numbers")
         if self._streams is not None:
             raise RuntimeError("the initiator is already connected; wait for run() to return")
-        async with asyncio.timeout(self._limits.logon_timeout_s):
+        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
             self._streams = await asyncio.open_connection(host, port, ssl=tls, limit=_READ_BYTES)
 
     async def run(
