@@ -159,6 +159,7 @@ MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | {
 """All mutations, by name."""
 
 EXPOSING_FAULTS = {
+    "iterated_set": ("jump",),
     "fencing_tokens_lost": ("isolate", "cut"),
     "fenced_owner_reclaims": ("isolate", "cut"),
     "no_seq_num_jump": ("lose_tail", "kill"),
