@@ -35,7 +35,7 @@ class ConnectionHandler(Protocol):
         """Handle the end of input. Return True to send more output first, and then call `FixConnection.close`."""
 
 
-class Listener(Protocol):
+class ConnectionOwner(Protocol):
     """Keeps count of a port's connections."""
 
     def admit(self, connection: "FixConnection", transport: asyncio.BaseTransport) -> bool:
@@ -51,7 +51,7 @@ class Listener(Protocol):
 class FixConnection(asyncio.Protocol):
     """An accepted socket. Once it starts to close, it drops its handler and cancels its timer and tasks."""
 
-    def __init__(self, listener: Listener, outbound_bytes: int) -> None:
+    def __init__(self, owner: ConnectionOwner, outbound_bytes: int) -> None:
         self.handler: ConnectionHandler | None = None
         self.transport: asyncio.Transport | None = None
         self.tls_socket: socket.socket | None = None
@@ -61,7 +61,7 @@ class FixConnection(asyncio.Protocol):
         """Why the socket is not being read, and since when, in monotonic nanoseconds."""
         self.writable = asyncio.Event()
         self.writable.set()
-        self._listener = listener
+        self._owner = owner
         self._outbound_bytes = outbound_bytes
         self._loop = asyncio.get_running_loop()
         self._session_name: str | None = None
@@ -74,14 +74,14 @@ class FixConnection(asyncio.Protocol):
     def bind(self, session_name: str, on_closing: Callable[[], None]) -> None:
         """Mark the connection as authenticated. `on_closing` is called once, when it starts to close."""
         self._session_name, self._on_closing = session_name, on_closing
-        self._listener.authenticated(self)
+        self._owner.authenticated(self)
 
     # --- socket I/O
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
         self.transport.set_write_buffer_limits(high=self._outbound_bytes)
-        if (self.tls_socket is not None or self._listener.admit(self, transport)) and self.handler is not None:
+        if (self.tls_socket is not None or self._owner.admit(self, transport)) and self.handler is not None:
             self.handler.on_time(instant())
 
     def data_received(self, data: bytes) -> None:
@@ -111,7 +111,7 @@ class FixConnection(asyncio.Protocol):
         self._detach("by peer" if error is None else reason_of(error))
         if self._linger_timer is not None:
             self._linger_timer.cancel()
-        self._listener.disconnected(self)
+        self._owner.disconnected(self)
 
     def close(self, reason: str) -> None:
         """Half-close the socket and discard further input, so that the final messages reach the peer."""

@@ -11,7 +11,7 @@ from typing import cast
 
 from exchange.telemetry.reasons import reason_of
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.transport.fix_connection import LINGER_S, FixConnection, Listener
+from gateway.transport.fix_connection import LINGER_S, ConnectionOwner, FixConnection
 from gateway.transport.rejected_logons import RejectedLogons
 
 _handshakes: set[asyncio.Task[None]] = set()
@@ -24,20 +24,20 @@ class TlsHandshake(asyncio.Protocol):
     def __init__(
         self,
         connection: FixConnection,
-        listener: Listener,
+        owner: ConnectionOwner,
         context: ssl.SSLContext,
         timeout_s: int,
         rejected: RejectedLogons,
     ) -> None:
         self._connection = connection
-        self._listener = listener
+        self._owner = owner
         self._context = context
         self._timeout_s = timeout_s
         self._rejected = rejected
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         try:
-            if self._listener.admit(self._connection, transport):
+            if self._owner.admit(self._connection, transport):
                 # Not start_tls: uvloop may read the ClientHello from this transport before a task can call it.
                 accepted = self._connection.tls_socket = transport.get_extra_info("socket").dup()
                 task = asyncio.get_running_loop().create_task(self._negotiate(accepted))

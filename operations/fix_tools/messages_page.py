@@ -58,7 +58,7 @@ _OUTBOUND = """\
 """
 
 _NAMES: Final = {Version.FIX_4_2: "4.2", Version.FIX_4_4: "4.4", Version.FIX_5_0_SP2: "5.0 SP2"}
-_PORTS: Final = {Port.ORDER_ENTRY: "Order entry", Port.DROP_COPY: "Drop copy"}
+_PORTS: Final = {port: port.replace("_", " ").capitalize() for port in Port}
 _TYPES: Final = {
     "BOOLEAN": "`Y` or `N`",
     "CHAR": "a character",
