@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import uvloop
 from msgspec.structs import replace
 
@@ -140,6 +141,13 @@ def _raise_descriptor_limit() -> None:
 
 def freeze_memory() -> None:
     """Freeze start-up objects and disable garbage collection. The order path creates no reference cycles."""
+    # msgspec leaves a reference cycle behind when it first decodes a type, so prepare every schema now.
+    schemas = msgspec.Struct.__subclasses__()
+    while schemas:
+        schema = schemas.pop()
+        schemas += schema.__subclasses__()
+        with suppress(TypeError):  # a struct that can only be encoded
+            msgspec.msgpack.Decoder(schema)
     gc.collect()
     gc.freeze()
     gc.disable()
