@@ -67,6 +67,10 @@ class _Members(NamedTuple):
     tags: dict[bytes, bool]
     groups: dict[bytes, GroupDefinition]
 
+    def add(self, tag: bytes, is_required: bool) -> None:
+        """Add a tag. One that is listed more than once is required if any listing requires it."""
+        self.tags[tag] = is_required or self.tags.get(tag, False)
+
 
 class _DictionaryFile:
     """One XML file. `data_tags` grows as `read_members` finds data fields."""
@@ -121,6 +125,8 @@ class _DictionaryFile:
             raise self.error(f"{_describe(element)} has numbers {self._tags[name].decode()} and {number}; rename one")
         values = tuple(dict.fromkeys(self.read_attribute(value, "enum") for value in element.iterfind("value")))
         is_open = element.get("allowOtherValues") == "true"
+        if type_.upper() == "CHAR" and self.version in ("FIX.4.0", "FIX.4.1"):
+            type_ = "STRING"  # before FIX 4.2, a char value has any length
         self.fields[tag] = FieldDefinition(name, type_.upper(), () if is_open else values)
 
     def read_members(self, parent: Element) -> _Members:
@@ -130,7 +136,8 @@ class _DictionaryFile:
             name, is_required = self.read_attribute(element, "name"), element.get("required") in ("Y", "y")
             if element.tag == "component":
                 component = self._read_component(name, parent)
-                members.tags.update({tag: is_required and required for tag, required in component.tags.items()})
+                for member, required in component.tags.items():
+                    members.add(member, is_required and required)
                 members.groups.update(component.groups)
                 continue
             tag = self._tags.get(name)
@@ -147,7 +154,7 @@ class _DictionaryFile:
                 if length is None or length.type not in ("LENGTH", "INT"):
                     raise self.error(f"{_describe(parent)} has the data field {name}; put its length field before it")
                 self.data_tags[length_tag] = tag
-            members.tags[tag] = is_required
+            members.add(tag, is_required)
         return members
 
     def _read_component(self, name: str, parent: Element) -> _Members:

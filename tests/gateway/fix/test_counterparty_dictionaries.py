@@ -81,6 +81,19 @@ def test_market_data_request_for_bid_and_offer_is_accepted(name: str) -> None:
     assert group_entries(fields, b"267") == [{b"269": b"0"}, {b"269": b"1"}]
 
 
+@pytest.mark.parametrize("name", ["FIX40", "FIX41"])
+def test_char_is_a_string_before_fix_4_2(name: str) -> None:
+    session = logged_on(stock(name))
+    assert accepted(session, "H", "11=ORDER-1|55=ABC|54=1|")[b"55"] == b"ABC"
+    assert [(event.reason, event.tag) for event in feed(session, "H", "11=ORDER-1|55=ABC|54=11|")] == [(5, b"54")]
+
+
+@pytest.mark.parametrize("again", ['<component name="Notes"/>', '<field name="NoNotes"/>'])
+def test_required_field_stays_required_if_it_is_listed_again(tmp_path: Path, again: str) -> None:
+    (path := tmp_path / "custom.xml").write_text(CUSTOM.replace("</message>", again + "</message>"))
+    assert load_dictionary(path).messages[b"U1"].required == (b"5001",)
+
+
 def test_logon_reply_from_a_test_venue_is_accepted() -> None:
     assert logged_on(stock("FIX44"), "464=Y|").established
 
