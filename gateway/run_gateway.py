@@ -1,7 +1,6 @@
 """The gateway process: `python -m gateway.run_gateway CONFIG.json`."""
 
 import asyncio
-import ssl
 from collections import Counter
 from operator import attrgetter
 from typing import Any
@@ -30,7 +29,7 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.limits import GatewayLimits
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.application import OrderEntryApplication
-from gateway.order_entry.converter import OrderEntry
+from gateway.order_entry.converter import RequestConverter
 from gateway.order_entry.stall_gate import STALL_CHECK_MS
 from gateway.ports.application import Application
 from gateway.ports.port import FixPort
@@ -56,19 +55,19 @@ class Gateway:
         self._entry = entry
         self._limits = config.limits.select(GatewayLimits)
         self._clients = stream_clients(config)
-        self._distinct = list(dict.fromkeys(self._clients.values()))
+        self._distinct_clients = list(dict.fromkeys(self._clients.values()))
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.failures = [self._failed, *(client.failed for client in self._distinct)]
+        self.failures = [self._failed, *(client.failed for client in self._distinct_clients)]
         self._configured = frozenset(session.comp_id for session in entry.sessions)
         self._opening: dict[str, asyncio.Task[None]] = {}
-        self._references = {name: self._reader(name) for name in entry.symbol_partitions}
+        self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
         self._stalled_partitions: list[str] = []
         self._dispatchers = {
             name: self._create_dispatcher(name) for name in sorted(set(entry.user_partitions.values()))
         }
         clients, limits = self._clients, self._limits
-        converter, levels = OrderEntry(self._references, limits.identifier_bytes), Levels(clients)
+        converter, levels = RequestConverter(self._references, limits.identifier_bytes), Levels(clients)
         self.order_entry = OrderEntryApplication(
             config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
         )
@@ -208,7 +207,9 @@ class Gateway:
         assert config.gateway is not None
         add_partitions(self._clients, config)
         self._entry = entry = config.gateway
-        new_readers = {name: self._reader(name) for name in entry.symbol_partitions if name not in self._references}
+        new_readers = {
+            name: self._create_reader(name) for name in entry.symbol_partitions if name not in self._references
+        }
         await wait_for_reference_data({**self._references, **new_readers}, frozenset(entry.user_partitions))
         self._acquirer.symbol_partitions = entry.symbol_partitions
         await self.order_entry.add_partitions(entry.symbol_partitions)
@@ -221,12 +222,12 @@ class Gateway:
             else:
                 await self._open_session(session, entry.user_partitions[session.participant])
 
-    def _reader(self, partition: str) -> OperatorReader:
+    def _create_reader(self, partition: str) -> OperatorReader:
         return OperatorReader(partition, self._clients[partition], self._session_changed, self.reset_sessions)
 
     def start(self) -> None:
         """Connect to the sequencers. The clients reconnect automatically."""
-        for client in self._distinct:
+        for client in self._distinct_clients:
             client.start()
 
     async def open(self) -> None:
@@ -245,7 +246,7 @@ class Gateway:
             log.warning("echo mode: orders are not matched and passwords are not checked")
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
-            await port.acceptor.listen(entry.host, number, _tls(entry))
+            await port.acceptor.listen(entry.host, number, None if entry.tls is None else server_context(entry.tls))
             log.info(
                 "port open",
                 purpose=purpose,
@@ -266,7 +267,7 @@ class Gateway:
         self.order_entry.cancel_on_disconnect.close()
         for opening in self._opening.values():
             opening.cancel()
-        for client in self._distinct:
+        for client in self._distinct_clients:
             await client.close()
 
     def status(self) -> GatewayStatus:
@@ -277,7 +278,7 @@ class Gateway:
             rejections.update(port.registry.rejections() + port.rejected_logons.counts)
         rejected = sorted((logon for port in ports for logon in port.rejected_logons.recent), key=attrgetter("time"))
         return GatewayStatus(
-            ready=self._listening and all(client.connected for client in self._distinct),
+            ready=self._listening and all(client.connected for client in self._distinct_clients),
             sequencers=sequencer_status(self._config, self._clients),
             sessions=[
                 _session_status(self._config.name, session)
@@ -328,11 +329,6 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
         status_server.close()
         await gateway.close()
     return 0
-
-
-def _tls(entry: GatewayEntry) -> ssl.SSLContext | None:
-    """Create the TLS context for a port, or return None if TLS is disabled."""
-    return None if entry.tls is None else server_context(entry.tls)
 
 
 def _session_status(gateway: str, session: SessionContext) -> SessionStatus:

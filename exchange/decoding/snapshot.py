@@ -4,12 +4,8 @@ Much of a state may be append-only. It is split into parts that never change onc
 once and later snapshots refer to it.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 from typing import NamedTuple
-
-import msgspec
-
-from exchange.records.codec import encode
 
 
 class Part(NamedTuple):
@@ -23,13 +19,3 @@ class Part(NamedTuple):
     name: str
     immutable: bool
     encode: Callable[[], bytes]
-
-
-def encode_snapshot(parts: Iterable[Part]) -> bytes:
-    """Encode all parts of a snapshot as one canonical byte string."""
-    return encode([(part.name, part.immutable, part.encode()) for part in parts])
-
-
-def decode_snapshot(snapshot: bytes) -> Mapping[str, bytes]:
-    """Decode the result of `encode_snapshot` for `Decoder.restore`."""
-    return {name: part for name, _, part in msgspec.msgpack.decode(snapshot, type=list[tuple[str, bool, bytes]])}

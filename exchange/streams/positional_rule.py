@@ -4,24 +4,7 @@ The outcome depends only on stream position, never on content. The appender appl
 apply it to skip duplicates.
 """
 
-from enum import Enum
-
 from exchange.records.positions import Count, StreamEnd, StreamPosition
-
-
-class Verdict(Enum):
-    """The outcome of the positional rule for one record."""
-
-    APPEND = "append"
-    ABSORB = "absorb"
-    GAP = "gap"
-
-
-def classify(end: StreamEnd, position: StreamPosition) -> Verdict:
-    """Apply the rule to a record published at `position` of a stream that ends at `end`."""
-    if position < end:
-        return Verdict.ABSORB
-    return Verdict.GAP if position > end else Verdict.APPEND
 
 
 def absorbed_count(end: StreamEnd, first: StreamPosition, count: Count) -> Count | None:

@@ -3,12 +3,11 @@
 Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
 """
 
-from typing import Protocol
-
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import OrderType, TimeInForce
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import TradingPhase
+from exchange.symbol_partition.book.instrument import Instrument
 
 # Module globals, because looking up an enum member on its class is slow.
 MARKET = int(OrderType.MARKET)
@@ -22,17 +21,8 @@ _RESTING_TIMES_IN_FORCE = (None, int(TimeInForce.DAY), GOOD_TILL_CANCEL)
 _HALTED = TradingPhase.HALTED
 
 
-class Limits(Protocol):
-    """An instrument's order entry limits. Prices are in ticks and `max_order_qty` is in lots."""
-
-    max_order_qty: int
-    phase: TradingPhase
-    lowest_price: int
-    highest_price: int
-
-
 def validate_order_attributes(
-    order_type: int, time_in_force: int, price: int | None, quantity: int, limits: Limits
+    order_type: int, time_in_force: int, price: int | None, quantity: int, instrument: Instrument
 ) -> RejectReason | None:
     """Validate a new order for a known instrument. Return the reject reason, or None if it is valid.
 
@@ -51,13 +41,13 @@ def validate_order_attributes(
         return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     if quantity <= 0:
         return RejectReason.QUANTITY_MALFORMED
-    if quantity > limits.max_order_qty:
+    if quantity > instrument.max_order_qty:
         return RejectReason.QUANTITY_TOO_LARGE
     return None
 
 
 def validate_replace_attributes(
-    order_type: int, time_in_force: int | None, price: int | None, quantity: int | None, limits: Limits
+    order_type: int, time_in_force: int | None, price: int | None, quantity: int | None, instrument: Instrument
 ) -> RejectReason | None:
     """Validate a replace for a known instrument. Return the reject reason, or None if it is valid.
 
@@ -71,13 +61,13 @@ def validate_replace_attributes(
     # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
     price = 1 if price is None else price
     quantity = 1 if quantity is None else quantity
-    return validate_order_attributes(order_type, GOOD_TILL_CANCEL, price, quantity, limits)
+    return validate_order_attributes(order_type, GOOD_TILL_CANCEL, price, quantity, instrument)
 
 
-def validate_market_state(price: int | None, limits: Limits) -> RejectReason | None:
+def validate_market_state(price: int | None, instrument: Instrument) -> RejectReason | None:
     """Check the halt and price band. Return the reject reason, or None. The band does not apply to a market order."""
-    if limits.phase is _HALTED:
+    if instrument.phase is _HALTED:
         return RejectReason.INSTRUMENT_HALTED
-    if price is not None and not limits.lowest_price <= price <= limits.highest_price:
+    if price is not None and not instrument.lowest_price <= price <= instrument.highest_price:
         return RejectReason.PRICE_OUTSIDE_BAND
     return None

@@ -8,12 +8,7 @@ from typing import NamedTuple
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import encode
 from exchange.records.positions import Nanoseconds
-from exchange.records.trading.order_entry import (
-    MassRequest,
-    MassStatusRequest,
-    StatusRequest,
-    order_stream,
-)
+from exchange.records.trading.order_entry import MassRequest, MassStatusRequest, StatusRequest, order_stream
 from exchange.records.trading.order_stream import decode_order_stream, unwrap
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
@@ -21,7 +16,12 @@ from gateway.clock import instant
 from gateway.drop_copy.application_replay import create_application_replay
 from gateway.drop_copy.backlog import DropCopyBacklog
 from gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher
-from gateway.drop_copy.encoder import APPLICATION_TYPES, build_business_reject, resolve_participant, restrict_to_scope
+from gateway.drop_copy.encoder import (
+    DROP_COPY_REQUEST_TYPES,
+    build_business_reject,
+    resolve_participant,
+    restrict_to_scope,
+)
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.drop_copy.trade_replay import Replay, create_trade_replay
 from gateway.fix.codec.messages import ApplicationMessage, Message
@@ -39,7 +39,7 @@ from gateway.fix.session.events import LoggedOn
 from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.order_entry.converter import OrderEntry, SessionReject
+from gateway.order_entry.converter import RequestConverter, SessionReject
 from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.levels import Levels
 from gateway.sessions.acquirer import SessionProfile
@@ -77,7 +77,7 @@ class DropCopyApplication:
         self,
         clients: Mapping[str, StreamClient],
         dispatchers: Mapping[str, ReportDispatcher],
-        converter: OrderEntry,
+        converter: RequestConverter,
         levels: Levels,
         limits: GatewayLimits,
         scopes_of: Callable[[SessionEntry], ScopeHistory],
@@ -180,7 +180,7 @@ class DropCopyHandler(SessionHandler):
             self._on_request(message, now)
 
     def _on_request(self, message: ApplicationMessage, now: Instant) -> None:
-        if message.msg_type not in APPLICATION_TYPES:
+        if message.msg_type not in DROP_COPY_REQUEST_TYPES:
             self._reject_request(message, GatewayRejectReason.NOT_ON_A_DROP_COPY, now)
         elif message.msg_type in _REQUEST_IDS:
             self._on_replay_request(message, now)

@@ -49,7 +49,7 @@ class DropCopyBacklog:
             return False
         self._reader.clear()
         self._replay_reader.clear()
-        self._drop_copy.begin()
+        self._drop_copy.go_live()
         return True
 
     def suspend(self) -> None:
@@ -74,7 +74,7 @@ class DropCopyBacklog:
                 await self._send_backlog_batch(feed)
             except HistoryRemovedError:
                 await self._skip_removed(feed)
-        elif not await self._after_backlog():
+        elif not await self._send_requested():
             return False
         self._session.check_in_flight()
         return True
@@ -98,7 +98,7 @@ class DropCopyBacklog:
         self._drop_copy.send(feed, first, records, [None] * len(records), read, instant())
         self._owned.flush()
         state.read[name] = max(read, first + len(records))
-        await self._after_backlog()
+        await self._send_requested()
 
     async def _skip_removed(self, feed: Feed) -> None:
         feed_state, read = self._drop_copy.feed_state, self._owned.journal.state.read
@@ -131,7 +131,7 @@ class DropCopyBacklog:
         records = map(decode_user_feed, payloads)
         return next((record.transact_time for record in records if isinstance(record, Report)), 0)
 
-    async def _after_backlog(self) -> bool:
+    async def _send_requested(self) -> bool:
         """Send the next batch of status responses or replay output. New reports are sent between batches."""
         if self._drop_copy.feed_heartbeat_due:
             self._drop_copy.send_feed_heartbeat(instant())

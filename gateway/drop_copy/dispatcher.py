@@ -107,7 +107,7 @@ class DropCopyDispatcher:
         }
         return self.feed_state.feed_heartbeat(last_ticks, now.wall)
 
-    def begin(self) -> None:
+    def go_live(self) -> None:
         """Start live delivery to the session."""
         for participant in self.feed_state.scopes.read_participants():
             dispatcher = self.dispatcher_of(participant)
@@ -182,12 +182,12 @@ class DropCopyDispatcher:
     ) -> None:
         """Send drop copies of a feed's records from position `first`. Those below `unsent` were already sent."""
         session = self._session
-        doubtful = self._owned.journal.state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
+        poss_resend_below_cause = self._owned.journal.state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
         for output in self.feed_state.on_records(feed.name, first, records, reports, unsent):
             if not isinstance(output, DropCopyBatch):
                 msg_type, body = output
                 # Built from one of these records, so it is a possible resend if the first record is.
-                is_poss_resend = cause_of(records[0]) < doubtful
+                is_poss_resend = cause_of(records[0]) < poss_resend_below_cause
                 self._owned.fix.send_stored(msg_type, POSS_RESEND + body if is_poss_resend else body, now)
                 self._owned.store.request_state()  # or the next owner would build the message again
             elif output.positions:

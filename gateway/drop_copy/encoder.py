@@ -11,12 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from exchange.records.trading.order_entry import (
-    MassScope,
-    MassStatusRequest,
-    ScopedStatusRequest,
-    StatusRequest,
-)
+from exchange.records.trading.order_entry import MassScope, MassStatusRequest, ScopedStatusRequest, StatusRequest
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.trade_tape import MassCanceled, Report
 from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
@@ -38,7 +33,7 @@ from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.reports.mass_requests import MAX_STATE_BYTES, MassRequests
 
-APPLICATION_TYPES: Final = frozenset(
+DROP_COPY_REQUEST_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)
 )
 """Message types that a drop-copy session supports. Other FIX 4.4 types are rejected as NOT_ON_A_DROP_COPY.

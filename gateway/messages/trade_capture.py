@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from exchange.records.trading.user_feed import Fill
 from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
 from gateway.fix.codec.groups import group_entries
+from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import OTHER
@@ -131,28 +132,26 @@ def _add_id_filter(
     return request._replace(ordinal=int(last)) if trade_id is None else request._replace(number=int(last))
 
 
-def build_request_reject(request: TradeRequest, reject_reason: TradeRejectReason) -> tuple[bytes, bytes]:
+def build_request_reject(request: TradeRequest, reject_reason: TradeRejectReason) -> Message:
     """Build the (MsgType, body) of an AQ that rejects a request."""
     text = f"{reject_reason.name}: {reject_reason.sentence}"
     return _acknowledgement(request, reject_reason.result, _REJECTED, b"", text)
 
 
-def build_request_ack(request: TradeRequest, trades: int, text: str) -> tuple[bytes, bytes]:
+def build_request_ack(request: TradeRequest, trades: int, text: str) -> Message:
     """Build the (MsgType, body) of the AQ that precedes `trades` reports. `text` may be empty."""
     status = _ACCEPTED if trades else _COMPLETED
     return _acknowledgement(request, _SUCCESSFUL, status, b"748=%d\x01" % trades, text)
 
 
-def _acknowledgement(request: TradeRequest, result: int, status: int, total: bytes, text: str) -> tuple[bytes, bytes]:
+def _acknowledgement(request: TradeRequest, result: int, status: int, total: bytes, text: str) -> Message:
     return TRADE_CAPTURE_REPORT_REQUEST_ACK, b"568=%b\x01569=%b\x01%b749=%d\x01750=%d\x01%b" % (
         request.request_id, request.request_type, total, result, status,
         b"58=%b\x01" % text.encode("latin-1") if text else b"",
     )  # fmt: skip
 
 
-def trade_capture_report(
-    fill: Fill, partition: str, request: TradeRequest, trades: int, is_last: bool
-) -> tuple[bytes, bytes]:
+def trade_capture_report(fill: Fill, partition: str, request: TradeRequest, trades: int, is_last: bool) -> Message:
     """Build the (MsgType, body) of an AE for a fill of a symbol partition. `trades` is the total in the reply.
 
     The IDs and values equal those in the fill's ExecutionReport.

@@ -1,7 +1,7 @@
 """Applies the throttle and stall checks to a request, and converts it to a record for its partitions. Sans-I/O.
 
 These checks could give a different result for a resend, so a failed request is still sequenced and the matcher rejects
-it (architecture, sessions: rejections). The session sends a Reject(3) only for a FIX protocol violation.
+it (architecture, rejections). The session sends a Reject(3) only for a FIX protocol violation.
 """
 
 from collections.abc import Collection
@@ -12,47 +12,47 @@ from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
-from gateway.order_entry.converter import MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
 from gateway.order_entry.throttle import Throttle, Verdict
 
-Record = tuple[tuple[str, ...], OrderStreamPayload]
+RoutedRequest = tuple[tuple[str, ...], OrderStreamPayload]
 """(target symbol partitions, record)."""
 
 
 def admit(
-    order_entry: OrderEntry,
+    converter: RequestConverter,
     entry: SessionEntry,
     throttle: Throttle | None,
     message: ApplicationMessage,
     resend_end: int,
     now: int,
-    has_room: bool,
+    within_status_limit: bool,
     stalled: Collection[str] = (),
-) -> tuple[Record | SessionReject, bool]:
+) -> tuple[RoutedRequest | SessionReject, bool]:
     """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
     `resend_end` is the last MsgSeqNum that the member was asked to resend. `now` is in monotonic nanoseconds.
-    `has_room` is False for a mass status request above `mass_status_requests`. Orders and replaces for `stalled`
-    partitions are rejected.
+    `within_status_limit` is False for a mass status request above `mass_status_requests`. Orders and replaces for
+    `stalled` partitions are rejected.
     """
     verdict = Verdict.ADMITTED
     if throttle is not None:
         # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
         is_resend = message.msg_seq_num <= resend_end and message.fields.get(b"43") == b"Y"
         verdict = throttle.check(message.msg_type, is_resend, now)
-    passes = verdict is Verdict.ADMITTED and has_room
+    passes = verdict is Verdict.ADMITTED and within_status_limit
     reject_reason = None if passes else RejectReason.THROTTLED
     home, route = entry.home_partition, encode_reply_routing(message.fields)
-    routing_reject = order_entry.validate_routing(message.fields) if route else None
+    routing_reject = converter.validate_routing(message.fields) if route else None
     if message.msg_type in MASS_REQUEST_TYPES:
         whole_participant = entry.options.mass_cancel == "participant"
-        request = order_entry.convert_mass_request(home, message, whole_participant, reject_reason, route)
+        request = converter.convert_mass_request(home, message, whole_participant, reject_reason, route)
         return request if isinstance(request, SessionReject) else routing_reject or request, False
     if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
-        routed = order_entry.convert(home, message)
+        routed = converter.convert(home, message)
         if not isinstance(routed, SessionReject) and routed[0] in stalled:
             reject_reason = RejectReason.GATE_CLOSED
-    outcome = order_entry.convert_slow_path(home, message, entry.options.stale_after_s, reject_reason, route)
+    outcome = converter.convert_slow_path(home, message, entry.options.stale_after_s, reject_reason, route)
     if isinstance(outcome, SessionReject):
         return outcome, False
     partition, record = outcome

@@ -6,27 +6,21 @@ from weakref import WeakKeyDictionary
 
 from exchange.records.codec import encode
 from exchange.records.positions import Nanoseconds
-from exchange.records.trading.order_entry import (
-    MassCancel,
-    MassStatusRequest,
-)
+from exchange.records.trading.order_entry import MassCancel, MassStatusRequest
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.streams.api import ClaimRejectedError, StreamClient
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import parse_timestamp
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST
+from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST, Tag
 from gateway.fix.instant import Instant
 from gateway.fix.reject_reasons import Reason
-from gateway.fix.session.events import (
-    LoggedOn,
-    LogonReceived,
-)
+from gateway.fix.session.events import LoggedOn, LogonReceived
 from gateway.limits import GatewayLimits
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.order_entry.admission import Record, admit
+from gateway.order_entry.admission import RoutedRequest, admit
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
-from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
 from gateway.order_entry.order_reports import OrderReports
 from gateway.order_entry.order_streams import OrderStreams
 from gateway.order_entry.stall_gate import StallGate
@@ -50,7 +44,7 @@ class OrderEntryApplication:
         clients: Mapping[str, StreamClient],
         symbol_partitions: tuple[str, ...],
         dispatchers: Mapping[str, ReportDispatcher],
-        converter: OrderEntry,
+        converter: RequestConverter,
         levels: Levels,
         limits: GatewayLimits,
     ) -> None:
@@ -70,7 +64,7 @@ class OrderEntryApplication:
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application. A new session starts at the ends of its user streams."""
         feeds = self._dispatchers[session.user_partition].feeds(session.entry.participant)
-        return SessionProfile(APPLICATION_TYPES | MASS_REQUEST_TYPES, {feed.name: feed.end for feed in feeds})
+        return SessionProfile(SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES, {feed.name: feed.end for feed in feeds})
 
     def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
         """Reject a session that is banned for throttle breaches."""
@@ -137,7 +131,7 @@ class OrderEntryHandler(SessionHandler):
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         if event.reset:
             self.orders.sequenced.clear()
-        self.reports.orders_due = self._session.entry.options.orders_at_logon
+        self.reports.is_order_list_due = self._session.entry.options.orders_at_logon
         self._session.check_in_flight()
 
     def next_deadline(self) -> int | None:
@@ -158,11 +152,8 @@ class OrderEntryHandler(SessionHandler):
 
     def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
         entry, sequenced = self._session.entry, self.orders.sequenced
-        convert, home, account = (
-            self._application.converter.convert,
-            entry.home_partition,
-            entry.options.default_account,
-        )
+        convert, home = self._application.converter.convert, entry.home_partition
+        account = entry.options.default_account
         default_account = None if account is None else account.encode("latin-1")
         is_unrestricted = self._throttle is None and not self._gate.closed_partitions(now.monotonic)
         staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
@@ -172,7 +163,8 @@ class OrderEntryHandler(SessionHandler):
             if default_account is not None and message.msg_type == NEW_ORDER_SINGLE:
                 message.fields.setdefault(b"1", default_account)
             outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
-            if is_unrestricted and type(message) is ApplicationMessage and message.msg_type in APPLICATION_TYPES:
+            # The exact type excludes SlowPathRequest, whose extra fields only `admit` handles.
+            if is_unrestricted and type(message) is ApplicationMessage and message.msg_type in SINGLE_REQUEST_TYPES:
                 outcome = convert(home, message)
             else:
                 outcome = self._admit(message, now)
@@ -190,19 +182,19 @@ class OrderEntryHandler(SessionHandler):
             self._publish(partition, first, payloads, now)
         self._session.check_in_flight()
 
-    def _admit(self, message: ApplicationMessage, now: Instant) -> Record | SessionReject:
+    def _admit(self, message: ApplicationMessage, now: Instant) -> RoutedRequest | SessionReject:
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
-        has_room = (
+        within_status_limit = (
             message.msg_type != ORDER_MASS_STATUS_REQUEST
             or mass_requests.count_status_requests(now.monotonic) < limits.mass_status_requests
         )
-        age = None
-        if message.fields.get(b"43") == b"Y":  # it may have waited in the client's engine during a stall
-            age = parse_timestamp(message.fields[b"52"]) - parse_timestamp(message.fields[b"122"])
+        fields, age = message.fields, None
+        if fields.get(Tag.POSS_DUP_FLAG) == b"Y":  # it may have waited in the client's engine during a stall
+            age = parse_timestamp(fields[Tag.SENDING_TIME]) - parse_timestamp(fields[Tag.ORIG_SENDING_TIME])
         stalled = self._gate.closed_partitions(now.monotonic, age)
         converter, entry = self._application.converter, self._session.entry
         outcome, must_log_out = admit(
-            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, has_room, stalled
+            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, within_status_limit, stalled
         )
         if message.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
             _, request = outcome

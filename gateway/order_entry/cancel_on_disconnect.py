@@ -53,7 +53,7 @@ class CancelOnDisconnect:
             orders.writers, settings, orders.owned.store.writer.fencing_token
         )
         orders.broadcast(connection_state.begin(self._gateway, self._instance_id, *orders.last_received))
-        with dispatcher.watched(session, orders.on_connection_state):
+        with dispatcher.watch_connection_state(session, orders.on_connection_state):
             await self._wait_for_agreement(session, orders, connection_state, dispatcher)
 
     async def _wait_for_agreement(

@@ -10,11 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from exchange.records.codec import encode
-from exchange.records.trading.connection_state import (
-    DisconnectCompleted,
-    SessionConnected,
-    SessionDisconnected,
-)
+from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.trade_tape import ConnectionStateReported
 from gateway.fix.codec.fields import Fields
 from gateway.sessions.handler import ConnectionEnd

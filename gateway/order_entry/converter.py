@@ -60,7 +60,7 @@ from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
 
-APPLICATION_TYPES = frozenset(
+SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
 )
 """The message types that concern a single order."""
@@ -69,7 +69,7 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 """The message types that concern multiple orders."""
 
 SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceOrder | InvalidReplace | StatusRequest
-"""The record for a message of one of APPLICATION_TYPES."""
+"""The record for a message of one of SINGLE_REQUEST_TYPES."""
 
 # Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
@@ -196,7 +196,7 @@ class _Listing:
         """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
 
 
-class OrderEntry:
+class RequestConverter:
     """Converts requests to records, and routes them by OrderID if present, otherwise by symbol.
 
     `references` maps each symbol partition to its reference data, and may grow at run time. Fields are checked in the
@@ -213,7 +213,7 @@ class OrderEntry:
     def convert(
         self, home_partition: str, message: ApplicationMessage, route: Route = b"", unsupported: bytes | None = None
     ) -> tuple[str, SingleRequest] | SessionReject:
-        """Convert one of APPLICATION_TYPES to (symbol partition, record), or to a session reject.
+        """Convert one of SINGLE_REQUEST_TYPES to (symbol partition, record), or to a session reject.
 
         The session has already validated the required tags and TransactTime(60). If `unsupported` describes an
         unsupported field, an order or replace is rejected. Raises ValueError for any other MsgType.
@@ -221,7 +221,7 @@ class OrderEntry:
         msg_type, fields = message.msg_type, message.fields
         if msg_type == NEW_ORDER_SINGLE:
             return self._convert_order(home_partition, message, route, unsupported)
-        if msg_type not in APPLICATION_TYPES:
+        if msg_type not in SINGLE_REQUEST_TYPES:
             raise ValueError(f"MsgType {msg_type!r} is not an order entry message")
         reject = self._validate_request(msg_type, fields)
         if reject is not None:

@@ -7,13 +7,8 @@ sessions).
 from collections.abc import Sequence
 
 from exchange.records.codec import encode
-from exchange.records.platform.session_journal import (
-    ReportRun,
-)
-from exchange.records.trading.order_entry import (
-    MassScope,
-    MassStatusRequest,
-)
+from exchange.records.platform.session_journal import ReportRun
+from exchange.records.trading.order_entry import MassScope, MassStatusRequest
 from exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
 from exchange.records.trading.user_feed import decode_user_feed
 from exchange.streams.api import HistoryRemovedError
@@ -43,7 +38,7 @@ class OrderReports:
     def __init__(
         self, session: SessionContext, orders: OrderStreams, dispatcher: ReportDispatcher, levels: Levels
     ) -> None:
-        self.orders_due = False
+        self.is_order_list_due = False
         """True until the list of live orders that follows a Logon has been requested."""
         self._session = session
         self._orders = orders
@@ -67,11 +62,11 @@ class OrderReports:
 
     async def go_live(self) -> bool:
         """See ReportSource."""
-        if self._mass_requests.awaits_orders or not self._reader.can_go_live(self._feeds()):
+        if self._mass_requests.awaits_order_list or not self._reader.can_go_live(self._feeds()):
             await wait_for_progress(self._dispatcher)
             return False
         self._reader.clear()
-        self._dispatcher.begin(self._session, self.on_control_record)
+        self._dispatcher.go_live(self._session, self.on_control_record)
         return True
 
     def suspend(self) -> None:
@@ -96,7 +91,7 @@ class OrderReports:
                 await self._send_batch(feed)
             except HistoryRemovedError:  # removed or lost reports must not lock the session out
                 await self._reader.skip_missing(feed.name, self._state.read.get(feed.name, 0))
-        elif self.orders_due:
+        elif self.is_order_list_due:
             self._request_order_list()
         else:
             return False
@@ -105,7 +100,7 @@ class OrderReports:
 
     def _next_backlog_feed(self) -> Feed | None:
         for feed in self._feeds():
-            if self._mass_requests.awaits_orders and self._mass_requests.has_listed(feed.symbol_partition_name):
+            if self._mass_requests.awaits_order_list and self._mass_requests.has_listed(feed.symbol_partition_name):
                 continue  # its later reports wait until the other partitions have listed their orders
             if self._state.read.get(feed.name, 0) < feed.end and self._reader.is_committed(feed):
                 return feed
@@ -128,7 +123,7 @@ class OrderReports:
 
     def _truncate_at_order_list(self, records: Records) -> Records:
         """Truncate the records at the end of the Logon's order list, while that list is incomplete."""
-        if self._mass_requests.awaits_orders:
+        if self._mass_requests.awaits_order_list:
             for index, record in enumerate(records, 1):
                 if isinstance(record, MassStatusReported) and record.scope == MassScope.AT_LOGON:
                     return records[:index]
@@ -138,7 +133,7 @@ class OrderReports:
 
     def _request_order_list(self) -> None:
         """Send a mass status request for the session's live orders to every symbol partition."""
-        self.orders_due = False
+        self.is_order_list_due = False
         index, number = self._orders.last_received
         request_id = f"LOGON-{index}-{self._owned.store.writer.fencing_token}"
         targets = tuple(self._orders.writers)

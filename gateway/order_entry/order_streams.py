@@ -5,19 +5,10 @@ from collections.abc import Mapping, Sequence
 
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import encode
-from exchange.records.trading.order_entry import (
-    MassCancel,
-    MassStatusRequest,
-    SessionRecord,
-    order_stream,
-)
+from exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SessionRecord, order_stream
 from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
 from exchange.records.trading.trade_tape import ConnectionStateReported
-from exchange.streams.api import (
-    ExclusivePublication,
-    HistoryRemovedError,
-    StreamClient,
-)
+from exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
 from gateway.clock import instant
 from gateway.order_entry.connection_state import SessionConnectionState
 from gateway.order_entry.saved_state import SavedState

@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import NamedTuple, Protocol
 
@@ -32,11 +33,7 @@ from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
 from gateway.messages.execution_report import render
-from gateway.reports.recipients import (
-    ControlReport,
-    RejectReport,
-    recipients,
-)
+from gateway.reports.recipients import ControlReport, RejectReport, recipients
 from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.context import SessionContext
 
@@ -46,34 +43,25 @@ _FLUSH_RECORDS = 1_000
 """Flush after a run of this many records, because a block may exceed a session's `unsettled_seq_nums`."""
 
 
+@dataclass(slots=True, eq=False)
 class Feed:
-    """A participant's stream from one symbol partition, and the end received so far."""
+    """A user stream, and the end received so far. `number` is its index in the gateway's `feed_names`."""
 
-    __slots__ = (
-        "drop_copies", "end", "is_heartbeat_stream", "live", "name", "number",
-        "symbol_partition_name", "watched",
-    )  # fmt: skip
+    name: str
+    number: int
+    end: StreamPosition
+    live: dict[str, SessionContext]
+    """The participant's live sessions, by name."""
+    watched: "dict[str, ConnectionStateCallback]"
+    """Sessions that are logging on and waiting for connection state reports."""
+    drop_copies: "dict[SessionContext, DropCopyReader]"
+    """The live drop copy sessions that cover the participant."""
+    symbol_partition_name: str = field(init=False)
+    is_heartbeat_stream: bool = field(init=False)
 
-    def __init__(
-        self,
-        name: str,
-        number: int,
-        end: StreamPosition,
-        live: dict[str, SessionContext],
-        watched: "dict[str, ConnectionStateHandler]",
-        drop_copies: "dict[SessionContext, DropCopyReader]",
-    ) -> None:
-        self.name = name
-        self.number = number
-        self.end = end
-        self.live = live
-        """The participant's live sessions, by name."""
-        self.watched = watched
-        """Sessions that are logging on and waiting for connection state reports."""
-        self.drop_copies = drop_copies
-        """The live drop copy sessions that cover the participant."""
-        self.symbol_partition_name = name.partition("/")[0]
-        self.is_heartbeat_stream = name == feed_heartbeat_stream(name)
+    def __post_init__(self) -> None:
+        self.symbol_partition_name = self.name.partition("/")[0]
+        self.is_heartbeat_stream = self.name == feed_heartbeat_stream(self.name)
 
 
 class DropCopyReader(Protocol):
@@ -91,9 +79,9 @@ class ControlRecord(NamedTuple):
     report: ControlReport
 
 
-ControlHandler = Callable[[Feed, ControlRecord, Instant], None]
+ControlCallback = Callable[[Feed, ControlRecord, Instant], None]
 """Applies a control record, after the reports that precede it have been sent."""
-ConnectionStateHandler = Callable[[str, ConnectionStateReported], None]
+ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
 """Receives a symbol partition's name and its report."""
 
 
@@ -102,7 +90,7 @@ class Batch(NamedTuple):
 
     session: SessionContext
     positions: list[int]
-    messages: list[tuple[bytes, bytes]]
+    messages: list[Message]
     causes: list[int]
 
 
@@ -123,8 +111,8 @@ class ReportDispatcher:
         """The arrival time of the current block, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
         self._live: dict[str, dict[str, SessionContext]] = {}
-        self._control_handlers: dict[SessionContext, ControlHandler] = {}
-        self._watched: dict[str, dict[str, ConnectionStateHandler]] = {}
+        self._control_callbacks: dict[SessionContext, ControlCallback] = {}
+        self._watched: dict[str, dict[str, ConnectionStateCallback]] = {}
         self._drop_copies: dict[str, dict[SessionContext, DropCopyReader]] = {}
         self._feeds: dict[str, Feed] = {}
         self._feeds_of: dict[str, list[Feed]] = {}
@@ -171,7 +159,7 @@ class ReportDispatcher:
             if isinstance(batch, Batch):
                 send_reports(feed, batch, now)
             else:
-                self._control_handlers[batch.session](feed, batch, now)
+                self._control_callbacks[batch.session](feed, batch, now)
             self._touched[batch.session] = None
         if drop_copies:
             reports = _original_reports(batches, expected, records)
@@ -235,17 +223,17 @@ class ReportDispatcher:
         """Return a participant's live drop copy sessions. Add an entry to subscribe."""
         return self._drop_copies.setdefault(participant, {})
 
-    def begin(self, session: SessionContext, on_control_record: ControlHandler) -> None:
+    def go_live(self, session: SessionContext, on_control_record: ControlCallback) -> None:
         """Start live delivery to the session."""
-        self._control_handlers[session] = on_control_record
+        self._control_callbacks[session] = on_control_record
         self._live.setdefault(session.entry.participant, {})[session.name] = session
 
     def suspend(self, session: SessionContext) -> None:
         """Stop live delivery to the session."""
-        del self._live[session.entry.participant][session.name], self._control_handlers[session]
+        del self._live[session.entry.participant][session.name], self._control_callbacks[session]
 
     @contextmanager
-    def watched(self, session: SessionContext, on_report: ConnectionStateHandler) -> Iterator[None]:
+    def watch_connection_state(self, session: SessionContext, on_report: ConnectionStateCallback) -> Iterator[None]:
         """Forward connection state reports to a session that is logging on, for the duration of the context."""
         watched = self._watched.setdefault(session.entry.participant, {})
         watched[session.name] = on_report
@@ -274,7 +262,7 @@ def render_reports(
     A response is counted once, even if it is sent again.
     """
     batches: dict[str, Batch] = {}
-    before: list[Batch | ControlRecord] = []
+    completed: list[Batch | ControlRecord] = []
     partition = feed.symbol_partition_name
     for position, record in enumerate(records, first):
         for name, request_sequence_index in recipients(record):
@@ -287,7 +275,9 @@ def render_reports(
             # The exact types come first, because a test for a base class of a schema is three times slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
-                    before += [*filter(None, (batches.pop(name, None),)), ControlRecord(session, position, record)]
+                    if name in batches:  # the session's earlier reports must be sent first
+                        completed.append(batches.pop(name))
+                    completed.append(ControlRecord(session, position, record))
                     continue
                 assert isinstance(record, RejectReport)
                 if is_response:
@@ -298,7 +288,7 @@ def render_reports(
             batch.positions.append(position)
             batch.messages.append(render(record, partition, name))
             batch.causes.append(record.cause)
-    return [*before, *batches.values()] if before else batches.values()
+    return [*completed, *batches.values()] if completed else batches.values()
 
 
 def _original_reports(batches: Iterable[Batch | ControlRecord], first: int, records: Records) -> list[Message | None]:
@@ -319,10 +309,8 @@ def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:
     assert batch.session.owned is not None
     fix, state = batch.session.owned.fix, batch.session.owned.journal.state
     _, positions, messages, causes = batch
-    position_end, cause_end = (
-        state.poss_resend_below_position.get(feed.name, 0),
-        state.poss_resend_below_cause.get(feed.symbol_partition_name, 0),
-    )
+    position_end = state.poss_resend_below_position.get(feed.name, 0)
+    cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
     if positions[0] >= position_end and causes[0] >= cause_end:
         fix.send_applications(feed.number, positions, messages, now)
         return

@@ -166,7 +166,7 @@ class MassRequests:
         self._at_logon = _OpenRequest(request, now)
 
     @property
-    def awaits_orders(self) -> bool:
+    def awaits_order_list(self) -> bool:
         """Whether the order list for the Logon is incomplete, so that later reports must wait.
 
         The wait also ends with a partial response.

@@ -97,7 +97,7 @@ class SessionAcquirer:
             wire_format = select_wire_format(begin_string, entry.options.dialect, entry.options.time_decimals)
             if state.wire_format.begin_string == begin_string or state.is_fresh:
                 state.wire_format = wire_format  # the previous owner's config may have differed
-            fix = self._fix_session(entry, profile, state.numbers, wire_format)
+            fix = self._create_fix_session(entry, profile, state.numbers, wire_format)
             journal = SessionJournal(state, writer.next, self._epoch)
             store = MessageStore(fix, journal, self._clients[SESSION], writer, self._feed_names)
             owned = OwnedSession(fix, store, connection, self._limits, self._pacer)
@@ -114,7 +114,7 @@ class SessionAcquirer:
         writer.on_resumed = partial(self._resume, journal)
         return owned
 
-    def _fix_session(
+    def _create_fix_session(
         self, entry: SessionEntry, profile: SessionProfile, numbers: SequenceState, wire_format: WireFormat
     ) -> Session:
         return create_session(
@@ -204,7 +204,7 @@ class SessionAcquirer:
             state.poss_resend_below_cause[partition] = (await retry_until_connected(fetch_state)).settled
 
     def _is_journal_complete(self, state: SessionState, is_last: bool) -> bool:
-        """Return whether the journal has every sequence number that was used (architecture, epochs: numbers).
+        """Return whether the journal has every sequence number that was used (architecture, sessions: owners).
 
         It may not if the sequencer died after the previous owner: unsettled records of sent messages may be lost.
         """

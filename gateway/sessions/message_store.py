@@ -15,7 +15,7 @@ class _UnsettledBatch(NamedTuple):
     """Inbound messages staged for a stream: their sequence index, first MsgSeqNum and end position."""
 
     sequence_index: int
-    first_number: int
+    first_seq_num: int
     writer: ExclusivePublication
     end: int
 
@@ -104,9 +104,9 @@ class MessageStore:
 
     # --- inbound messages
 
-    def on_published(self, sequence_index: int, first_number: int, writer: ExclusivePublication) -> None:
-        """Count the inbound messages from MsgSeqNum `first_number` as unsettled until `writer` has settled them."""
-        self._unsettled_in.append(_UnsettledBatch(sequence_index, first_number, writer, writer.next))
+    def on_published(self, sequence_index: int, first_seq_num: int, writer: ExclusivePublication) -> None:
+        """Count the inbound messages from MsgSeqNum `first_seq_num` as unsettled until `writer` has settled them."""
+        self._unsettled_in.append(_UnsettledBatch(sequence_index, first_seq_num, writer, writer.next))
 
     def update_settled_inbound(self) -> None:
         """Recompute the MsgSeqNum up to which all inbound messages are settled."""
@@ -115,7 +115,7 @@ class MessageStore:
             unsettled[0].end <= unsettled[0].writer.settled or unsettled[0].sequence_index < self._fix.sequence_index
         ):
             unsettled.popleft()
-        expected = unsettled[0].first_number if unsettled else self._fix.next_in
+        expected = unsettled[0].first_seq_num if unsettled else self._fix.next_in
         if self.processing_from is not None:
             expected = min(expected, self.processing_from)
         self.journal.state.settled_inbound_seq_num = expected - 1

@@ -9,6 +9,7 @@ from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.codec.fields import printable_value
 from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import Tag
 from gateway.fix.instant import Instant
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import (
@@ -148,7 +149,7 @@ class OwnedSession:
             case MessageRejected():
                 _log_reject(name, event)
             case RejectReceived():
-                text = event.fields.get(b"58", b"").decode("ascii", "replace")
+                text = event.fields.get(Tag.TEXT, b"").decode("ascii", "replace")
                 log.warning("reject received", session=name, msg_seq_num=event.msg_seq_num, text=text)
 
     async def _reset_in_session(self) -> None:
@@ -264,18 +265,19 @@ class OwnedSession:
 def _log_reject(session: str, rejected: MessageRejected) -> None:
     """Log a Reject(3) with the tag at fault and its value, also where the Reject has no RefTagID(371)."""
     fields = rejected.fields
+    is_sender_valid = fields.get(Tag.SENDER_COMP_ID) == session.encode()
     implied_tags = {
-        SessionRejectReason.COMP_ID_PROBLEM.reason: b"56" if fields.get(b"49") == session.encode() else b"49",
-        SessionRejectReason.SENDING_TIME_ACCURACY.reason: b"52",
-        SessionRejectReason.INVALID_MSG_TYPE.reason: b"35",
-        SessionRejectReason.VALUE_INCORRECT.reason: b"36",  # only a SequenceReset gets this reason without a tag
+        SessionRejectReason.COMP_ID_PROBLEM.reason: Tag.TARGET_COMP_ID if is_sender_valid else Tag.SENDER_COMP_ID,
+        SessionRejectReason.SENDING_TIME_ACCURACY.reason: Tag.SENDING_TIME,
+        SessionRejectReason.INVALID_MSG_TYPE.reason: Tag.MSG_TYPE,
+        SessionRejectReason.VALUE_INCORRECT.reason: Tag.NEW_SEQ_NO,  # has no tag only for a SequenceReset
     }
     tag = rejected.tag or implied_tags.get(rejected.reason, b"")
     log.warning(
         "message rejected",
         session=session,
         msg_seq_num=rejected.msg_seq_num,
-        msg_type=printable_value(fields, b"35"),
+        msg_type=printable_value(fields, Tag.MSG_TYPE),
         tag=int(tag) if tag else None,
         value=printable_value(fields, tag),
         reason=rejected.text,

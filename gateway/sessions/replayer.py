@@ -37,7 +37,7 @@ log = logger()
 
 _NOT_REQUEUED = NOT_RESENT_AFTER_RESET | {REJECT, BUSINESS_MESSAGE_REJECT}
 """Not requeued after a reset. A reject refers to a MsgSeqNum, which by then identifies a different message."""
-_RECORDS_PER_TURN = 100
+_RECORDS_PER_BATCH = 100
 """Records replayed for one session between two checks of its socket and of the pacer."""
 
 
@@ -80,7 +80,7 @@ class _ReplayedSession(Protocol):
 
 def batch_size(unsettled_seq_nums: int) -> int:
     """Return how many new messages a replay may send at once, given the limit `unsettled_seq_nums`."""
-    return max(1, min(_RECORDS_PER_TURN, unsettled_seq_nums // 4))
+    return max(1, min(_RECORDS_PER_BATCH, unsettled_seq_nums // 4))
 
 
 class Replayer:
@@ -128,14 +128,8 @@ class Replayer:
 
     async def _resend(self, request: ResendRange) -> None:
         """Resend a range of sequence numbers from the journal."""
-        owned = self._owned
-        runs = read_runs_from(
-            self._owned.store.client,
-            self._owned.name,
-            self._journal.position,
-            self._journal.state.sequence_index,
-            request.begin,
-        )
+        owned, sequence_index = self._owned, self._journal.state.sequence_index
+        runs = read_runs_from(owned.store.client, owned.name, self._journal.position, sequence_index, request.begin)
         sent = 0
         async with aclosing(self._messages_of(runs, request)) as messages:
             async for wire_format, (msg_seq_num, sending_time, msg_type, body) in messages:
@@ -143,7 +137,7 @@ class Replayer:
                 if not owned.fix.resend(request.generation, msg_seq_num, sending_time, *message, instant()):
                     return
                 sent += 1
-                if sent % _RECORDS_PER_TURN == 0:
+                if sent % _RECORDS_PER_BATCH == 0:
                     await self._finish_batch()
                     await self._owned.drained()
         owned.fix.end_resend(request.generation, instant())

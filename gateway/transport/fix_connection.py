@@ -14,7 +14,7 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""
-_LATE_NS = 500_000_000
+_SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 log = logger()
 
@@ -228,7 +228,7 @@ class FixConnection(asyncio.Protocol):
         if self.handler is None or self._linger_timer is not None:
             return
         now = instant()
-        if now.monotonic - self._timer_due > _LATE_NS:
+        if now.monotonic - self._timer_due > _SUSPENDED_AFTER_NS:
             # The gateway itself was suspended. Read the waiting input before timing out the peer.
             self.set_timer(now.monotonic + _READ_FIRST_NS)
             return

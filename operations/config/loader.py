@@ -49,14 +49,7 @@ from operations.config.tables import (
     VenueTable,
     format_value,
 )
-from operations.config.venue import (
-    AUDITOR,
-    PROJECTION,
-    REPLICA_TAGS,
-    SERVICE_KINDS,
-    Process,
-    Venue,
-)
+from operations.config.venue import AUDITOR, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigError, ConfigErrors
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator")

@@ -102,9 +102,9 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     allowed: dict[tuple[str, str], tuple[set[str], set[str]]] = {}
 
     def allow(process: str, partition: str, reads: Iterable[str], writes: Iterable[str]) -> None:
-        entry = allowed.setdefault((process, partition), (set(), set()))
-        entry[0].update(reads)
-        entry[1].update(writes)
+        readable, writable = allowed.setdefault((process, partition), (set(), set()))
+        readable.update(reads)
+        writable.update(writes)
 
     for process in venue.processes.values():
         for role in process.roles:
@@ -186,18 +186,12 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
 def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, SequencerAddress]:
     addresses = {}
     for sequencer in venue.processes_in_family("sequencer"):
-        tcp = {
-            "tcp_host": venue.host,
-            "tcp_port": sequencer.ports.get("streams"),
-            "secret": venue.secrets.get(sequencer.name),
-            "tls": venue.tls,
-        }
         unix = str(_streams_socket(data_dir, sequencer.name))
-        if process.family == "sequencer":
-            listens = tcp if "streams" in sequencer.ports else {}
-            addresses[sequencer.name] = SequencerAddress(unix_path=unix, **listens)  # type: ignore[arg-type]
-        elif process.sequencer_transport == "tcp":
-            addresses[sequencer.name] = SequencerAddress(**tcp)  # type: ignore[arg-type]
+        port, secret = sequencer.ports.get("streams"), venue.secrets.get(sequencer.name)
+        if process.family == "sequencer" and "streams" in sequencer.ports:
+            addresses[sequencer.name] = SequencerAddress(unix, venue.host, port, secret, venue.tls)
+        elif process.family != "sequencer" and process.sequencer_transport == "tcp":
+            addresses[sequencer.name] = SequencerAddress(None, venue.host, port, secret, venue.tls)
         else:
             addresses[sequencer.name] = SequencerAddress(unix_path=unix)
     return addresses

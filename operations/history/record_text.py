@@ -11,9 +11,7 @@ from exchange.records.codec import DECODE_ERRORS, Payload
 from exchange.records.decimal_text import decimal_text
 from exchange.records.record import Record
 from exchange.records.registry import decode_record
-from exchange.records.trading import (
-    order_entry,
-)
+from exchange.records.trading import order_entry
 from exchange.records.trading.reference_data import Units
 
 

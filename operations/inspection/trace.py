@@ -51,14 +51,7 @@ from exchange.symbol_partition.user_partitioner import split_trade
 from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
-from operations.history.record_text import (
-    RecordJson,
-    price_text,
-    quantity_text,
-    record_to_json,
-    time_text,
-    value_text,
-)
+from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from operations.history.venue_log import listings, parse_order_id, read_log
 
 _HEADINGS = (

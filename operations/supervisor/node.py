@@ -19,13 +19,7 @@ from exchange.telemetry.status_socket import serve_status
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.config.ports import PORTS
-from operations.config.process_plan import (
-    entry_module,
-    plan_processes,
-    run_dir,
-    start_rank,
-    stop_rank,
-)
+from operations.config.process_plan import entry_module, plan_processes, run_dir, start_rank, stop_rank
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.supervisor.child_process import command_line

@@ -42,7 +42,7 @@ from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import CODES
 from gateway.messages.venue_session import create_session, wire_format_of
 from gateway.order_entry.admission import admit
-from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
 from gateway.order_entry.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.fix.wire import FIX44, ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
@@ -62,7 +62,7 @@ KNOWN_REASONS: Final = frozenset(
     (*CODES, "Logouts exchanged", f"more than {LIMITS.logon_buffer_bytes} bytes received before the Logon reply")
 )
 """The valid reasons for a reject or disconnect."""
-ORDER_TYPES: Final = APPLICATION_TYPES | MASS_REQUEST_TYPES
+ORDER_TYPES: Final = SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES
 _SCOPE: Final = Scope(frozenset({"ACME"}))
 _REPORT: Final = b"37=1\x0117=E\x01150=0\x0139=0\x0155=ABC\x0154=1\x01151=10\x0114=0\x016=0\x01"
 _PAUSES: Final = (*(0,) * 20, 0.001, 0.5, 7, 40)
@@ -92,7 +92,7 @@ class Trial:
         self._seconds = 0.0
         self._done = 0
         """Events acted on, and bytes written."""
-        self._entry = OrderEntry({"sym-1": Reference(ABC=(1, 2, 1, 0))})
+        self._entry = RequestConverter({"sym-1": Reference(ABC=(1, 2, 1, 0))})
         self._other = Venue()
         self._other.log_on()
 

@@ -319,7 +319,7 @@ class Venue:
 
     @property
     def gateway_clients(self) -> list[StreamClient]:
-        return list(self.gateway._distinct)
+        return list(self.gateway._distinct_clients)
 
     def session(self, name: str = "ACME-1") -> SessionContext:
         """Return the gateway's context for a session."""

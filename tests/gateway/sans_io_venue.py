@@ -31,7 +31,7 @@ from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.execution_report import render
 from gateway.messages.venue_session import create_session
-from gateway.order_entry.converter import APPLICATION_TYPES, MASS_REQUEST_TYPES, OrderEntry, SessionReject
+from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
 from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import recipients
 from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
@@ -69,7 +69,7 @@ class SansIoVenue:
         self._ends = dict.fromkeys(listed, 0)
         self._matchers = {name: under_quarantine(Matcher(name), quarantined) for name in listed}
         self._partitioners = {name: UserPartitioner(name) for name in listed}
-        self._entry = OrderEntry({name: Instruments(symbols) for name, symbols in listed.items()})
+        self._entry = RequestConverter({name: Instruments(symbols) for name, symbols in listed.items()})
         self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}
         for name, symbols in listed.items():
             self.sequence(name, reference_data.STREAM, encode(DayEndSet(0)))
@@ -165,7 +165,7 @@ def _fields_of(reject: SessionReject) -> tuple[object, bytes, str]:
 
 def _logged_on(name: str, begin_string: str) -> Session:
     session = create_session(
-        b"XCHG", name.encode(), APPLICATION_TYPES | MASS_REQUEST_TYPES, wire_format=WireFormat(begin_string)
+        b"XCHG", name.encode(), SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES, wire_format=WireFormat(begin_string)
     )
     connection = UnidentifiedConnection(VENUE_DICTIONARIES, session.settings.limits, at(0))
     body = f"35=A|49={name}|56=XCHG|34=1|52={stamp(0)}|98=0|108=30|141=Y|"

@@ -13,7 +13,6 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
 from exchange.records.codec import encode, try_decode
 from exchange.records.kinds import Kind
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
@@ -26,6 +25,7 @@ from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.messages.execution_report import render
 from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import recipients
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -2,7 +2,7 @@
 
 Every connection starts with GREETING and HELLO. Each reader then subscribes from its current position and learns
 whether it has read past the end of its epoch. Only then do writers open their streams, receive the surviving ends and
-republish unsettled records (architecture, sessions: epochs). Records are batched into one write per event loop
+republish unsettled records (architecture, rule 4). Records are batched into one write per event loop
 iteration and one PUBLISH frame per partition.
 """
 

@@ -65,11 +65,8 @@ class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=
         if len(self.connections) > MAX_TRACKED_CONNECTIONS:
             self.evicted_token, _ = self.connections.pop(0)
         self.disconnected_at = None
-        self.fencing_token, self.gateway, self.instance_id = (
-            connected.fencing_token,
-            connected.gateway,
-            connected.instance_id,
-        )
+        self.fencing_token = connected.fencing_token
+        self.gateway, self.instance_id = connected.gateway, connected.instance_id
         self.cancels, self.grace_ticks = connected.cancels, connected.grace_ticks
         self.good_till_cancel = connected.good_till_cancel
 
@@ -92,7 +89,7 @@ class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=
         else:
             self.cancels = False
         self.canceled_for, self.canceled_good_till_cancel = fencing_token, good_till_cancel
-        self.connections = [entry for entry in self.connections if entry[0] > fencing_token]
+        self.connections = [(token, position) for token, position in self.connections if token > fencing_token]
         return before
 
 

@@ -24,7 +24,7 @@ from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
 MILLISECOND = 1_000_000
-"""Nanoseconds."""
+"""One millisecond, in nanoseconds."""
 
 
 class OrderSource(msgspec.Struct, frozen=True):

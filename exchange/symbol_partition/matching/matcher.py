@@ -29,7 +29,7 @@ from exchange.records.trading.order_stream import decode_order_stream
 from exchange.records.trading.reference_data import decode_reference_data
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.matching.executor import Executor
-from exchange.symbol_partition.matching.handlers.connections import ConnectionHandler
+from exchange.symbol_partition.matching.handlers.connections import ConnectionStateHandler
 from exchange.symbol_partition.matching.handlers.mass_requests import MassRequestHandler
 from exchange.symbol_partition.matching.handlers.operator_commands import OperatorHandler
 from exchange.symbol_partition.matching.handlers.orders import OrderHandler
@@ -62,7 +62,7 @@ class Matcher:
         self._status = StatusHandler(market, tape)
         self._mass_requests = MassRequestHandler(market, tape, executor)
         self._poss_dups = PossDupHandler(market, self._orders, self._status)
-        self._connections = ConnectionHandler(market, tape, executor)
+        self._connections = ConnectionStateHandler(market, tape, executor)
         self._operator = OperatorHandler(market, tape, executor)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}

@@ -19,7 +19,7 @@ class Reject(msgspec.Struct, frozen=True):
         return self.reason not in ADMISSION_REJECTS and self.reason is not RejectReason.DUPLICATE_CL_ORD_ID
 
 
-def describe_limit(reason: RejectReason, instrument: Instrument, quantity: int | None, price: int | None) -> Reject:
+def build_reject(reason: RejectReason, instrument: Instrument, quantity: int | None, price: int | None) -> Reject:
     """Return a Reject, with the allowed range if the quantity (lots) or price (ticks) is outside it."""
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     if reason is RejectReason.QUANTITY_TOO_LARGE:

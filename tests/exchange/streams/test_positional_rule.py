@@ -1,9 +1,26 @@
 """The positional rule, exhaustively on a small space."""
 
+from enum import Enum
+
 import pytest
 
 from exchange.records.positions import Count, StreamEnd, StreamPosition
-from exchange.streams.positional_rule import Verdict, absorbed_count, classify
+from exchange.streams.positional_rule import absorbed_count
+
+
+class Verdict(Enum):
+    """The outcome of the positional rule for one record."""
+
+    APPEND = "append"
+    ABSORB = "absorb"
+    GAP = "gap"
+
+
+def classify(end: StreamEnd, position: StreamPosition) -> Verdict:
+    """Apply the rule to a record published at `position` of a stream that ends at `end`."""
+    if position < end:
+        return Verdict.ABSORB
+    return Verdict.GAP if position > end else Verdict.APPEND
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
 from exchange.records.codec import encode
 from exchange.records.record import Outputs, Record
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
@@ -20,6 +19,7 @@ from exchange.records.trading.reference_data import InstrumentAdded, InstrumentO
 from exchange.records.trading.trade_tape import Trade, decode_tape
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.matcher import Matcher
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 
 BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2

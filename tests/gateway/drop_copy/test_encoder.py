@@ -21,7 +21,7 @@ from exchange.records.trading.user_feed import (
 from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, Scope
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.drop_copy.encoder import (
-    APPLICATION_TYPES,
+    DROP_COPY_REQUEST_TYPES,
     DropCopyEncoder,
     MassCancelCopies,
     build_business_reject,
@@ -298,7 +298,7 @@ def test_extended_dialect_uses_appl_id_and_appl_seq_num(
 
 
 def test_only_replay_and_status_requests_are_supported() -> None:
-    assert frozenset({b"AD", b"BW", b"H", b"AF"}) == APPLICATION_TYPES
+    assert frozenset({b"AD", b"BW", b"H", b"AF"}) == DROP_COPY_REQUEST_TYPES
 
 
 @pytest.mark.parametrize(

@@ -69,12 +69,12 @@ async def test_every_report_is_copied_across_two_user_partitions() -> None:
         copied += await drop_copy.frames(len(live))
         assert sorted(map(original, copied)) == sorted(before + live)
         assert numbers(copied) == list(range(2, 2 + len(copied)))
-        last_seq_nums: dict[str, int] = {}
+        last_numbers: dict[str, int] = {}
         for frame in copied:
             _, stream, seq_num = HOP.findall(frame)[0]
-            assert int(seq_num) > last_seq_nums.get(stream, 0)
-            last_seq_nums[stream] = int(seq_num)
-        assert sorted(last_seq_nums) == ["sym-1/ACME", "sym-1/BOLT", "sym-2/ACME", "sym-2/BOLT"]
+            assert int(seq_num) > last_numbers.get(stream, 0)
+            last_numbers[stream] = int(seq_num)
+        assert sorted(last_numbers) == ["sym-1/ACME", "sym-1/BOLT", "sym-2/ACME", "sym-2/BOLT"]
 
 
 def last_state_change(running: Venue) -> int | None:

@@ -6,7 +6,7 @@ from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import SlowPathRequest
 from gateway.limits import GatewayLimits
 from gateway.order_entry.admission import admit
-from gateway.order_entry.converter import OrderEntry, SessionReject
+from gateway.order_entry.converter import RequestConverter, SessionReject
 from gateway.order_entry.throttle import Throttle
 from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
 
@@ -14,7 +14,7 @@ from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLO
 def test_throttled_order_keeps_its_poss_resend_flag() -> None:
     throttle = Throttle(GatewayLimits(throttle_orders=1, throttle_burst=1))
     session = SessionEntry("CL1", "ACME", "", "sym-9", "")
-    entry = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0))})
+    entry = RequestConverter({"sym-1": Reference(ALFA=(1, 2, 1, 0))})
     fields = FIELDS["D"] | {"97": "Y", "52": "20260105-09:00:00"}
     order = SlowPathRequest(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
     results = []

@@ -22,7 +22,7 @@ from exchange.records.trading.order_stream import OrderStreamPayload, decode_ord
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.order_entry.converter import OrderEntry, SessionReject, order_position
+from gateway.order_entry.converter import RequestConverter, SessionReject, order_position
 from tests.records import new_order
 
 Units = tuple[int, int, int, int]
@@ -35,7 +35,9 @@ class Reference:
         self.instruments: dict[str, Units] = instruments
 
 
-ENTRY = OrderEntry({"sym-1": Reference(ALFA=(1, 2, 1, 0), BETA=(5, 2, 1, 1)), "sym-2": Reference(GAMA=(1, 0, 10, 0))})
+ENTRY = RequestConverter(
+    {"sym-1": Reference(ALFA=(1, 2, 1, 0), BETA=(5, 2, 1, 1)), "sym-2": Reference(GAMA=(1, 0, 10, 0))}
+)
 ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "10", "40": "2", "44": "9.90"}
 CANCEL = {"11": "C1", "41": "A1", "55": "ALFA", "54": "2", "60": "20260105-09:00:00"}
 REPLACE = ORDER | {"11": "C1", "41": "A1"}
@@ -45,7 +47,7 @@ FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
 
 
 def convert(
-    msg_type: str, fields: dict[str, str], entry: OrderEntry = ENTRY
+    msg_type: str, fields: dict[str, str], entry: RequestConverter = ENTRY
 ) -> tuple[str, OrderStreamPayload] | SessionReject:
     parsed = {tag.encode(): value.encode("latin-1") for tag, value in fields.items()}
     outcome = entry.convert("sym-9", ApplicationMessage(5, msg_type.encode(), parsed, 7))
@@ -253,7 +255,7 @@ def test_order_id_is_parsed_to_a_position(order_id: bytes | None, position: int 
 
 def test_new_instrument_is_found_and_unknown_symbols_are_not_cached() -> None:
     reference = Reference()
-    entry = OrderEntry({"sym-1": reference})
+    entry = RequestConverter({"sym-1": reference})
     for number in range(100):
         assert convert("D", ORDER | {"55": f"S{number}"}, entry) != convert("D", ORDER)
     assert entry._listings == {}
@@ -313,7 +315,7 @@ def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
 
 
 def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
-    entry = OrderEntry({"sym-1": Reference(**{"EUR/USD": (1, 2, 1, 0)})})
+    entry = RequestConverter({"sym-1": Reference(**{"EUR/USD": (1, 2, 1, 0)})})
     order = ORDER | {"55": "EUR/USD"}
     assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
     reject = RejectReason.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"

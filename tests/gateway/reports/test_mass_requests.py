@@ -157,14 +157,14 @@ def test_order_list_of_an_earlier_logon_is_ignored() -> None:
     requests.track_logon_request(amend(AT_LOGON, request_id="LOGON-1"), 0)
     requests.track_logon_request(AT_LOGON, 0)
     assert requests.on_record("sym-1", status_reported(40, 7, **request | {"request_id": "LOGON-1"}), 1) is None
-    assert (requests.awaits_orders, requests.has_listed("sym-1")) == (True, False)
+    assert (requests.awaits_order_list, requests.has_listed("sym-1")) == (True, False)
     assert requests.on_record("sym-1", status_reported(41, 1, **request), 1) is None
-    assert (requests.awaits_orders, requests.has_listed("sym-1"), requests.state()) == (True, True, b"")
+    assert (requests.awaits_order_list, requests.has_listed("sym-1"), requests.state()) == (True, True, b"")
     assert decoded(requests.on_record("sym-2", status_reported(50, 2, **request), 1)) == (
         "8",
         f"{SINCE_LOGON}{AT}58=LISTED: live orders of the session: 3|",
     )
-    assert not requests.awaits_orders
+    assert not requests.awaits_order_list
 
 
 def test_logon_order_list_is_not_a_member_request() -> None:

@@ -13,7 +13,6 @@ import pytest
 
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.snapshot import encode_snapshot
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import Role
@@ -33,6 +32,7 @@ from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
 from operations.history.record_text import payload_text
 from operations.monitoring.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
+from tests.exchange.decoding.snapshot_bytes import encode_snapshot
 from tests.exchange.streams.local.harness import until
 from tests.operations.venues import demo_venue
 from tests.records import amend, new_order

@@ -9,15 +9,7 @@ from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
-from exchange.streams.local.storage.committer import (
-    Committed,
-    Committer,
-    Job,
-    Seal,
-    Write,
-    Written,
-    write_file,
-)
+from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Write, Written, write_file
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.lineage import LogState, SequencerStart
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory

@@ -11,7 +11,7 @@ from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import GOOD_TILL_CANCEL
 
 
-class ConnectionHandler:
+class ConnectionStateHandler:
     """Carries out the decisions of the ConnectionTracker, and reports each session's resulting state."""
 
     def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:

@@ -22,7 +22,7 @@ from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
-from exchange.symbol_partition.matching.rejects import Reject, describe_limit
+from exchange.symbol_partition.matching.rejects import Reject, build_reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import (
     MARKET,
@@ -93,7 +93,7 @@ class OrderHandler:
         if reason is None or order.keeps_priority(attributes):
             self._executor.replace(order, attributes, _accept_change(source, request, order))
         else:
-            reject = describe_limit(reason, instrument, request.quantity, request.price)
+            reject = build_reject(reason, instrument, request.quantity, request.price)
             self._reject_change(source, request, target, reject)
 
     def on_invalid(self, source: OrderSource, request: InvalidOrder | InvalidRequest, stale: bool = False) -> None:
@@ -129,7 +129,7 @@ class OrderHandler:
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
         reason = reason or validate_market_state(price, instrument)
-        return None if reason is None else describe_limit(reason, instrument, quantity, price)
+        return None if reason is None else build_reject(reason, instrument, quantity, price)
 
     def _validate_replace(self, request: ReplaceOrder) -> Reject | None:
         instrument = self._market.instruments.get(request.symbol)
@@ -137,7 +137,7 @@ class OrderHandler:
             return None  # no order has this symbol, which `_validate_target` reports
         quantity, price = request.quantity, request.price
         reason = validate_replace_attributes(request.order_type, request.time_in_force, price, quantity, instrument)
-        return None if reason is None else describe_limit(reason, instrument, quantity, price)
+        return None if reason is None else build_reject(reason, instrument, quantity, price)
 
     def _reject_order(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)

@@ -54,4 +54,5 @@ def is_stale(poss_dup: PossDupRequest, now: int, canceled_at: int) -> bool:
         return False
     if 0 < poss_dup.stale_after < poss_dup.sending_time - poss_dup.orig_sending_time:
         return True
-    return 0 < canceled_at >= poss_dup.orig_sending_time - max(0, poss_dup.sending_time - now)
+    clock_lead = max(0, poss_dup.sending_time - now)
+    return canceled_at > 0 and poss_dup.orig_sending_time - clock_lead <= canceled_at

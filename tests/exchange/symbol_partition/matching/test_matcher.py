@@ -3,7 +3,6 @@
 import pytest
 from msgspec import structs
 
-from exchange.decoding.snapshot import encode_snapshot
 from exchange.records.codec import encode
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import SessionReset
@@ -37,6 +36,7 @@ from exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from exchange.symbol_partition.matching.matcher import Matcher
+from tests.exchange.decoding.snapshot_bytes import encode_snapshot
 from tests.exchange.symbol_partition.tape import (
     BUY,
     DAY,
