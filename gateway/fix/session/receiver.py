@@ -276,6 +276,8 @@ class MessageReceiver:
         state, gap = self._state, self._state.gap
         self.requested_until = gap.requested_until
         gap.is_request_deferred = False
+        if gap.request_seq_num:  # the first request follows the Logon, so the peer's range already covers it
+            state.resends.on_resend_request_sent(state.next_out)
         gap.request_seq_num = state.next_out
         gap.progress_at = now.monotonic
         self._writer.send(RESEND_REQUEST, encode_fields((Tag.BEGIN_SEQ_NO, state.next_in), (Tag.END_SEQ_NO, 0)), now)
@@ -335,7 +337,8 @@ class MessageReceiver:
         elif state.resends.waiting >= limit:
             self._handshake.logout_and_close(SessionRejectReason.TOO_MANY_RESEND_REQUESTS.format(limit), now)
         else:
-            state.queue_resend(int(fields[Tag.BEGIN_SEQ_NO]), min(int(fields[Tag.END_SEQ_NO]) or last, last))
+            end = int(fields[Tag.END_SEQ_NO])
+            state.queue_resend(int(fields[Tag.BEGIN_SEQ_NO]), min(end or last, last), open_ended=not end)
             state.schedule_ack_request(now)
 
     def _reject_msg_type(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:

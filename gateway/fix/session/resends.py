@@ -14,10 +14,12 @@ class GapFill(NamedTuple):
 class Resends:
     """A queue of requested ranges. Messages are resent in order, with gap fills between them."""
 
-    __slots__ = ("_ranges",)
+    __slots__ = ("_open_end", "_ranges")
 
     def __init__(self) -> None:
         self._ranges: deque[tuple[int, int]] = deque()
+        self._open_end = 0
+        """The last MsgSeqNum that the newest range covers if it is open-ended, otherwise 0."""
 
     @property
     def active(self) -> bool:
@@ -38,9 +40,19 @@ class Resends:
         """Discard all ranges after a disconnect or a sequence reset."""
         self._ranges.clear()
 
-    def add(self, begin: int, end: int) -> None:
-        """Queue an inclusive range of sequence numbers that have been sent."""
+    def add(self, begin: int, end: int, open_ended: bool = False) -> None:
+        """Queue an inclusive range of sequence numbers that have been sent. `open_ended` means EndSeqNo(16)=0."""
         self._ranges.append((begin, end))
+        self._open_end = end if open_ended else 0
+
+    def on_resend_request_sent(self, msg_seq_num: int) -> None:
+        """Extend the final gap fill of an open-ended range over our own ResendRequest, if that directly follows it.
+
+        QuickFIX answers a ResendRequest that arrives during a gap, but does not count its MsgSeqNum as received. If the
+        resend stops short of that number, QuickFIX can wait for it forever.
+        """
+        if self._open_end == msg_seq_num - 1:
+            self._open_end = msg_seq_num
 
     def advance_past(self, msg_seq_num: int) -> GapFill | None:
         """Advance past `msg_seq_num`, and return the gap fill that must precede the message, if any."""
@@ -53,4 +65,6 @@ class Resends:
     def finish(self) -> GapFill | None:
         """Complete the current range, and return the gap fill for its remainder, if any."""
         begin, end = self._ranges.popleft()
+        if not self._ranges:
+            end = max(end, self._open_end)
         return GapFill(begin, end + 1) if begin <= end else None

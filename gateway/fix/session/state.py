@@ -123,10 +123,10 @@ class ProtocolState:
             number = parse_seq_num(message.fields, Tag.MSG_SEQ_NUM)
             self.events.append(MessageReceived(self.sequence_index, number, in_sequence, message.frame, message.fields))
 
-    def queue_resend(self, begin: int, end: int) -> None:
+    def queue_resend(self, begin: int, end: int, open_ended: bool = False) -> None:
         """Ask the driver to resend an inclusive range."""
         self.acks.on_resend_request(begin)
-        self.resends.add(begin, end)
+        self.resends.add(begin, end, open_ended)
         self.events.append(ResendRequested(begin, end))
 
     def acknowledge(self, processed: int) -> None:

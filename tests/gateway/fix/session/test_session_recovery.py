@@ -60,6 +60,23 @@ def test_gaps_on_both_sides_do_not_deadlock(venue: Venue) -> None:
     assert orders(venue.feed(from_client("D", 17, ORDER))) == [17]
 
 
+@pytest.mark.parametrize(("end_seq_no", "new_seq_no"), [(0, 6), (4, 5)])
+def test_open_ended_resend_gap_fills_a_second_resend_request(venue: Venue, end_seq_no: int, new_seq_no: int) -> None:
+    venue.log_on()
+    report(venue, 0)
+    venue.session.disconnected()
+    venue.connect(from_client("A", 3, "98=0|108=30|"))
+    venue.take()
+    venue.feed(from_client("2", 5, f"7=2|16={end_seq_no}|"))
+    venue.feed(from_client("4", 2, "43=Y|122=20260105-09:00:00|123=Y|36=4|"))
+    serve(venue)
+    assert venue.take() == [
+        sent("2", 5, "7=4|16=0|"),
+        sent("8", 2, f"{DUP}17=E0|"),
+        sent("4", 3, f"{DUP}123=Y|36={new_seq_no}|"),
+    ]
+
+
 def too_long(frame: bytes) -> bytes:
     """Return the frame with a BodyLength that extends into the next message."""
     return re.sub(rb"(?<=\x019=)\d+", lambda length: b"%d" % (int(length[0]) + 14), frame)
