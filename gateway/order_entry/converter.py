@@ -7,6 +7,7 @@ decoded as Latin-1, which preserves every byte.
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -23,6 +24,7 @@ from exchange.records.trading.order_entry import (
     MassStatusRequest,
     NewOrder,
     OrderAttributes,
+    OrderOptions,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
@@ -58,7 +60,7 @@ from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
 
-APPLICATION_TYPES = frozenset(
+SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
 )
 """The message types that concern a single order."""
@@ -67,7 +69,7 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 """The message types that concern multiple orders."""
 
 SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceOrder | InvalidReplace | StatusRequest
-"""The record for a message of one of APPLICATION_TYPES."""
+"""The record for a message of one of SINGLE_REQUEST_TYPES."""
 
 # Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
@@ -194,7 +196,7 @@ class _Listing:
         """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
 
 
-class OrderEntry:
+class RequestConverter:
     """Converts requests to records, and routes them by OrderID if present, otherwise by symbol.
 
     `references` maps each symbol partition to its reference data, and may grow at run time. Fields are checked in the
@@ -211,7 +213,7 @@ class OrderEntry:
     def convert(
         self, home_partition: str, message: ApplicationMessage, route: Route = b"", unsupported: bytes | None = None
     ) -> tuple[str, SingleRequest] | SessionReject:
-        """Convert one of APPLICATION_TYPES to (symbol partition, record), or to a session reject.
+        """Convert one of SINGLE_REQUEST_TYPES to (symbol partition, record), or to a session reject.
 
         The session has already validated the required tags and TransactTime(60). If `unsupported` describes an
         unsupported field, an order or replace is rejected. Raises ValueError for any other MsgType.
@@ -219,7 +221,7 @@ class OrderEntry:
         msg_type, fields = message.msg_type, message.fields
         if msg_type == NEW_ORDER_SINGLE:
             return self._convert_order(home_partition, message, route, unsupported)
-        if msg_type not in APPLICATION_TYPES:
+        if msg_type not in SINGLE_REQUEST_TYPES:
             raise ValueError(f"MsgType {msg_type!r} is not an order entry message")
         reject = self._validate_request(msg_type, fields)
         if reject is not None:
@@ -353,11 +355,14 @@ class OrderEntry:
                 _check_supported(fields, listing, order_type, unsupported)
             price = listing.ticks[fields.get(b"44")] if order_type == _LIMIT else None
             quantity = listing.lots[fields.get(b"38")]
+            options = _parse_options(fields, listing) if b"110" in fields else None
         except _InvalidRequestError as error:
             invalid = _build_invalid_request(home_partition, message, route, error.reject_reason, error.detail)
             return home_partition, invalid
         account_text = None if account is None else account.decode("latin-1")
-        attributes = OrderAttributes(account_text, listing.symbol, side, order_type, time_in_force, quantity, price)
+        attributes = OrderAttributes(
+            account_text, listing.symbol, side, order_type, time_in_force, quantity, price, options
+        )
         order = NewOrder(message.sequence_index, message.msg_seq_num, route, cl_ord_id.decode("latin-1"), attributes)
         return listing.partition, order
 
@@ -423,7 +428,29 @@ def _build_change_request(
     _check_supported(fields, listing, order_type, unsupported)
     price = listing.ticks[fields[b"44"]] if b"44" in fields else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
-    return ReplaceOrder(*shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price)
+    options = _parse_options(fields, listing)
+    return ReplaceOrder(*shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options)
+
+
+def _parse_options(fields: Fields, listing: _Listing) -> OrderOptions | None:
+    """Parse the optional attributes of an order or replace that is otherwise valid. Raises _InvalidRequestError."""
+    min_qty = _parse_min_qty(fields, listing)
+    return OrderOptions(min_qty=min_qty) if min_qty else None
+
+
+def _parse_min_qty(fields: Fields, listing: _Listing) -> int:
+    text = fields.get(b"110", b"0")
+    if ZERO.fullmatch(text):
+        return 0
+    if _ORDER_TYPES[fields[b"40"]] == _LIMIT and fields.get(b"59", b"0") in _RESTING_TIMES_IN_FORCE:
+        # Smaller orders could not trade with a resting minimum, so the book could become crossed.
+        template = b"MinQty(110)=%b on a Day or GTC limit order; omit it or send an IOC order"
+    else:
+        with suppress(_InvalidRequestError):
+            if listing.lots[text] <= listing.lots[fields[b"38"]]:
+                return listing.lots[text]
+        template = b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)"
+    raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=template % text[:MAX_ECHO_BYTES])
 
 
 def _parse_change_fields(

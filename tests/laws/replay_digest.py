@@ -2,7 +2,7 @@
 
 from hashlib import sha256
 
-from exchange.decoding.snapshot import encode_snapshot
+from tests.exchange.decoding.snapshot_bytes import encode_snapshot
 from tests.laws.programs import CASES, apply_all, small_pages
 
 
@@ -12,9 +12,9 @@ def main() -> None:
         for seed in range(3):
             decoder = case.make()
             digest = sha256()
-            for drafts in apply_all(decoder, case.inputs(seed, 600)):
-                for draft in drafts:
-                    digest.update(repr(draft).encode())
+            for outputs in apply_all(decoder, case.inputs(seed, 600)):
+                for output in outputs:
+                    digest.update(repr(output).encode())
             digest.update(encode_snapshot(decoder.snapshot()))
             print(case.name, seed, digest.hexdigest())
 

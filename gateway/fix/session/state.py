@@ -133,10 +133,10 @@ class ProtocolState:
         self.gap.enqueue(msg_seq_num, message)
         self.report_gap(MessageQueued(self.sequence_index, msg_seq_num, message.fields.get(Tag.MSG_TYPE, b"")))
 
-    def queue_resend(self, begin: int, end: int) -> None:
+    def queue_resend(self, begin: int, end: int, open_ended: bool = False) -> None:
         """Ask the driver to resend an inclusive range."""
         self.acks.on_resend_request(begin)
-        self.resends.add(begin, end)
+        self.resends.add(begin, end, open_ended)
         self.events.append(ResendRequested(begin, end))
 
     def acknowledge(self, processed: int) -> None:

@@ -4,9 +4,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from exchange.decoding.snapshot import decode_snapshot, encode_snapshot
 from exchange.records.codec import encode
-from exchange.records.record import Draft, Record
+from exchange.records.record import Outputs, Record
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -20,6 +19,7 @@ from exchange.records.trading.reference_data import InstrumentAdded, InstrumentO
 from exchange.records.trading.trade_tape import Trade, decode_tape
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.matcher import Matcher
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 
 BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2
@@ -50,22 +50,20 @@ class EmptyPartition:
         """The sequencing time of the next record."""
         return time_of(self.next_position) + self.time_offset
 
-    def put_bytes(self, stream: str, payload: bytes) -> Sequence[Draft]:
-        """Sequence one payload and return the raw drafts."""
+    def put_bytes(self, stream: str, payload: bytes) -> Outputs:
+        """Sequence one payload and return the raw outputs."""
         record = Record(self.next_position, stream, self._stream_ends[stream], self.now - self.delay, self.now, payload)
         self.next_position += 1
         self._stream_ends[stream] += 1
-        return self.matcher.apply(record)
+        return self.matcher.apply(*record)
 
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
         """Sequence one record (None for a clock tick) and return its decoded tape records."""
-        drafts = self.put_bytes(stream, b"" if request is None else encode(request))
-        drafts = [draft for draft in drafts if draft.stream != "heartbeat"]
-        outputs = [decode_tape(draft.payload) for draft in drafts]
-        for draft, record in zip(drafts, outputs, strict=True):
-            assert type(draft) is Draft
-            assert draft == ("sym-1", "tape", encode(record))
-        return outputs
+        outputs = self.put_bytes(stream, b"" if request is None else encode(request))
+        outputs = [output for output in outputs if output[0] != ("sym-1", "heartbeat")]
+        records = [decode_tape(payload) for _, payload in outputs]
+        assert outputs == [(("sym-1", "tape"), encode(record)) for record in records]
+        return records
 
     def restart(self) -> None:
         """Replace the matcher with one restored from a snapshot."""
@@ -79,11 +77,11 @@ class SymbolPartition(EmptyPartition):
     """ALFA and BETA trade; ACME, BOLT and CRUX are participants."""
 
     def __init__(
-        self, largest_order: int = 1_000_000, remembered_orders: int | None = None, price_band: int | None = None
+        self, max_order_qty: int = 1_000_000, remembered_orders: int | None = None, price_band: int | None = None
     ) -> None:
         super().__init__()
         for symbol in ("ALFA", "BETA"):
-            self.put("refdata", InstrumentAdded(symbol, UNITS, largest_order, options=InstrumentOptions(price_band)))
+            self.put("refdata", InstrumentAdded(symbol, UNITS, max_order_qty, options=InstrumentOptions(price_band)))
         for participant in ("ACME", "BOLT", "CRUX"):
             self.put("refdata", ParticipantAdded(participant, "user-1"))
         if remembered_orders is not None:

@@ -11,7 +11,7 @@ from exchange.records.platform.projection import Projected
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.registry import decode_record
-from exchange.records.trading.order_entry import CancelOrder, OrderAttributes, Side
+from exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
 from exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
 from exchange.records.trading.user_feed import Fill
 from exchange.symbol_partition.projection import Projection, ProjectionEntry
@@ -69,18 +69,25 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
     for index, (name, record) in enumerate(RECORDS.items()):
         payload = encode(record)
         given = Record(Position(40 + index), "tape", StreamPosition(index), Nanoseconds(6), Nanoseconds(7), payload)
-        for draft in projection.apply(given):
-            assert (draft.partition, draft.stream) == ("user-1", "projection/sym-1/mine")
-            assert decode_record(draft.payload) == Projected("sym-1", "tape", index, 7, payload)
+        for destination, output in projection.apply(*given):
+            assert destination == ("user-1", "projection/sym-1/mine")
+            assert decode_record(output) == Projected("sym-1", "tape", index, 7, payload)
             found.append(name)
     assert found == expected
+
+
+@pytest.mark.parametrize(("key", "value"), [("instrument", "ALFA"), ("account", "HOUSE")])
+def test_filter_applies_to_the_order_inside_a_poss_dup_request(key: str, value: str) -> None:
+    projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
+    payloads = [encode(PossDupRequest(1, 2, 0, False, RECORDS[name])) for name in ("order of ALFA", "order of BETA")]
+    assert [len(projection.apply(0, "orders/ACME/ACME-1", 0, 6, 7, payload)) for payload in payloads] == [1, 0]
 
 
 def test_instrument_projection_has_every_trade() -> None:
     records = program(3, 600)
     projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
-    drafts = [draft for drafts in apply_all(projection, records) for draft in drafts]
-    kinds = Counter(decode_record(decode_record(draft.payload).record).kind for draft in drafts)
+    outputs = [output for outputs in apply_all(projection, records) for output in outputs]
+    kinds = Counter(decode_record(decode_record(payload).record).kind for _, payload in outputs)
     trades = [decode_tape(record.payload) for record in records if record.stream == "tape"]
     assert kinds[Kind.TRADE] == sum(isinstance(trade, Trade) and trade.symbol == "ALFA" for trade in trades) > 10
 

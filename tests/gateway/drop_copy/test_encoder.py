@@ -21,7 +21,7 @@ from exchange.records.trading.user_feed import (
 from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, Scope
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.drop_copy.encoder import (
-    APPLICATION_TYPES,
+    DROP_COPY_REQUEST_TYPES,
     DropCopyEncoder,
     MassCancelCopies,
     build_business_reject,
@@ -298,7 +298,7 @@ def test_extended_dialect_uses_appl_id_and_appl_seq_num(
 
 
 def test_only_replay_and_status_requests_are_supported() -> None:
-    assert frozenset({b"AD", b"BW", b"H", b"AF"}) == APPLICATION_TYPES
+    assert frozenset({b"AD", b"BW", b"H", b"AF"}) == DROP_COPY_REQUEST_TYPES
 
 
 @pytest.mark.parametrize(
@@ -357,7 +357,7 @@ def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
     partitioner = UserPartitioner("sym-1")
     reported, copied, copied_by_session = set(), [], set()
     for record in program(seed, 1_500):
-        for (_, name), payload in partitioner.outputs(*record) if partitioner.reads(record.stream) else ():
+        for (_, name), payload in partitioner.apply(*record) if partitioner.reads(record.stream) else ():
             event = decode_user_feed(payload)
             participant = name.partition("/")[2]
             reports = order_entry_reports(name, event)

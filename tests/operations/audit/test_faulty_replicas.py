@@ -13,7 +13,6 @@ import pytest
 
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.snapshot import encode_snapshot
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import Role
@@ -33,6 +32,7 @@ from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
 from operations.history.record_text import payload_text
 from operations.monitoring.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
+from tests.exchange.decoding.snapshot_bytes import encode_snapshot
 from tests.exchange.streams.local.harness import until
 from tests.operations.venues import demo_venue
 from tests.records import amend, new_order
@@ -55,8 +55,8 @@ class CorrectMatcher(Matcher):
 class CorruptStateMatcher(CorrectMatcher):
     """Stores one lot too many for the order at position 15."""
 
-    def outputs(self, position: int, *fields: object) -> Outputs:
-        outputs = super().outputs(position, *fields)  # type: ignore[arg-type]
+    def apply(self, position: int, *fields: object) -> Outputs:
+        outputs = super().apply(position, *fields)  # type: ignore[arg-type]
         if position == 15:
             next(reversed([*self.instruments["ALFA"].book.bids.orders()])).leaves += 1
         return outputs
@@ -65,8 +65,8 @@ class CorruptStateMatcher(CorrectMatcher):
 class ClockReadingMatcher(CorrectMatcher):
     """Timestamps trades with its own clock, which is one nanosecond ahead."""
 
-    def outputs(self, position: int, *fields: object) -> Outputs:
-        return [(destination, _stamped(payload)) for destination, payload in super().outputs(position, *fields)]  # type: ignore[arg-type]
+    def apply(self, position: int, *fields: object) -> Outputs:
+        return [(destination, _stamped(payload)) for destination, payload in super().apply(position, *fields)]  # type: ignore[arg-type]
 
 
 def _stamped(payload: bytes) -> bytes:
@@ -241,5 +241,5 @@ def state_at(log: History, end: End) -> bytes:
     matcher = CorrectMatcher()
     for record in log.records("sym-1", end=end):
         if matcher.reads(record.stream):
-            matcher.apply(record)
+            matcher.apply(*record)
     return encode_snapshot(matcher.snapshot())

@@ -78,7 +78,7 @@ ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectRe
 class SlowInstrument:
     symbol: str
     units: Units
-    largest_order: int
+    max_order_qty: int
     price_band: int | None
     halted: bool = False
     last_price: int | None = None
@@ -388,13 +388,16 @@ class SlowMatcher:
         available = sum(
             maker.leaves for maker in makers if maker.price in near and order.accepts_price(maker.price or 0)
         )
-        if order.time_in_force != FILL_OR_KILL or available >= order.quantity:
+        minimum = order.options.min_qty if order.options else 0
+        if available >= (order.quantity if order.time_in_force == FILL_OR_KILL else minimum):
             tape += self.trade(order)
         self.orders.append(order)
         if order.leaves == 0:
             self.use(participant, order.cl_ord_id, order.position)
         elif order.time_in_force == FILL_OR_KILL:
             tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.FILL_OR_KILL))
+        elif available < minimum:
+            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MIN_QTY_NOT_MET))
         elif order.order_type == MARKET:
             tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER))
         elif order.time_in_force == IMMEDIATE_OR_CANCEL:
@@ -730,7 +733,7 @@ class SlowMatcher:
             yield RejectReason.PRICE_MALFORMED
         if quantity is not None and quantity < 1:
             yield RejectReason.QUANTITY_MALFORMED
-        if quantity is not None and quantity > instrument.largest_order:
+        if quantity is not None and quantity > instrument.max_order_qty:
             yield RejectReason.QUANTITY_TOO_LARGE
 
     def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
@@ -814,7 +817,7 @@ class SlowMatcher:
         instrument = self.instruments[request.symbol]
         value, low, high, unit = request.price, 1, 2**63 - 1, instrument.units[:2]
         if reject_reason == RejectReason.QUANTITY_TOO_LARGE:
-            value, high, unit = request.quantity, instrument.largest_order, instrument.units[2:]
+            value, high, unit = request.quantity, instrument.max_order_qty, instrument.units[2:]
         else:
             last = instrument.last_price
             width = max(1, last * instrument.price_band // 10_000)

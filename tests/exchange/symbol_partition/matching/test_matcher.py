@@ -3,7 +3,6 @@
 import pytest
 from msgspec import structs
 
-from exchange.decoding.snapshot import encode_snapshot
 from exchange.records.codec import encode
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import SessionReset
@@ -37,6 +36,7 @@ from exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from exchange.symbol_partition.matching.matcher import Matcher
+from tests.exchange.decoding.snapshot_bytes import encode_snapshot
 from tests.exchange.symbol_partition.tape import (
     BUY,
     DAY,
@@ -563,9 +563,9 @@ def test_remembered_orders_defaults_to_100_000_and_can_be_set() -> None:
 )
 def test_malformed_input_is_rejected(stream: str, payload: bytes) -> None:
     partition = SymbolPartition()
-    (draft,) = partition.put_bytes(stream, payload)
-    assert draft.partition == "sym-1"
-    assert decode_tape(draft.payload) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
+    ((destination, reject),) = partition.put_bytes(stream, payload)
+    assert destination == ("sym-1", "tape")
+    assert decode_tape(reject) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
 
 
 def test_reference_data_idle_ticks_and_unknown_streams_write_no_tape() -> None:
@@ -595,7 +595,7 @@ def test_duplicate_reference_data_is_ignored() -> None:
     ],
 )
 def test_notional_is_exact_beyond_64_bits_and_across_snapshots(lots: int, price: int, notional: int | str) -> None:
-    partition = SymbolPartition(largest_order=10**18)
+    partition = SymbolPartition(max_order_qty=10**18)
     partition.order("ACME-1", "A1", SELL, 10**18, price)
     for cl_ord_id in ("B1", "B2"):
         (_, trade) = partition.order("BOLT-1", cl_ord_id, BUY, lots, None, order_type=MARKET)
@@ -617,7 +617,7 @@ def test_unsupported_snapshot_format_is_rejected() -> None:
 
 def test_snapshot_layout_is_stable() -> None:
     order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960)
-    instrument = {"symbol": "ALFA", "units": UNITS, "largest_order": 1_000, "price_band": 150, "last_price": 990}
+    instrument = {"symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "price_band": 150, "last_price": 990}
     connection = {"fencing_token": 1, "gateway": "gateway-1", "cancels": True, "connections": [(1, 2)]}
     expected = {
         "instruments": [{**instrument, "phase": 2, "orders": [order]}],
