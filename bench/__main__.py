@@ -44,6 +44,7 @@ PARTS = {
     "catch_up": Part("bench.catch_up", lambda orders, scratch: (scratch,), by_default=False),
     "compiled": Part("bench.compiled", lambda orders, scratch: (orders, scratch), by_default=False),
     "memory": Part("bench.memory", lambda orders, scratch: (scratch,), by_default=False),
+    "ingestion": Part("bench.ingestion", lambda orders, scratch: (scratch,), by_default=False),
 }
 DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
 
