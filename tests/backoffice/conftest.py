@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from backoffice.database.store import Database
-from tests.backoffice.postgres import BINARIES, PostgresServer
+from bench.postgres import BINARIES, PostgresServer
 from tests.backoffice.rig import IDENTITY
 
 

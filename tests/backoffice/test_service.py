@@ -12,7 +12,7 @@ from backoffice import service
 from backoffice.database.schema import source
 from backoffice.database.store import Database
 from backoffice.errors import InvalidInputError, RoleLockError
-from tests.backoffice.postgres import free_port
+from bench.postgres import free_port
 from tests.backoffice.rig import make_config
 
 

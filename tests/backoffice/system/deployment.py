@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pyarrow import parquet
 
-from tests.backoffice.postgres import free_port
+from bench.postgres import free_port
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, http
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.backoffice.postgres import free_port
+from bench.postgres import free_port
 from tests.backoffice.system.deployment import Deployment
 from tests.backoffice.system.quickfix_feed import running_feed
 
