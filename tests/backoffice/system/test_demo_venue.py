@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import random
 import signal
 import time
@@ -39,6 +40,8 @@ async def test_first_trade_appears_in_positions(tmp_path, venue, database_url):
         amounts = {"quantity": "-40", "average_price": "10.5", "realized_pnl": "0", "fees": "0"}
         member.wait_for(member.positions, [{"account": "ACME", "symbol": "ALFA", **amounts}])
         assert member.stop("run", signal.SIGINT) == 0
+        assert json.loads(member.command("prune", "--keep-days", "0", "--json"))["rows"] > 0
+        assert [fill["quantity"] for fill in member.fills()] == ["40"]
 
 
 @pytest.mark.long
@@ -91,7 +94,7 @@ def kill_at_random(member, database_url, postgres, kills):
             time.sleep(rng.uniform(0, 0.15))
             if victim == "postgres":
                 postgres.kill()
-                assert 200 not in member.http_statuses()
+                member.wait_for(lambda: 200 not in member.http_statuses())
                 postgres.start()
             else:
                 assert member.stop(victim) == -signal.SIGKILL
