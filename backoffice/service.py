@@ -15,6 +15,7 @@ from backoffice.consumers.trades import TradeConsumer
 from backoffice.database.store import Database, RoleLock
 from backoffice.errors import BackofficeError, InvalidInputError, RoleLockError, reason_of
 from backoffice.monitoring.endpoints import HealthProbe, serve_http
+from backoffice.monitoring.health import PROCESS_TIMEOUT_S
 from backoffice.recorder.recorder import run_recorder
 
 TRADES_POLL_S = 0.05
@@ -112,9 +113,11 @@ async def _supervise(database: Database, identity: str, name: str, role: Role, s
 
 
 async def _log_health(probe: HealthProbe, stop: asyncio.Event) -> None:
-    logged = None
+    logged, grace_end = None, time.monotonic() + PROCESS_TIMEOUT_S
     while not await _sleep(1, stop):
         health = await probe.read_health()
+        if logged is None and health.status != "ok" and time.monotonic() < grace_end:
+            continue  # health always fails during start-up
         if (codes := [check.code for check in health.checks]) != logged:
             logged = codes
             level = logging.INFO if health.status == "ok" else logging.WARNING

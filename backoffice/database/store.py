@@ -4,7 +4,7 @@ import fcntl
 import sqlite3
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -99,6 +99,10 @@ class Database:
                 with self._begin(connection):
                     token = connection.execute(_INCREMENT_TOKEN, {"name": role, "step": 1}).scalar_one()
             yield RoleLock(self, role, token, connection)
+            if not self.file:
+                # Closing also unlocks, but asynchronously, so an immediate successor could be rejected.
+                with suppress(exc.DBAPIError):
+                    connection.execute(select(func.pg_advisory_unlock_all()))
 
     def _try_lock(self, stack: ExitStack, connection: Connection, role: str) -> bool:
         if not self.file:

@@ -75,7 +75,7 @@ async def serve_http(probe: HealthProbe, address: Address) -> AsyncIterator[Addr
         except OSError as error:
             reason = str(error.strerror).rpartition(": ")[2]
             raise InvalidInputError(
-                f"monitoring.http: cannot listen on {address}: {reason}; stop its user or choose another with --http"
+                f"monitoring.http: cannot listen on {address}: {reason}; choose another address with --http"
             ) from error
         yield Address(*runner.addresses[0][:2])
     finally:

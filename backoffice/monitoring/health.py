@@ -86,7 +86,7 @@ def _check_source(facts: Facts, limit_s: float, now: int) -> Check:
     elif not connected:
         code, reason = "DISCONNECTED", source.reason or "the FIX session is not logged on"
     elif facts.holes:
-        code, reason = HOLE, _describe_hole(facts.holes[0])
+        code, reason = HOLE, _describe_hole(facts.holes)
     elif source.recovering:
         code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
     elif not current:
@@ -101,7 +101,7 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, limit_s: float, now: 
     current = not consumer.stop_code and _is_recent(consumer.current_at, limit_s, now)
     code, reason = consumer.stop_code, None
     if code == HOLE and facts.holes:
-        reason = _describe_hole(facts.holes[0])
+        reason = _describe_hole(facts.holes)
     elif code and code != HOLE:
         reason = f"stopped at log position {position}: {consumer.stop_detail}"
         if code != WATERMARK_AHEAD:
@@ -135,7 +135,9 @@ def _age_s(time: int | None, now: int) -> float | None:
     return round((now - time) / SECOND, 3) if time else None
 
 
-def _describe_hole(hole: OpenHole) -> str:
+def _describe_hole(holes: tuple[OpenHole, ...]) -> str:
+    # An unrecoverable hole explains why no replay closes the ones before it.
+    hole = next((hole for hole in holes if hole.kind == "unrecoverable"), holes[0])
     remedy = f"run `reconcile` or `accept-loss` with --hole {hole.id}"
     return f"hole {hole.id} at log position {hole.position}: {hole.detail}; {remedy}"
 

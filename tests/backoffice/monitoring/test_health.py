@@ -64,6 +64,11 @@ def test_a_hole_fails_before_a_consumer_reaches_it():
     ]
 
 
+def test_an_unrecoverable_hole_is_named_first():
+    holes = OpenHole(3, 10, "gap_fill", NOW, "gap fill"), OpenHole(4, 12, "unrecoverable", NOW, "history removed")
+    assert assess(holes=holes).checks[0].reason.startswith("hole 4 at log position 12: history removed")
+
+
 def test_a_stale_reporting_copy_only_degrades():
     assert assess(reporting={"directory": "x"}).status == "degraded"
 
