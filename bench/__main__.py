@@ -73,7 +73,7 @@ def run(
         try:
             module = import_module(part.module)
         except ModuleNotFoundError as error:
-            if str(error.name).startswith(("bench", "exchange", "gateway", "operations")):
+            if str(error.name).startswith(("bench", "backoffice", "exchange", "gateway", "operations")):
                 raise
             console.print(f"{error.name} is not installed; `make bench ONLY={name}` installs what it needs")
             raise typer.Exit(1) from error

@@ -27,7 +27,7 @@ from bench.venue_config import COMP_IDS, WINDOW
 from bench.venue_process import VenueProcess, running_venue
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = ("exchange", "gateway", "operations")
+PACKAGES = ("backoffice", "exchange", "gateway", "operations")
 ROUNDS = 3
 WARM_UP_ORDERS = 4_000
 

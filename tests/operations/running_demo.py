@@ -31,7 +31,7 @@ _LAST_LINE = "Ctrl-C stops it\n"
 
 def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
     """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
-    for package in ("exchange", "gateway", "operations"):
+    for package in ("backoffice", "exchange", "gateway", "operations"):
         shutil.copytree(ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__"))
     for name, old, new in changes:
         file = directory / name
