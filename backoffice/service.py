@@ -5,7 +5,7 @@ import logging
 import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AsyncExitStack, ExitStack, closing, suppress
+from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
 
 from backoffice.config.model import DropCopyConfig
@@ -17,6 +17,7 @@ from backoffice.errors import BackofficeError, InvalidInputError, RoleLockError,
 from backoffice.monitoring.endpoints import HealthProbe, serve_http
 from backoffice.monitoring.health import PROCESS_TIMEOUT_S
 from backoffice.recorder.recorder import run_recorder
+from backoffice.shutdown import wait_for_stop
 
 TRADES_POLL_S = 0.05
 REPORTING_POLL_S = 1.0  # each page rewrites a file
@@ -32,6 +33,7 @@ Role = Callable[[RoleLock, asyncio.Event], Awaitable[None]]
 def create_role(name: str, config: DropCopyConfig) -> Role:
     """Return the role `recorder` or an enabled consumer. Raise InvalidInputError if it lacks a prerequisite."""
     if name == "recorder":
+        # A missing password or PEM file must fail before any role starts.
         config.source.read_password()
         if config.source.tls:
             config.source.tls.create_context()
@@ -42,11 +44,11 @@ def create_role(name: str, config: DropCopyConfig) -> Role:
 
 
 async def run_consumer(consumer: Consumer, poll_s: float, lock: RoleLock, stop: asyncio.Event) -> None:
-    """Follow the log until `stop` is set, pausing for `poll_s` at its end or at a stop."""
+    """Follow the log until `stop` is set, pausing for `poll_s` whenever there is nothing to process."""
     loop = await asyncio.to_thread(ConsumerLoop, lock, consumer)
     while not stop.is_set():
         if not await asyncio.to_thread(loop.step, time.time_ns()) or loop.at_end:
-            await _sleep(poll_s, stop)
+            await wait_for_stop(stop, poll_s)
 
 
 async def run_until_signal(config: DropCopyConfig, roles: Mapping[str, Role], http: bool) -> None:
@@ -108,13 +110,13 @@ async def _supervise(database: Database, identity: str, name: str, role: Role, s
             if reason_of(error) != logged and (has_run or not isinstance(error, RoleLockError)):
                 logged = reason_of(error)
                 _log.error("%s: %s; retrying", name, logged, exc_info=not isinstance(error, BackofficeError | OSError))
-        await _sleep(backoff_s, stop)
+        await wait_for_stop(stop, backoff_s)
         backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
 
 async def _log_health(probe: HealthProbe, stop: asyncio.Event) -> None:
     logged, grace_end = None, time.monotonic() + PROCESS_TIMEOUT_S
-    while not await _sleep(1, stop):
+    while not await wait_for_stop(stop, 1):
         health = await probe.read_health()
         if logged is None and health.status != "ok" and time.monotonic() < grace_end:
             continue  # health always fails during start-up
@@ -122,9 +124,3 @@ async def _log_health(probe: HealthProbe, stop: asyncio.Event) -> None:
             logged = codes
             level = logging.INFO if health.status == "ok" else logging.WARNING
             _log.log(level, "health is %s", " | ".join([health.status, *health.problems]))
-
-
-async def _sleep(seconds: float, stop: asyncio.Event) -> bool:
-    with suppress(TimeoutError):
-        await asyncio.wait_for(stop.wait(), seconds)
-    return stop.is_set()

@@ -35,6 +35,7 @@ class BookingError(Exception):
 class Entry(Struct, eq=False, gc=False):
     """A row of `fill_journal`, in column order. The bookkeeper sets the fields from `id` on.
 
+    A report is an entry that was read from a message or a clearing record, and is not yet in the journal.
     Busts and corrections are amendments. The amendments and the placeholder of a fill are its dependents.
     """
 
@@ -60,6 +61,7 @@ class Entry(Struct, eq=False, gc=False):
     """None for a clearing record or a placeholder."""
     id: int = 0
     generation: int = 0
+    """The start time of the trade generation, or 0 if ExecIDs never repeat."""
     status: Literal["booked", "replaced", "busted", "pending"] = "pending"
     """Only `booked` entries count toward net positions. A `pending` amendment waits for its fill."""
     fill_id: int | None = None
@@ -69,6 +71,7 @@ class Entry(Struct, eq=False, gc=False):
     multiplier: Decimal = ONE
     fee: Decimal = ZERO
     pairing: Literal["waiting", "placeholder", "paired"] | None = None
+    """`waiting` or `placeholder` for a lone half; None if no counterpart has arrived and none is required."""
     waiting_since: int | None = None
 
 
@@ -94,7 +97,7 @@ def is_same_time(first: int, second: int) -> bool:
 
 
 def list_differences(known: Entry, report: Entry) -> list[str]:
-    """Describe how a report contradicts the entry with its key. An absent value contradicts nothing."""
+    """Describe how a report contradicts the entry with the same identity. An absent value contradicts nothing."""
     differences = [
         f"{name} is {reported}, but the journal has {stored}"
         for name, stored, reported in zip(_COMPARED, _get_compared(known), _get_compared(report), strict=True)

@@ -100,6 +100,7 @@ class MessageReader:
     def _build_entry(
         self, action: Action, exec_id: str | None, reference: str | None, fields: _Fields, side: _Fields
     ) -> Entry:
+        """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several."""
         if fields.get("442") == "3":
             raise build_error("MultiLegReportingType(442)", "3", "ask the venue to report only the legs")
         symbol = parse_text(f"Symbol({self._symbol_tag})", fields.get(self._symbol_tag))
@@ -132,7 +133,7 @@ class MessageReader:
 
 
 def _split(raw: bytes) -> tuple[_Fields, list[_Fields]]:
-    """Return all fields except data fields, and those of each entry of NoSides(552).
+    """Return the message's fields, and separately the fields of each side in NoSides(552). Data fields are skipped.
 
     The values of a repeated tag are joined with SOH, which no parser accepts. An unknown group is therefore harmless,
     unless it makes a field that booking reads ambiguous.

@@ -58,8 +58,8 @@ class NetPosition(Struct):
 def update_positions(connection: Connection, changes: Iterable[Entry]) -> None:
     """Update net positions after the journal was written.
 
-    `changes` holds the entries that became booked, and the former values of those that were booked and changed. The
-    latter never follow a position's last fill, so they cause a recomputation, as a late fill does.
+    `changes` holds new entries, and both versions of changed ones, if their status is `booked`. If they all follow a
+    position's last fill, they are added to it. Otherwise the position is recomputed from an earlier checkpoint.
     """
     groups: defaultdict[tuple[str, str], list[Entry]] = defaultdict(list)
     for entry in sorted(changes, key=attrgetter("sort_key")):

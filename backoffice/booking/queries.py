@@ -1,10 +1,10 @@
 """Reads the books. Amounts are decimal text and times are nanoseconds since 1970 UTC, ready for JSON."""
 
-from typing import Any
+from typing import TypedDict
 
 from sqlalchemy import Connection, select, text
 
-from backoffice.booking.entry import Entry
+from backoffice.booking.entry import Action, Entry
 from backoffice.booking.positions import NetPosition
 from backoffice.config.model import DropCopyConfig
 from backoffice.database.amount import format_amount
@@ -12,7 +12,37 @@ from backoffice.database.bulk import prefer_indexes
 from backoffice.database.schema import fill_journal, net_positions
 
 
-def read_positions(connection: Connection, config: DropCopyConfig) -> list[dict[str, str]]:
+class PositionRow(TypedDict):
+    """An element of `positions --json`."""
+
+    account: str
+    symbol: str
+    quantity: str
+    average_price: str
+    realized_pnl: str
+    fees: str
+
+
+class FillRow(TypedDict):
+    """An element of `fills --json`. `Entry` describes the fields."""
+
+    transact_time: int
+    exec_id: str
+    action: Action
+    account: str
+    symbol: str
+    side: str
+    quantity: str
+    price: str
+    fee: str
+    liquidity: str | None
+    trade_id: str | None
+    pairing: str | None
+    generation: int
+    log_position: int | None
+
+
+def read_positions(connection: Connection, config: DropCopyConfig) -> list[PositionRow]:
     """Return the member's net positions by account and symbol, including flat ones. `realized_pnl` is before fees."""
     query = select(net_positions).where(net_positions.c.account != config.booking.placeholder_account)
     return [
@@ -31,11 +61,12 @@ def read_positions(connection: Connection, config: DropCopyConfig) -> list[dict[
 
 def read_fills(
     connection: Connection, account: str | None = None, symbol: str | None = None, limit: int = 100
-) -> list[dict[str, Any]]:
+) -> list[FillRow]:
     """Return the last `limit` booked entries in execution order: fills, their corrections, and placeholders."""
     prefer_indexes(connection)
     filters = {name: value for name, value in (("account", account), ("symbol", symbol)) if value is not None}
     positions = connection.execute(select(net_positions).filter_by(**filters)).all()
+    # Execution order is indexed only within an account and symbol, so merge the latest entries of each.
     entries: list[Entry] = []
     for position in sorted(positions, key=lambda position: position.sort_key, reverse=True):
         if entries and len(entries) == limit and position.sort_key < entries[-1].sort_key:

@@ -6,6 +6,7 @@ from backoffice.booking.entry import ONE, ZERO, BookingError, Entry
 from backoffice.config.model import DropCopyConfig, to_nanoseconds
 
 Identity = tuple[str, int, str, str]
+"""ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
 
 
 class BookingRules:

@@ -163,7 +163,7 @@ class Instrument(Table):
     effective: AwareDatetime = _UNIX_EPOCH
     multiplier: Decimal = Field(default=Decimal(1), gt=0)
     fee_rate: Decimal = Decimal(0)
-    """A fraction of the notional; negative for a rebate."""
+    """A fraction of the fill's absolute value; negative for a rebate."""
 
     @property
     def effective_at(self) -> int:
@@ -172,7 +172,7 @@ class Instrument(Table):
 
 
 class Booking(Table):
-    """`[booking]`."""
+    """`[booking]`: the accounts and fees of fills."""
 
     default_account: Name
     """The account of a fill without Account(1)."""
@@ -190,7 +190,7 @@ class Reporting(Table):
 
 
 class Monitoring(Table):
-    """`[monitoring]`."""
+    """`[monitoring]`: the health endpoints, and the age at which the books are stale."""
 
     http: HostPort = Address("127.0.0.1", 9180)
     staleness_limit_s: Seconds = 30

@@ -19,7 +19,7 @@ _SOURCE_STATE = select(source.c.last_position, source.c.current_at, source.c.rec
 
 
 class ConsumerStopError(Exception):
-    """A consumer cannot process the row at `position`. `detail` gives the cause and any remedy but `accept-loss`."""
+    """A consumer cannot process the row at `position`. `detail` gives the cause and how to repair it."""
 
     def __init__(self, position: int, code: str, detail: str) -> None:
         super().__init__(f"{code} at log position {position}: {detail}")
@@ -52,6 +52,13 @@ class _Page(NamedTuple):
     stop: _Stop | None = None
 
 
+class _Milestone(NamedTuple):
+    """A consumer that has processed `position` is current as of `current_at`, even if the log has grown since."""
+
+    position: int
+    current_at: int
+
+
 class ConsumerLoop:
     """Runs a consumer under the name of the lock's role.
 
@@ -65,8 +72,7 @@ class ConsumerLoop:
         self.at_end = False
         """Whether the last step reached the end of the log."""
         self._swept_at = 0
-        # An end of the log and the source's `current_at` at that end. The consumer inherits the time on arrival.
-        self._target: tuple[int, int] | None = None
+        self._milestone: _Milestone | None = None
         with lock.write() as connection:
             if connection.scalar(select(consumer_watermarks.c.name).where(self._own_row)) is None:
                 connection.execute(insert(consumer_watermarks).values(name=lock.role, watermark=0, updated_at=0))
@@ -81,10 +87,11 @@ class ConsumerLoop:
         if state.watermark > end or state.stop_code == WATERMARK_AHEAD:
             detail = "the watermark was beyond the end of the log; restore the whole database from one backup"
             page = _Page(state.watermark, stop=_Stop(WATERMARK_AHEAD, state.watermark + 1, detail))
-        if current_at is not None and not recovering and (self._target is None or page.watermark == end):
-            self._target = end, current_at
+        if current_at is not None and not recovering and (self._milestone is None or page.watermark == end):
+            self._milestone = _Milestone(end, current_at)
         before: int = state.watermark
         stored_stop = _Stop(state.stop_code, state.stop_last_position, state.stop_detail) if state.stop_code else None
+        # Commit any change, and at least once a second to show liveness. Only a stop repeats this, with fewer rows.
         while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND:
             try:
                 self._commit(page, end, now)
@@ -125,7 +132,9 @@ class ConsumerLoop:
 
     def _commit(self, page: _Page, end: int, now: int) -> None:
         code, last_position, detail = page.stop or (None, None, None)
-        current_at = self._target[1] if self._target and page.watermark >= self._target[0] and not page.stop else None
+        current_at = None
+        if self._milestone and page.watermark >= self._milestone.position and not page.stop:
+            current_at = self._milestone.current_at
         with self._lock.write() as connection:
             if page.rows:
                 self._consumer.process(connection, page.rows, now)
@@ -150,4 +159,4 @@ class ConsumerLoop:
                 )
             )
         if current_at:
-            self._target = None
+            self._milestone = None

@@ -44,7 +44,7 @@ def prune(database: Database, config: DropCopyConfig, before: int, progress: Cal
 
 def _find_limit(connection: Connection, config: DropCopyConfig, before: int) -> tuple[int, str]:
     # A consumer that has never run has no row, and needs the whole log.
-    watermarks = {"trades": 0, "reporting": 0} if config.reporting else {"trades": 0}
+    watermarks = dict.fromkeys(config.consumers, 0)
     watermarks |= {row.name: row.watermark for row in connection.execute(select(consumer_watermarks))}
     keep, reason = connection.execute(select(source.c.last_position)).scalar_one(), "the newest row"
     for name, watermark in watermarks.items():

@@ -65,7 +65,7 @@ dropcopy_log = Table(
     info={"forbid": ("UPDATE",)},
 )
 
-# One row per run of the venue's sequence numbers.
+# One row for the first connection, and one for each reset of the venue's sequence numbers.
 epochs = Table(
     "epochs",
     metadata,
@@ -83,7 +83,7 @@ witness_ledger = Table(
     Column("epoch", BigInteger, primary_key=True),
     Column("first_seq_num", BigInteger, primary_key=True),
     Column("last_seq_num", BigInteger, nullable=False),
-    Column("kind", Text, nullable=False),
+    Column("kind", Text, nullable=False),  # "administrative" if received, "declared" under gap_fills_only_admin
     Column("witnessed_at", BigInteger, nullable=False),
     info=_APPEND_ONLY,
 )
@@ -103,7 +103,7 @@ holes = Table(
     info=_APPEND_ONLY,
 )
 
-# Either closes a hole, or lets a consumer (all of them if NULL) skip a range of log positions.
+# Either resolves a hole, or lets a consumer (all of them if NULL) skip a range of log positions.
 resolutions = Table(
     "resolutions",
     metadata,

@@ -83,7 +83,7 @@ class Database:
     def write(self, exclude: str | None = None) -> Iterator[Connection]:
         """Run a transaction that needs no role lock. It does not overlap any transaction of the role `exclude`."""
         with self._translate_errors(), self.engine.connect() as connection, self._begin(connection):
-            if exclude:
+            if exclude:  # a step of 0 takes the row lock that RoleLock.write needs, without fencing its holder
                 connection.execute(_INCREMENT_TOKEN, {"name": exclude, "step": 0}).one()
             yield connection
 

@@ -1,4 +1,4 @@
-"""The HTTP endpoints. Every answer comes from the database, so any process can speak for the whole pipeline."""
+"""The HTTP endpoints. Every answer comes from the database, so each process reports on all components."""
 
 import asyncio
 import time
@@ -52,12 +52,13 @@ async def serve_http(probe: HealthProbe, address: Address) -> AsyncIterator[Addr
 
     async def ready(_: web.Request) -> web.Response:
         health = await probe.read_health()
-        return _respond(asdict(health), health.status != "failed")
+        return _respond(asdict(health), health.is_ready)
 
     async def order_gate(_: web.Request) -> web.Response:
         health = await probe.read_health()
-        is_open = health.status != "failed"
-        return _respond({"open": is_open, "reasons": [] if is_open else health.problems}, is_open)
+        return _respond(
+            {"open": health.is_ready, "reasons": [] if health.is_ready else health.problems}, health.is_ready
+        )
 
     async def metrics(_: web.Request) -> web.Response:
         return web.Response(

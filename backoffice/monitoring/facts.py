@@ -14,7 +14,7 @@ MAX_HOLES = 100
 
 @dataclass(frozen=True)
 class SourceFacts:
-    """The recorder's last report."""
+    """The state that the recorder last stored."""
 
     last_position: int
     updated_at: int | None
@@ -27,7 +27,7 @@ class SourceFacts:
 
 @dataclass(frozen=True)
 class ConsumerFacts:
-    """A consumer's last report."""
+    """The state that a consumer last stored."""
 
     name: str
     watermark: int = 0

@@ -35,7 +35,7 @@ class ResendWindow:
 
 @dataclass(frozen=True)
 class Health:
-    """The document of `/health/ready` and `status --json`. Unless it is `failed`, net positions can be trusted."""
+    """The document of `/health/ready` and `status --json`."""
 
     status: Literal["ok", "degraded", "failed"]
     checks: tuple[Check, ...]
@@ -43,6 +43,11 @@ class Health:
     consumers: tuple[ConsumerFacts, ...] = ()
     holes: tuple[OpenHole, ...] = ()
     resend_window: ResendWindow | None = None
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether net positions can be trusted, which opens the order gate."""
+        return self.status != "failed"
 
     @property
     def problems(self) -> list[str]:

@@ -21,7 +21,7 @@ def render_metrics(health: Health) -> bytes:
                 gauge.labels(key).set(value)
 
     checks, consumers = health.checks, health.consumers
-    add("ready", "1 if the order gate is open.", health.status != "failed")
+    add("ready", "1 if the order gate is open.", health.is_ready)
     add("database_up", "1 if the database can be read.", health.last_position is not None)
     if health.last_position is not None:
         add("log_position", "The last position of the log.", health.last_position)

@@ -2,6 +2,9 @@
 
 A feed heartbeat whose totals match proves the holes before it empty. Otherwise the verifier adopts the venue's totals
 and requests the trades since the last match.
+
+The positions of a stream are the venue's ApplSeqNums, or HopRefIDs in FIX 4.4.
+Only rows, holes and resolutions have log positions.
 """
 
 import re
@@ -17,10 +20,11 @@ from backoffice.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
 from gateway.fix.dictionary.tags import Tag
 
-_MARGIN = 5 * SECOND
+_REPLAY_MARGIN = 5 * SECOND
 """How far a replay starts before the last verified clock tick, which travels in another stream than the reports."""
 _RETRY_AFTER = 5 * SECOND
-_ENTRY = re.compile(
+_TIME_LENGTH = len("20260105-12:00:00.123")
+_TOTALS = re.compile(
     r"(\S+) position (\d{1,19}) day (\w+) from (\d{1,19}) reports \d+ fills (\d{1,19}) digest ([0-9a-f]{8})"
     r" tick_age_ms (?:(\d{1,12})|none)"
 )
@@ -29,12 +33,12 @@ _LOST_RANGE = re.compile(r"(\S+/\S+) \d+ to (\d{1,19})")
 _RETAINED_FROM = re.compile(r"(\S+) is retained from (\d{1,19}) on")
 
 
-class _Entry(NamedTuple):
+class _Totals(NamedTuple):
     """One stream in a feed heartbeat. `tick_age` is in nanoseconds."""
 
     position: int
     day: str
-    first: int
+    day_first_position: int
     fills: int
     digest: int
     tick_age: int | None
@@ -44,6 +48,7 @@ class _Stream(msgspec.Struct):
     """What was received from one ApplID."""
 
     last_number: int = 0
+    """The highest number from `_identify`. An event at or below it is a duplicate."""
     last_time: str = ""
     """No event up to `last_number` has a later TransactTime. Its precision is milliseconds, as in FIX 4.2."""
     day: str = "none"
@@ -57,16 +62,16 @@ class _Stream(msgspec.Struct):
     """Every fill up to `verified_position`, and every fill before this TransactTime, is in the log."""
     needs_replay: bool = False
 
-    def is_covered_by(self, entry: _Entry) -> bool:
+    def is_covered_by(self, totals: _Totals) -> bool:
         """Whether no event since the last feed heartbeat can be missing from a day that the totals omit."""
         return (
-            entry.day == self.heartbeat_day
-            or entry.first == self.heartbeat_position + 1
-            or entry.position == self.heartbeat_position + self.events_since_heartbeat
+            totals.day == self.heartbeat_day
+            or totals.day_first_position == self.heartbeat_position + 1
+            or totals.position == self.heartbeat_position + self.events_since_heartbeat
         )
 
 
-class _State(msgspec.Struct):
+class _FeedState(msgspec.Struct):
     """The value of `source.feed_state`."""
 
     streams: dict[str, _Stream] = {}
@@ -79,12 +84,15 @@ class _State(msgspec.Struct):
 
 @dataclass
 class _Replay:
+    """A trade replay in progress. `expected` is -1 until the venue acknowledges the request."""
+
     request_id: bytes
     since: int
     progress_at: int = 0
     expected: int = -1
     received: int = 0
     removed: str = ""
+    """The acknowledgement's Text(58), if the venue has removed unverified trades."""
 
 
 class FeedVerifier:
@@ -95,7 +103,7 @@ class FeedVerifier:
     """
 
     def __init__(self, state: str | None, is_fix_4_2: bool) -> None:
-        self._state = msgspec.json.decode(state or "{}", type=_State)
+        self._state = msgspec.json.decode(state or "{}", type=_FeedState)
         self._is_fix_4_2 = is_fix_4_2
         self.on_logon()
 
@@ -135,17 +143,17 @@ class FeedVerifier:
 
     def on_message(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
         """Process an application message with a new MsgSeqNum, and return what it reveals."""
-        if row.msg_type in ("8", "9", "r"):
+        if row.msg_type in ("8", "9", "r"):  # ExecutionReport, OrderCancelReject, OrderMassCancelReport
             return self._on_report(fields, row)
-        if row.msg_type in ("AE", "AQ"):
+        if row.msg_type in ("AE", "AQ"):  # TradeCaptureReport, TradeCaptureReportRequestAck
             return self._on_replayed(fields, row)
-        headline, text = fields.get(b"148"), decode_text(fields.get(Tag.TEXT, b"none"))
-        if headline == b"BEACON" or fields.get(b"1426") == b"2":
+        headline, text = fields.get(Tag.HEADLINE), decode_text(fields.get(Tag.TEXT, b"none"))
+        if headline == b"BEACON" or fields.get(Tag.APPL_REPORT_TYPE) == b"2":
             return self._on_feed_heartbeat(text, parse_timestamp(fields.get(Tag.SENDING_TIME, b"")), row)
         if headline == b"HISTORY_REMOVED":
             # The totals omit reports that were never sent, so they prove nothing about the listed ranges.
             is_lost = any(not self._is_verified(name, int(last)) for name, last in _LOST_RANGE.findall(text))
-            return _hole(
+            return _build_hole(
                 row, HoleKind.UNRECOVERABLE if is_lost else HoleKind.HISTORY_REMOVED, f"HISTORY_REMOVED: {text}"
             )
         if headline == b"NOT_DELIVERED":
@@ -153,14 +161,15 @@ class FeedVerifier:
             detail = f"NOT_DELIVERED: the venue quarantined an event in {name or 'the feed'}; ask its operator"
             if not name or (name, number) != self._state.last_not_delivered:
                 self._state.last_not_delivered = name, number
-                return _hole(row, HoleKind.UNRECOVERABLE, detail)
+                return _build_hole(row, HoleKind.UNRECOVERABLE, detail)
         return None
 
     def _identify(self, fields: Fields) -> tuple[str, int]:
         """Return an event's stream, and a number that increases within it. The stream is empty if unknown."""
-        if name := fields.get(b"628") or fields.get(b"1180"):
-            return decode_text(name), parse_unsigned(fields.get(b"630") or fields.get(b"1181", b""), 19)
-        if self._is_fix_4_2 and (parts := _EXEC_ID.fullmatch(fields.get(b"17", b""))):
+        if name := fields.get(Tag.HOP_COMP_ID) or fields.get(Tag.APPL_ID):
+            number = fields.get(Tag.HOP_REF_ID) or fields.get(Tag.APPL_SEQ_NUM, b"")
+            return decode_text(name), parse_unsigned(number, 19)
+        if self._is_fix_4_2 and (parts := _EXEC_ID.fullmatch(fields.get(Tag.EXEC_ID, b""))):
             return decode_text(parts[1]), int(parts[2]) << 32 | int(parts[3])
         return "", 0
 
@@ -176,11 +185,11 @@ class FeedVerifier:
             return None
         stream = self._state.streams.get(name) or self._state.streams.setdefault(name, _Stream())
         # A mass cancel report combines several partitions, and is not in the totals.
-        time = "" if row.msg_type == "r" else fields.get(b"60", b"")[:21].decode("latin-1")
+        time = "" if row.msg_type == "r" else fields.get(Tag.TRANSACT_TIME, b"")[:_TIME_LENGTH].decode("latin-1")
         if number <= stream.last_number:
-            return (
-                self._on_data_lost(f"{name} numbers new events like old ones", row) if time > stream.last_time else None
-            )
+            if time > stream.last_time:
+                return self._on_data_lost(f"{name} numbers new events like old ones", row)
+            return None
         stream.last_number = number
         stream.events_since_heartbeat += 1
         if time > stream.last_time:
@@ -188,27 +197,28 @@ class FeedVerifier:
         if time and (stream.day == "none" or time[:8] > stream.day):
             stream.day, stream.fills, stream.digest = time[:8], 0, 0
         if row.msg_type == "8":
-            stream.fills += fields.get(b"150") in (b"F", b"1", b"2")
-            stream.digest = (stream.digest + crc32(fields.get(b"17", b""))) % 2**32
+            stream.fills += fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2")
+            stream.digest = (stream.digest + crc32(fields.get(Tag.EXEC_ID, b""))) % 2**32
         return None
 
     def _on_feed_heartbeat(self, text: str, sent_at: int, row: LogRow) -> Hole | Resolution | None:
-        state, self.current_at = self._state, None
-        entries = {
-            self._stream_name(name): _Entry(
+        state = self._state
+        self.current_at = None
+        reported = {
+            self._stream_name(name): _Totals(
                 int(position), day, int(first), int(fills), int(digest, 16), int(age) * 1_000_000 if age else None
             )
-            for name, position, day, first, fills, digest, age in _ENTRY.findall(text)
+            for name, position, day, first, fills, digest, age in _TOTALS.findall(text)
         }
-        if text != "none" and len(entries) != text.count("; ") + 1:
+        if text != "none" and len(reported) != text.count("; ") + 1:
             self.reason = "a feed heartbeat is malformed, or covers several participants, which needs FIX 4.4 or later"
             return None
         for name, stream in state.streams.items():
-            if name in entries and entries[name].position < stream.heartbeat_position:
-                return self._on_data_lost(f"{name} went back to position {entries[name].position}", row)
-            if name not in entries and HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
+            if name in reported and reported[name].position < stream.heartbeat_position:
+                return self._on_data_lost(f"{name} went back to position {reported[name].position}", row)
+            if name not in reported and HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
                 return self._on_data_lost(f"{name} no longer exists", row)
-        if differing := self._compare(entries, sent_at):
+        if differing := self._compare_and_adopt(reported, sent_at):
             self._replay = None
         if incomplete := [stream for stream in state.streams.values() if stream.needs_replay]:
             detail = f"the feed heartbeat does not confirm the reports received from {', '.join(differing)}"
@@ -218,59 +228,57 @@ class FeedVerifier:
                 request_id = b"%d-%d" % (row.position, row.received_at // SECOND)
                 self._replay = _Replay(request_id, min(stream.verified_time for stream in incomplete))
                 self.reason = "replaying trades that may be missing"
-            return None if self.is_recovering else _hole(row, HoleKind.TOTALS_MISMATCH, detail)
-        state.streams = {name: state.streams[name] for name in entries}
-        ages = [entry.tick_age for entry in entries.values() if entry.tick_age is not None]
-        if len(ages) == len(entries):
+            return None if self.is_recovering else _build_hole(row, HoleKind.TOTALS_MISMATCH, detail)
+        state.streams = {name: state.streams[name] for name in reported}
+        ages = [totals.tick_age for totals in reported.values() if totals.tick_age is not None]
+        if len(ages) == len(reported):
             self.current_at, self.reason = min(sent_at, row.received_at) - max(ages, default=0), None
         else:
             self.reason = "a symbol partition of the venue has sent no clock tick"
         return self._resolve("proved_empty", "the feed heartbeat's totals match", row) if self.is_recovering else None
 
-    def _compare(self, entries: dict[str, _Entry], sent_at: int) -> list[str]:
+    def _compare_and_adopt(self, reported: dict[str, _Totals], sent_at: int) -> list[str]:
         """Mark and return the streams that a feed heartbeat does not confirm. Continue from the venue's totals."""
         state = self._state
         # FIX 4.2 cannot replay an earlier day, so it relies on Ordinal never gap-filling an available report.
-        doubts = state.hole_kinds - {HoleKind.GAP_FILL} if self._is_fix_4_2 else state.hole_kinds
-        needs_proof, state.has_baseline = bool(doubts) or not state.has_baseline, True
+        unproved_kinds = state.hole_kinds - {HoleKind.GAP_FILL} if self._is_fix_4_2 else state.hole_kinds
+        needs_proof = bool(unproved_kinds) or not state.has_baseline
+        state.has_baseline = True
         differing = [
-            name for name, it in state.streams.items() if doubts and name not in entries and not it.needs_replay
+            name
+            for name, it in state.streams.items()
+            if unproved_kinds and name not in reported and not it.needs_replay
         ]
-        for name, entry in entries.items():
+        for name, totals in reported.items():
             stream = state.streams.setdefault(name, _Stream())
-            is_equal = (entry.fills, entry.digest) == (
-                (stream.fills, stream.digest) if entry.day == stream.day else (0, 0)
-            )
-            if not is_equal or (needs_proof and not stream.is_covered_by(entry)):
+            received = (stream.fills, stream.digest) if totals.day == stream.day else (0, 0)
+            if received != (totals.fills, totals.digest) or (needs_proof and not stream.is_covered_by(totals)):
                 differing.append(name)
-                if not self._is_fix_4_2 and entry.position > stream.last_number:
-                    stream.last_number = entry.position
-                    stream.last_time = timestamp_text(sent_at + _MARGIN)[:21].decode()
+                if not self._is_fix_4_2 and totals.position > stream.last_number:
+                    stream.last_number = totals.position
+                    stream.last_time = timestamp_text(sent_at + _REPLAY_MARGIN)[:_TIME_LENGTH].decode()
             elif not stream.needs_replay:
-                stream.verified_position = entry.position
-                if entry.tick_age is not None and entry.tick_age < _MARGIN:
-                    stream.verified_time = sent_at - entry.tick_age - _MARGIN
-            stream.day, stream.fills, stream.digest = entry.day, entry.fills, entry.digest
-            stream.heartbeat_position, stream.heartbeat_day, stream.events_since_heartbeat = (
-                entry.position,
-                entry.day,
-                0,
-            )
+                stream.verified_position = totals.position
+                if totals.tick_age is not None and totals.tick_age < _REPLAY_MARGIN:
+                    stream.verified_time = sent_at - totals.tick_age - _REPLAY_MARGIN
+            stream.day, stream.fills, stream.digest = totals.day, totals.fills, totals.digest
+            stream.heartbeat_position, stream.heartbeat_day = totals.position, totals.day
+            stream.events_since_heartbeat = 0
         for name in differing:
             state.streams[name].needs_replay = True
         return differing
 
     def _on_replayed(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
         replay, text = self._replay, decode_text(fields.get(Tag.TEXT, b""))
-        if replay is None or fields.get(b"568") != replay.request_id:
+        if replay is None or fields.get(Tag.TRADE_REQUEST_ID) != replay.request_id:
             return None
         replay.progress_at = row.received_at
         if row.msg_type == "AE":
             replay.received += 1
-        elif fields.get(b"750") == b"2":
+        elif fields.get(Tag.TRADE_REQUEST_STATUS) == b"2":
             self.reason = f"the venue rejected the trade replay: {text}"
         else:
-            replay.expected, replay.received = parse_seq_num(fields, b"748"), 0
+            replay.expected, replay.received = parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS), 0
             if any(not self._is_verified(name, int(first) - 1) for name, first in _RETAINED_FROM.findall(text)):
                 replay.removed = text
         if replay.received != replay.expected:
@@ -285,13 +293,13 @@ class FeedVerifier:
         return Resolution(first, row.position, kind, f"{why} at log position {row.position}", row.received_at)
 
     def _on_data_lost(self, evidence: str, row: LogRow) -> Hole:
-        self._state = _State()
+        self._state = _FeedState()
         return self._give_up(f"the venue lost its data ({evidence}) and will reuse ExecIDs; use a new database", row)
 
     def _give_up(self, detail: str, row: LogRow) -> Hole:
         """Leave the open holes to the operator, and return one more that explains why."""
         self._end_recovery()
-        return _hole(row, HoleKind.UNRECOVERABLE, detail)
+        return _build_hole(row, HoleKind.UNRECOVERABLE, detail)
 
     def _end_recovery(self) -> None:
         self._state.first_hole, self._state.hole_kinds = 0, set()
@@ -301,5 +309,5 @@ class FeedVerifier:
             stream.needs_replay = False
 
 
-def _hole(row: LogRow, kind: HoleKind, detail: str) -> Hole:
+def _build_hole(row: LogRow, kind: HoleKind, detail: str) -> Hole:
     return Hole(row.position, kind, row.epoch, row.received_at, detail)

@@ -5,13 +5,13 @@ import logging
 import time
 from collections.abc import Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import suppress
 
 from backoffice.config.model import DropCopyConfig, Source
 from backoffice.database.store import RoleLock
 from backoffice.errors import reason_of
 from backoffice.recorder.recording import Recording
 from backoffice.recorder.store import commit_batch, load_state
+from backoffice.shutdown import wait_for_stop
 from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
 from gateway.fix.dictionary.tags import TRADE_CAPTURE_REPORT_REQUEST
 from gateway.fix.limits import Limits
@@ -20,7 +20,7 @@ from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 from gateway.initiator import Initiator
 
-log = logging.getLogger(__name__)
+_log = logging.getLogger(__name__)
 
 _MIN_BACKOFF_S = 0.1
 _MAX_BACKOFF_S = 5
@@ -83,13 +83,13 @@ class _Recorder:
 
     async def _refresh(self) -> None:
         """Show every second that the recorder is running, and log out when it stops."""
-        while await self._sleep(1):
+        while not await wait_for_stop(self._stop, 1):
             await self._commit()
         self._initiator.logout()
 
     async def _reconnect(self) -> None:
         delay_s, logged = 0.0, None
-        while await self._sleep(delay_s):
+        while not await wait_for_stop(self._stop, delay_s):
             began = time.monotonic()
             reason = self._recording.on_disconnected(await self._run_connection())
             await self._commit()
@@ -100,7 +100,7 @@ class _Recorder:
             else:
                 delay_s = min(max(_MIN_BACKOFF_S, 2 * delay_s), _MAX_BACKOFF_S)
             if reason != logged and not self._stop.is_set():
-                log.warning("%s; reconnecting", reason)
+                _log.warning("%s; reconnecting", reason)
                 logged = reason
 
     async def _run_connection(self) -> str:
@@ -123,14 +123,8 @@ class _Recorder:
             self._initiator.send(TRADE_CAPTURE_REPORT_REQUEST, request)
 
     async def _commit(self) -> None:
-        # A failure keeps the lock: a later commit would store sequence numbers beyond the rows that were lost.
+        # Not `async with`: after a failure, another commit would store sequence numbers beyond the lost rows.
         await self._committing.acquire()
         state, batch = self._recording.take_batch(time.time_ns())
         await asyncio.wrap_future(self._thread.submit(commit_batch, self._lock, state, batch))
         self._committing.release()
-
-    async def _sleep(self, seconds: float) -> bool:
-        """Wait, and return whether to continue."""
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self._stop.wait(), seconds)
-        return not self._stop.is_set()

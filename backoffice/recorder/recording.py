@@ -63,10 +63,16 @@ class Recording:
         self.must_reconnect = False
         """Whether the connection's sequence numbers are obsolete."""
         self._sequence_index = self._highest_queued = 0
-        self._is_reset_due = self._is_epoch_unused = self._is_resuming = self._has_logged_on = False
+        self._has_logged_on = False
+        self._is_reset_due = False
+        """Whether the session was down at a scheduled reset, so that the next read starts an epoch."""
+        self._is_epoch_unused = False
+        """Whether this connection started an epoch that has no message yet. A reset then needs no further epoch."""
+        self._is_resuming = False
+        """Whether the Logon continued stored sequence numbers, and no new application message has arrived since."""
         self._delivered_at: int | None = None
         self._end_reason = ""
-        self._skipped: dict[int, bytes] = {}
+        self._skipped_msg_types: dict[int, bytes] = {}
         """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
 
     def prepare_logon(self, now: int) -> SequenceState:
@@ -157,7 +163,7 @@ class Recording:
             return
         if is_harmless:
             self._witness(number, now)
-        elif in_sequence or self._skipped.pop(number, b"") == msg_type:
+        elif in_sequence or self._skipped_msg_types.pop(number, b"") == msg_type:
             self._on_new_message(fields, self._batch.rows[-1])
 
     def _on_new_message(self, fields: Fields, row: LogRow) -> None:
@@ -247,7 +253,7 @@ class Recording:
     def _on_skipped(self, skipped: SeqNumsSkipped, now: int) -> None:
         state, window_s = self._state, self._profile.resend_window_s
         first, last, is_gap_fill, queued = skipped
-        state.next_in, self._skipped = last + 1, dict(queued)
+        state.next_in, self._skipped_msg_types = last + 1, dict(queued)
         witnessed = {number for number in self._witnessed if first <= number <= last}
         self._witnessed -= witnessed
         known = witnessed.union(it for it, msg_type in queued.items() if it >= first and msg_type != SEQUENCE_RESET)

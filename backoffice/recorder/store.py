@@ -11,7 +11,7 @@ from backoffice.database.schema import dropcopy_log, epochs, holes, source, witn
 from backoffice.database.store import RoleLock
 from backoffice.recorder.batch import Batch, HoleKind, SourceState
 
-log = logging.getLogger(__name__)
+_log = logging.getLogger(__name__)
 
 
 def load_state(lock: RoleLock) -> tuple[SourceState, int, set[int]]:
@@ -38,6 +38,6 @@ def commit_batch(lock: RoleLock, state: SourceState, batch: Batch) -> None:
                     resolve_hole(connection, row.id, kind, "recorder", why, now)
         connection.execute(update(source), vars(state))
     for hole in batch.holes:
-        log.warning("hole at log position %d: %s", hole.position, hole.detail)
+        _log.warning("hole at log position %d: %s", hole.position, hole.detail)
     for resolution in batch.resolutions:
-        log.info("holes from log position %d are resolved: %s", resolution.first_position, resolution.why)
+        _log.info("holes from log position %d are resolved: %s", resolution.first_position, resolution.why)

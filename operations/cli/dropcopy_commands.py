@@ -89,7 +89,7 @@ def status(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
         print(json.dumps(asdict(health)))
     else:
         print_health(health)
-    raise typer.Exit(int(health.status == "failed"))
+    raise typer.Exit(0 if health.is_ready else 1)
 
 
 @dropcopy_app.command()
@@ -133,7 +133,7 @@ def fills(
     if as_json:
         print(json.dumps(rows))
     else:
-        print_table(_FILL_COLUMNS, [row | {"time": format_time(row["transact_time"])} for row in rows])
+        print_table(_FILL_COLUMNS, [{**row, "time": format_time(row["transact_time"])} for row in rows])
 
 
 @dropcopy_app.command()
@@ -269,7 +269,7 @@ def _read_health(connection: "Connection", config: "DropCopyConfig") -> "Health"
 
 
 def _warn_if_unhealthy(connection: "Connection", config: "DropCopyConfig") -> None:
-    if (health := _read_health(connection, config)).status == "failed":
+    if not (health := _read_health(connection, config)).is_ready:
         print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
 
 

@@ -43,7 +43,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) ->
 def print_health(health: "Health") -> None:
     """Print the output of `status`."""
     end, window = health.last_position or 0, health.resend_window
-    print(f"health: {health.status}; the order gate is {'closed' if health.status == 'failed' else 'open'}")
+    print(f"health: {health.status}; the order gate is {'open' if health.is_ready else 'closed'}")
     for problem in health.problems:
         print(f"  {printable(problem)}")
     print(f"last log position: {end}")

@@ -8,9 +8,9 @@ from tests.tidy.sources import ROOT
 
 
 def test_every_key_is_documented():
-    text = "".join((ROOT / f"docs/reference/drop-copy-{page}.md").read_text() for page in ("config", "booking"))
+    text = (ROOT / "docs/reference/drop-copy-config.md").read_text()
     tables = DropCopyConfig.model_json_schema()["$defs"].values()
-    assert [key for table in tables for key in table.get("properties", ()) if not re.search(f"[`.]{key}`", text)] == []
+    assert [key for table in tables for key in table.get("properties", ()) if f"`{key}`" not in text] == []
 
 
 def test_example_in_the_guide_loads(tmp_path):
