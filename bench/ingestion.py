@@ -85,7 +85,9 @@ def _measure_resend(file: Path, url: str, messages: int) -> dict[str, int]:
     with socket.create_server(("127.0.0.1", 0)) as listener, closing(Database(url)) as database:
         listener.settimeout(60)
         command = [Path(sys.executable).with_name("ordinal"), "dropcopy", "run", file, "--db", url]
-        with subprocess.Popen([*command, "--connect", f"127.0.0.1:{listener.getsockname()[1]}"]) as process:
+        command += ["--connect", f"127.0.0.1:{listener.getsockname()[1]}"]
+        log = file.with_suffix(".log")
+        with log.open("w") as stream, subprocess.Popen(command, stderr=stream) as process:
             try:
                 for first in (1, messages + 2):
                     with listener.accept()[0] as peer:
@@ -93,6 +95,9 @@ def _measure_resend(file: Path, url: str, messages: int) -> dict[str, int]:
                     with database.read() as connection:
                         positions.append(read_positions(connection, config))
                 peak_kib = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[0])
+            except Exception as error:
+                error.add_note(log.read_text()[-2000:])
+                raise
             finally:
                 process.kill()
         with database.read() as connection:
