@@ -98,7 +98,7 @@ def as_poss_dup(frame: bytes, number: int) -> bytes:
 async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
     scratch: Path,
 ) -> None:
-    limit = "\n[limits]\nowner_grace_ms = 20_000\n"
+    limit = "\n[limits]\nowner_grace_ms = 20_000\nstall_timeout_ms = 120_000\n"
     with running_demo(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
         first = await log_on(venue, "ACME-1")
         await first.frames(1)

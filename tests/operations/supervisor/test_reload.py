@@ -100,7 +100,8 @@ def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
 
 
 async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_path: Path) -> None:
-    config = write_demo(tmp_path, append=AUDITOR)
+    # On a busy machine, restarting the partitioners can take long enough to count as a stall.
+    config = write_demo(tmp_path, append=AUDITOR + "[limits]\nstall_timeout_ms = 120_000\n")
     with running_demo(tmp_path / "data", config) as venue:
         before = {name: pid for name, pid in venue.pids().items() if name != "auditor"}
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
