@@ -86,7 +86,7 @@ class Bookkeeper:
         if time != known.transact_time or fee != known.reported_fee:
             self._journal.edit(known)
             known.transact_time, known.reported_fee = time, fee
-            if known.status != "pending":
+            if known.status not in ("pending", "discarded"):
                 self._restate(self._journal.load_fill(known))
 
     def _pair(self, fill: Entry, received_at: int) -> None:
@@ -141,14 +141,15 @@ class Bookkeeper:
         else:
             return None if target.status == "pending" else target
         detail = f"{amendment.action} {amendment.exec_id} refers to ExecID {target.exec_id}, which {problem}"
+        if amendment.id < target.id:
+            detail += f"; to discard the {amendment.action}, run `accept-loss --amendment {amendment.id}`"
         raise BookingError(detail, CONFLICTING_AMENDMENT)
 
     def _restate(self, fill: Entry) -> None:
         """Derive the status, place and value of a fill and its dependents from their reports."""
         entries = [fill, *self._journal.load_dependents(fill)]
         versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
-        corrected = {entry.ref_exec_id for entry in versions.values()}
-        latest = max(versions.values(), key=lambda entry: (entry.exec_id not in corrected, build_sort_key(entry)))
+        latest = _find_latest(list(versions.values()))
         busted_at = max((entry.transact_time for entry in entries if entry.action == "bust"), default=None)
         if busted_at is not None and latest is not fill and _is_later(latest.transact_time, busted_at):
             detail = f"correction {latest.exec_id} follows the bust of ExecID {fill.exec_id}; {_ASK_VENUE}"
@@ -166,6 +167,17 @@ class Bookkeeper:
             version = versions.pop(version.ref_exec_id)
         if latest is not fill or fill.reported_fee is not None:
             latest.fee = _compute_fee(latest, version.reported_fee, self._rules.find_terms(fill)[1])
+
+
+def _find_latest(versions: list[Entry]) -> Entry:
+    """Return the version of a fill that applies. Raise BookingError if neither references nor times decide."""
+    corrected = {entry.ref_exec_id for entry in versions}
+    *others, latest = sorted([it for it in versions if it.exec_id not in corrected] or versions, key=build_sort_key)
+    for other in others:
+        if other.transact_time == latest.transact_time and list_differences(other, latest):
+            detail = f"corrections {other.exec_id} and {latest.exec_id} of one fill have the same TransactTime"
+            raise BookingError(f"{detail}; {_ASK_VENUE}, and `reconcile` a later correction", CONFLICTING_AMENDMENT)
+    return latest
 
 
 def _is_later(time: int, other: int) -> bool:

@@ -45,7 +45,8 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
                 line = reader.line_num
                 if len(values) != len(header):
                     raise BookingError(f"found {len(values)} values; expected {len(header)}")
-                yield line, _parse_record(dict(zip(header, map(str.strip, values), strict=True)), config)
+                stripped = (value.strip(" \t") for value in values)  # Latin-1's other spaces occur within UTF-8
+                yield line, _parse_record(dict(zip(header, stripped, strict=True)), config)
     except BookingError as error:
         raise InvalidInputError(f"{path}:{line}: {reason_of(error)}") from None
     except (OSError, csv.Error) as error:

@@ -62,8 +62,8 @@ class Entry(Struct, eq=False, gc=False):
     id: int = 0
     generation: int = 0
     """The start time of the trade generation, or 0 if ExecIDs never repeat."""
-    status: Literal["booked", "replaced", "busted", "pending"] = "pending"
-    """Only `booked` entries count toward net positions. A `pending` amendment waits for its fill."""
+    status: Literal["booked", "replaced", "busted", "pending", "discarded"] = "pending"
+    """Only `booked` entries count toward net positions. A `pending` amendment waits for its fill, unless discarded."""
     fill_id: int | None = None
     """The `id` of the fill on which this entry depends."""
     sort_key: bytes = b""

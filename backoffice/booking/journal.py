@@ -42,7 +42,8 @@ class Journal:
     def load_related(self, reports: Sequence[Entry]) -> None:
         """Load every entry that the reports may duplicate, amend, pair with or be amended by."""
         oldest = self._rules.find_generation(min(report.transact_time for report in reports))
-        self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
+        stored = self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
+        self._release_keys(stored, reports)
         exec_ids, trade_ids, references = set(), set(), set()
         for report in reports:
             known = self.by_identity.get(self._rules.identify(report))
@@ -90,7 +91,6 @@ class Journal:
 
     def flush(self) -> None:
         """Write the new and changed entries and their net positions. Do not use this object afterwards."""
-        insert_rows(self._connection, fill_journal, list(map(astuple, self._added)))
         changes = list(self._added)
         updates = defaultdict(list)
         for before in self._before_edit.values():
@@ -102,7 +102,18 @@ class Journal:
                 changes += (before, entry)
         for rows in updates.values():
             self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
+        insert_rows(self._connection, fill_journal, list(map(astuple, self._added)))  # may take a released key
         update_positions(self._connection, (entry for entry in changes if entry.status == "booked"))
+
+    def _release_keys(self, stored: list[Entry], reports: Sequence[Entry]) -> None:
+        """Update stored generations that a change of the calendar has outdated, where a report needs their key."""
+        find_generation = self._rules.find_generation
+        if outdated := [entry for entry in stored if entry.generation != find_generation(entry.transact_time)]:
+            needed = {(report.exec_id, find_generation(report.transact_time)) for report in reports}
+            for entry in outdated:
+                if (entry.exec_id, entry.generation) in needed:
+                    self.edit(entry)
+                    entry.generation = find_generation(entry.transact_time)
 
     def _load_among(self, column: ColumnElement[str], values: set[str], oldest_generation: int) -> list[Entry]:
         if not values:
@@ -122,6 +133,8 @@ class Journal:
         self._by_id[entry.id] = entry
         if entry.action != "placeholder":
             self.by_identity[self._rules.identify(entry)] = entry
+            if entry.status == "discarded":
+                return entry
             self.by_exec_id[entry.exec_id].append(entry)
             if entry.trade_id:
                 self.by_trade_id[entry.trade_id].append(entry)

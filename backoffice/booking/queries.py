@@ -104,5 +104,5 @@ def describe_pending_amendment(connection: Connection) -> str | None:
         return None
     return (
         f"{row.action} {row.exec_id} refers to ExecID {row.ref_exec_id} ({row.side} {row.symbol}), which is not"
-        " booked; book that fill with `ordinal dropcopy reconcile`"
+        f" booked; book that fill with `ordinal dropcopy reconcile`, or run `accept-loss --amendment {row.id}`"
     )

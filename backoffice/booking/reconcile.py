@@ -15,15 +15,23 @@ from backoffice.booking.entry import BookingError, Entry, encode_time, infer_res
 from backoffice.booking.journal import Journal
 from backoffice.booking.positions import read_booked
 from backoffice.booking.rules import BookingRules
+from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
 from backoffice.database.bulk import prefer_indexes
 from backoffice.database.log import read_open_holes, resolve_hole
-from backoffice.database.schema import holes, net_positions
+from backoffice.database.schema import fill_journal, holes, net_positions
 from backoffice.database.store import Database
 from backoffice.errors import BackofficeError, InvalidInputError, reason_of
 
 PAGE_RECORDS = 2000
 MAX_DIFFERENCES = 1000
+_LAST_FILL_TIME = (
+    select(fill_journal.c.transact_time)
+    .filter_by(action="fill", status="booked")
+    .where(fill_journal.c.log_position.is_not(None))
+    .order_by(fill_journal.c.id.desc())
+    .limit(1)
+)
 
 
 @dataclass
@@ -40,6 +48,11 @@ class Reconciliation:
     """The first MAX_DIFFERENCES conflicts and unlisted fills."""
     resolved_holes: list[int] = field(default_factory=list)
 
+    @property
+    def confirms_books(self) -> bool:
+        """Whether the file and the books agree. An unlisted fill may be one whose bust was lost."""
+        return self.booked + self.matched > 0 and not self.conflicts and not self.unlisted
+
 
 def reconcile(
     database: Database,
@@ -51,7 +64,7 @@ def reconcile(
     progress: Callable[[int, int], object] = lambda done, total: None,
     dry_run: bool = False,
 ) -> Reconciliation:
-    """Book the missing records of a CSV file, and resolve the given holes unless a record conflicts.
+    """Book the missing records of a CSV file, and resolve the given holes if no difference remains.
 
     Each page is a transaction, so the service keeps running and an interrupted call can be repeated. Raise
     InvalidInputError, before any change, for an invalid file or hole, and BackofficeError for an unbookable record.
@@ -59,30 +72,29 @@ def reconcile(
     with database.read() as connection:
         if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
             raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
-    total, start, end = 0, 2**63, 0
+        # A file that covers a hole overlaps the books before it.
+        is_open = any(hole.id in hole_ids for hole in read_open_holes(connection))
+        last_fill_time = connection.scalar(_LAST_FILL_TIME) if is_open else None
+    total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
     for _, record in read_clearing_records(path, config):
         total += 1
         if record.action == "fill":
             start, end = min(start, record.transact_time), max(end, record.transact_time)
-    rules = BookingRules(config)
-    comparison = _Comparison(rules)
-    records, done = read_clearing_records(path, config), 0
-    while page := list(islice(records, PAGE_RECORDS)):
-        with database.read() if dry_run else database.write(exclude="trades") as connection:
-            journal = Journal(connection, rules)
-            journal.load_related([record for _, record in page])
-            for line, record in page:
-                try:
-                    comparison.add_record(journal, line, record, now)
-                except BookingError as error:
-                    raise BackofficeError(f"{path}:{line}: {reason_of(error)}") from None
-            if not dry_run:
-                journal.flush()
-        done += len(page)
-        progress(done, total)
-    with database.read() as connection:
-        result = comparison.finish(connection, start, end + infer_resolution(end))
-    if hole_ids and not result.conflicts and not dry_run:
+    rules, done, result = BookingRules(config), 0, Reconciliation()
+    passes = (False,) if dry_run else (False, True)  # the first pass rejects a wrong file before any change
+    for is_booking in passes:
+        comparison, records = _Comparison(rules), read_clearing_records(path, config)
+        while page := list(islice(records, PAGE_RECORDS)):
+            with database.write(exclude="trades") if is_booking else database.read() as connection:
+                journal = Journal(connection, rules)
+                comparison.add_page(journal, path, page, now)
+                if is_booking:
+                    journal.flush()
+            done += len(page)
+            progress(done, total * len(passes))
+        with database.read() as connection:
+            result = comparison.finish(connection, start, end + infer_resolution(end))
+    if hole_ids and result.confirms_books and not dry_run:
         with path.open("rb") as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
         why = f"{path.name} (SHA-256 {digest}): {result.booked} booked, {result.matched} matched"
@@ -103,12 +115,24 @@ class _Comparison:
         """The IDs of the entries that the file mentions."""
         self._outdated: list[tuple[set[int], str]] = []
         """For each amended fill: the amendments of which the file must list one, and the conflict otherwise."""
+        self._new_lines: dict[int, int] = {}
+        """The line of each new fill, by `_hash_values`."""
 
-    def add_record(self, journal: Journal, line: int, record: Entry, now: int) -> None:
+    def add_page(self, journal: Journal, path: Path, page: list[tuple[int, Entry]], now: int) -> None:
+        journal.load_related([record for _, record in page])
+        for line, record in page:
+            try:
+                self._add_record(journal, line, record, now)
+            except BookingError as error:
+                raise BackofficeError(f"{path}:{line}: {reason_of(error)}") from None
+
+    def _add_record(self, journal: Journal, line: int, record: Entry, now: int) -> None:
         known = journal.by_identity.get(self._rules.identify(record))
         if known is None:
             Bookkeeper(journal, self._rules).book(record, now)
-            self._listed.add(record.id)
+            self._listed.update((record.id, record.fill_id or record.id))
+            if record.action == "fill":
+                self._new_lines[_hash_values(record)] = line
             self._result.booked += 1
             return
         self._listed.add(known.id)
@@ -119,7 +143,10 @@ class _Comparison:
             if entry.action == "bust" or (entry.action, entry.status) == ("correction", "booked")
         ]
         subject = f"line {line}: ExecID {record.exec_id}"
-        if final and _is_final_version(record, fill, final[0]):
+        if known.status == "discarded":
+            self._result.conflicts += 1
+            self._describe(f"{subject}: was discarded with `accept-loss`; to book it, give it another exec_id")
+        elif final and _is_final_version(record, fill, final[0]):
             self._listed.add(final[0].id)
             self._result.matched += 1
         elif differences := list_differences(_with_booked_fee(known), record):
@@ -144,6 +171,11 @@ class _Comparison:
                 if entry.sort_key >= encode_time(end):
                     break
                 if entry.action != "placeholder" and self._listed.isdisjoint((entry.id, entry.fill_id)):
+                    if line := self._new_lines.get(_hash_values(entry)):
+                        raise InvalidInputError(
+                            f"line {line}: the record equals ExecID {entry.exec_id}, which is booked but not in the"
+                            " file; correct its exec_id, or list both fills if they are distinct"
+                        )
                     self._result.unlisted += 1
                     trade = f"{account} {entry.side} {entry.quantity:f} {symbol} at {entry.price:f}"
                     self._describe(f"ExecID {entry.exec_id} ({trade}) is booked, but not in the file")
@@ -152,6 +184,10 @@ class _Comparison:
     def _describe(self, difference: str) -> None:
         if len(self._result.differences) < MAX_DIFFERENCES:
             self._result.differences.append(difference)
+
+
+def _hash_values(fill: Entry) -> int:
+    return hash((fill.account, fill.symbol, fill.side, fill.quantity, fill.price, fill.transact_time // SECOND))
 
 
 def _with_booked_fee(entry: Entry) -> Entry:

@@ -122,7 +122,7 @@ class VenueProfile(Table):
     exec_ids_per_side: bool
     """Whether a buy and a sell may use the same ExecID."""
     unscheduled_resets: tuple[AwareDatetime, ...] = ()
-    """The times outside the `reset` calendar at which the venue restarted its ExecIDs."""
+    """The times besides `reset` at which the venue restarted its sequence numbers and any reused ExecIDs."""
     symbol_tag: int = Field(gt=0)
     trade_capture_id_tag: int = Field(gt=0)
     """The tag of a TradeCaptureReport that holds the fill's ExecID."""

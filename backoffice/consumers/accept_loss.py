@@ -1,10 +1,10 @@
 """Records an operator's decision to continue without some messages."""
 
-from sqlalchemy import insert, select
+from sqlalchemy import insert, select, update
 
 from backoffice.consumers.loop import HOLE, MISSING_LOG_ROW, WATERMARK_AHEAD
 from backoffice.database.log import read_open_holes, resolve_hole
-from backoffice.database.schema import consumer_watermarks, dropcopy_log, holes, resolutions
+from backoffice.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions
 from backoffice.database.store import Database
 from backoffice.errors import BackofficeError
 
@@ -17,6 +17,30 @@ def accept_hole(database: Database, hole_id: int, who: str, why: str, now: int) 
             raise BackofficeError(f"--hole: {hole_id} is not an open hole; `ordinal dropcopy status` lists them")
         resolve_hole(connection, hole_id, "accepted", who, why, now)
     return f"hole {hole_id}: {hole.detail}"
+
+
+def discard_amendment(database: Database, entry_id: int, who: str, why: str, now: int) -> str:
+    """Discard a bust or correction for good, and describe it. Raise BackofficeError unless it waits for its fill."""
+    with database.write(exclude="trades") as connection:
+        discard = update(fill_journal).filter_by(id=entry_id, status="pending").values(status="discarded")
+        if (entry := connection.execute(discard.returning(fill_journal)).first()) is None:
+            raise BackofficeError(
+                f"--amendment: {entry_id} is not an unmatched bust or correction; see `ordinal dropcopy status`"
+            )
+        subject = f"{entry.action} {entry.exec_id} of ExecID {entry.ref_exec_id}"
+        position = entry.log_position or 0  # a clearing record has none
+        connection.execute(
+            insert(resolutions).values(
+                consumer="trades",
+                first_position=position,
+                last_position=position,
+                kind="accepted",
+                who=who,
+                why=f"{subject}: {why}",
+                resolved_at=now,
+            )
+        )
+    return f"the loss of {subject}"
 
 
 def accept_stop(database: Database, position: int, who: str, why: str, now: int) -> str:

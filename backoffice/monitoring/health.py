@@ -92,6 +92,8 @@ def _check_source(facts: Facts, limit_s: float, now: int) -> Check:
         code, reason = "DISCONNECTED", source.reason or "the FIX session is not logged on"
     elif facts.holes:
         code, reason = HOLE, _describe_hole(facts.holes)
+        if source.recovering and source.reason:
+            reason += f", unless the recovery in progress resolves it ({source.reason})"
     elif source.recovering:
         code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
     elif not current:

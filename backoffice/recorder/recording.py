@@ -6,15 +6,16 @@ from dataclasses import replace
 from itertools import pairwise
 
 from backoffice.config.calendar import SECOND
-from backoffice.config.model import DropCopyConfig
+from backoffice.config.model import DropCopyConfig, to_nanoseconds
 from backoffice.database.log import LogRow
 from backoffice.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
 from backoffice.recorder.feed_verifier import FeedVerifier
-from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.fields import Fields, parse_timestamp
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, SEQUENCE_RESET, Tag
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, LOGOUT, SEQUENCE_RESET, Tag
 from gateway.fix.session.events import (
     Event,
+    GarbledBeforeReset,
     GarbledResend,
     LoggedOn,
     LoggedOut,
@@ -76,11 +77,13 @@ class Recording:
         """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
 
     def prepare_logon(self, now: int) -> SequenceState:
-        """Return the sequence numbers for the next connection: 1 and 1 after a scheduled reset."""
+        """Return the sequence numbers for the next connection: 1 and 1 after a reset that the profile lists."""
         state, calendar = self._state, self._profile.reset
-        if calendar and state.last_position:
+        if state.last_position:
+            resets = [calendar.previous_reset(now)] if calendar else []
+            resets += map(to_nanoseconds, self._profile.unscheduled_resets)
             last_contact = max(self._epoch_started_at, (state.in_sync_at or 0) - _RESET_TOLERANCE)
-            self._is_reset_due = last_contact < calendar.previous_reset(now)
+            self._is_reset_due = any(last_contact < reset <= now for reset in resets)
         self._is_resuming = state.next_in > 1
         return SequenceState() if self._is_reset_due else SequenceState(0, state.next_in, state.next_out)
 
@@ -88,7 +91,7 @@ class Recording:
         """Process the events of one read. Return the body of a TradeCaptureReportRequest(AD) if one is due."""
         state = self._state
         if self._is_reset_due:
-            self._start_epoch("the session was down at the venue's scheduled reset", HoleKind.SESSION_RESET, now)
+            self._start_epoch("the session was down at the venue's reset", HoleKind.SESSION_RESET, now)
         elif events and not state.epoch:
             self._start_epoch("first connection", None, now)
         state.next_out = max(state.next_out, numbers.next_out) if self.must_reconnect else numbers.next_out
@@ -159,7 +162,8 @@ class Recording:
             return
         if in_sequence:
             state.next_in, self._is_epoch_unused = number + 1, False
-        if problem:
+        # A venue may reuse the MsgSeqNum of a Logout that rejects a Logon, so that Logout is no witness.
+        if problem or (msg_type == LOGOUT and not self._has_logged_on):
             return
         if is_harmless:
             self._witness(number, now)
@@ -175,7 +179,7 @@ class Recording:
             elif finding:
                 self._add_hole(finding)
         elif row.msg_type in ("8", "AE"):
-            self._delivered_at = row.received_at
+            self._delivered_at = min(row.received_at, parse_timestamp(fields.get(Tag.SENDING_TIME, b"")))
         elif fields.get(b"148") in (b"HISTORY_REMOVED", b"NOT_DELIVERED"):  # Ordinal without feed heartbeats
             detail = decode_text(b"%b: %b" % (fields[b"148"], fields.get(Tag.TEXT, b"")))
             self._add_hole(Hole(row.position, HoleKind.UNRECOVERABLE, row.epoch, row.received_at, detail))
@@ -211,6 +215,8 @@ class Recording:
                     self._witness(number, now)
             case SeqNumsSkipped():
                 self._on_skipped(event, now)
+            case GarbledBeforeReset(expected):
+                self._highest_queued = max(self._highest_queued, expected)
             case GarbledResend(number, frame):
                 self._append(number, b"", self._mask_frame(frame), "the resend has a wrong BodyLength or CheckSum", now)
                 state.next_in = number + 1

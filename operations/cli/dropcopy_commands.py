@@ -168,6 +168,11 @@ def reconcile(
     print(json.dumps(asdict(result)) if as_json else "\n".join(map(printable, lines)))
     if result.conflicts:
         raise CheckFailedError(f"{csv}: conflicts with the fill journal; no hole was resolved")
+    if hole and not result.confirms_books:
+        raise CheckFailedError(
+            f"{csv}: is empty or lacks booked fills, so no hole was resolved; add the fills or their busts,"
+            " or run `accept-loss`"
+        )
 
 
 @dropcopy_app.command("accept-loss")
@@ -177,6 +182,7 @@ def accept_loss(
     why: Annotated[str, typer.Option(help="The reason, for the audit trail.")],
     hole: Annotated[int | None, typer.Option(metavar="ID", help="An open hole.")] = None,
     position: Annotated[int | None, typer.Option(help="The log position at which a consumer has stopped.")] = None,
+    amendment: Annotated[int | None, typer.Option(metavar="ID", help="An unmatched bust or correction.")] = None,
     db: Db = None,
     as_json: Json = False,
 ) -> None:
@@ -184,15 +190,16 @@ def accept_loss(
 
     Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --who ann --why "venue confirms no fills"
     """
-    from backoffice.consumers.accept_loss import accept_hole, accept_stop
+    from backoffice.consumers.accept_loss import accept_hole, accept_stop, discard_amendment
 
-    number = hole or position or 0
-    if (hole is None) == (position is None) or not 1 <= number <= _MAX_ID:
-        raise UsageError("accept-loss: give either --hole or --position, as shown by `ordinal dropcopy status`")
+    number = hole or position or amendment or 0
+    if (hole, position, amendment).count(None) != 2 or not 1 <= number <= _MAX_ID:
+        raise UsageError("accept-loss: give either --hole, --position or --amendment; see `ordinal dropcopy status`")
     if not who.strip() or not why.strip():
         raise UsageError("accept-loss: --who and --why must not be empty")
     with _open(file, db) as (_, database):
-        accepted = (accept_hole if hole else accept_stop)(database, number, who, why, time.time_ns())
+        accept = accept_hole if hole else accept_stop if position else discard_amendment
+        accepted = accept(database, number, who, why, time.time_ns())
     print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
 
 

@@ -63,7 +63,7 @@ def print_health(health: "Health") -> None:
     if health.holes:
         print()
         print_table(
-            ("hole", "position", "detected", "detail"),
+            ("hole", "position", "kind", "detected", "detail"),
             (asdict(hole) | {"hole": hole.id, "detected": format_time(hole.detected_at)} for hole in health.holes),
         )
 

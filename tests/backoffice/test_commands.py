@@ -58,6 +58,16 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
     assert command("reconcile", csv)[0] == 1
 
 
+def test_empty_file_fails_and_an_unmatched_bust_can_be_discarded(database, command, tmp_path):
+    csv = tmp_path / "clearing.csv"
+    csv.write_text("exec_id,transact_time,account,symbol,side,quantity,price,action,ref_exec_id\n")
+    assert command("reconcile", csv, "--hole", add_hole(database, 1), "--who", "ann")[0] == 1
+    csv.write_text(csv.read_text() + "X,20260105-11:00:00,,ALFA,buy,,,bust,A")
+    command("reconcile", csv)
+    result = command("accept-loss", "--amendment", 1, "--who", "ann", "--why", "mistyped")
+    assert result == (0, "accepted the loss of bust X of ExecID A\n", "")
+
+
 def test_status_names_the_option_that_passes_each_stop(database, command):
     append(database, b"?", unreadable="bad \x1b tag")
     add_hole(database, 1)
@@ -92,7 +102,7 @@ def test_a_bust_of_an_unknown_fill_fails_health(database, command):
         ("run --http 127.0.0.1:{port}", 2, "address already in use"),
         ("consume --only reporting", 2, "allowed: trades"),
         ("reconcile x.csv --hole 1", 2, "--who: missing"),
-        ("accept-loss --who a --why b", 2, "either --hole or --position"),
+        ("accept-loss --who a --why b", 2, "either --hole, --position or --amendment"),
         ("accept-loss --hole 1 --who a --why=", 2, "must not be empty"),
     ],
 )

@@ -145,6 +145,12 @@ class GarbledResend(NamedTuple):
     frame: bytes
 
 
+class GarbledBeforeReset(NamedTuple):
+    """The peer is resetting after garbled input, if `report_gaps` is set. MsgSeqNum `expected` may be lost."""
+
+    expected: int
+
+
 Event = (
     ApplicationMessage
     | MessageReceived
@@ -152,6 +158,7 @@ Event = (
     | SeqNumsSkipped
     | SeqNumTooLow
     | GarbledResend
+    | GarbledBeforeReset
     | ResetReceived
     | LoggedOn
     | LoggedOut

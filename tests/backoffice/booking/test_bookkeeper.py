@@ -234,3 +234,15 @@ def test_lone_half_does_not_time_out_during_an_outage_or_resend(database):
             connection.execute(update(source).values(in_sync_at=in_sync_at, recovering=recovering))
         books.book(now=TIMEOUT + step * SECOND)
         assert len(books.fills()) == rows
+
+
+def test_fill_from_before_a_reset_that_was_declared_late_is_booked(database):
+    Books(database, SHARED).book(fill("1", time="20260105-20:00:00"), now=TIMEOUT)
+    books = Books(database, SHARED, unscheduled_resets=["2026-01-05T18:00:00Z"])
+    assert books.book(fill("1", 7), now=TIMEOUT) == ["ACME ALFA 17 100 0 0"]
+    assert books.fills("quantity", account="UNMATCHED") == ["7", "10"]
+
+
+def test_corrections_in_unknown_order_stop(database):
+    frames = fill("A"), correct("f3", "A", 8, 100), correct("b7", "A", 5, 100)
+    assert Books(database).consume(*frames) == (2, "CONFLICTING_AMENDMENT")

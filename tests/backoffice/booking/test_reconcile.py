@@ -4,8 +4,9 @@ import pytest
 from sqlalchemy import select
 
 from backoffice.booking.reconcile import Reconciliation, reconcile
+from backoffice.consumers.accept_loss import discard_amendment
 from backoffice.database.schema import resolutions
-from backoffice.errors import InvalidInputError
+from backoffice.errors import BackofficeError, InvalidInputError
 from tests.backoffice.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill
 from tests.backoffice.rig import NOW, add_hole
 
@@ -42,8 +43,9 @@ def test_reconcile_closes_a_hole_before_unconsumed_rows_and_can_be_repeated(data
 
 def test_differences_are_listed_and_a_conflict_keeps_the_hole_open(database, run):
     books = Books(database)
-    books.book(fill("A"), fill("B"), fill("C"), bust("X", "C"), fill("D", time=NEXT_WEEK))
-    result = run(books, record("A", "buy,10,101"), record("C"), record("E"), holes=[add_hole(database, 6)])
+    books.book(fill("D", time=NEXT_WEEK), fill("A"), fill("B"), fill("C"), bust("X", "C"))
+    lines = record("A", "buy,10,101"), record("C"), record("E", time="20260105-12:00:01")
+    result = run(books, *lines, holes=[add_hole(database, 6)])
     assert (result.booked, result.matched, result.conflicts, result.unlisted) == (1, 0, 2, 1)
     assert result.differences == [
         "line 2: ExecID A: price is 101, but the journal has 100",
@@ -85,3 +87,57 @@ def test_invalid_input_changes_nothing(database, run):
         with pytest.raises(InvalidInputError, match=message):
             run(books, record("A"), record("B"), line, **options)
     assert books.positions() == []
+
+
+def test_hole_that_hides_a_bust_stays_open(database, run):
+    books, columns = Books(database), ",action,ref_exec_id"
+    books.book(fill("A"), fill("B"))
+    hole, lines = add_hole(database, 3), [record("A", "buy,10,100,,"), record("X", "buy,,,bust,B")]
+    assert run(books, lines[0], columns=columns, holes=[hole]).resolved_holes == []
+    assert run(books, *lines, columns=columns, holes=[hole]).resolved_holes == [hole]
+
+
+def test_empty_or_outdated_file_resolves_no_hole(database, run):
+    books, hole = Books(database), add_hole(database, 3)
+    assert run(books, holes=[hole]).resolved_holes == []
+    books.consume(fill("A"), fill("B", time=NEXT_WEEK))
+    result = run(books, record("A"), holes=[hole])
+    assert result.resolved_holes == []
+    assert result.differences == ["ExecID B (ACME buy 10 ALFA at 100) is booked, but not in the file"]
+
+
+def test_booked_fill_under_another_exec_id_is_rejected(database, run):
+    books = Books(database)
+    books.book(fill("007", time=f"{NOON}.123"))
+    with pytest.raises(InvalidInputError, match="line 4: the record equals ExecID 007"):
+        run(books, record("5", "buy,1,1"), record("6", "buy,1,1"), record("7"))
+    assert books.fills() == ["007"]
+    assert run(books, record("007"), record("7")) == Reconciliation(booked=1, matched=1)
+
+
+def test_identifier_keeps_bytes_that_are_spaces_in_latin_1(database, run):
+    books = Books(database)
+    books.book(fill("\xc3\xa0"))
+    assert run(books, record("\xe0")) == Reconciliation(matched=1)
+
+
+def test_amendment_that_can_never_match_is_discarded_and_booked_again(database, run):
+    books, columns = Books(database, "shared-exec-ids"), ",action,ref_exec_id"
+    books.book(fill("A"), bust("X", "A", "37=NONE"))
+    assert "accept-loss --amendment 2" in books.pending()
+    with pytest.raises(BackofficeError, match="1 is not an unmatched"):
+        discard_amendment(database, 1, "ann", "mistyped", NOW)
+    discard_amendment(database, 2, "ann", "wrong OrderID", NOW)
+    assert books.book(bust("X", "A", "37=NONE", f"{NOON}.5")) == ["ACME ALFA 10 100 0 0"]
+    assert run(books, record("X", "buy,,,bust,A"), columns=columns).conflicts == 1
+    run(books, record("X2", "buy,,,bust,A"), columns=columns)
+    assert (books.positions(), books.pending()) == ([], None)
+
+
+def test_discarded_amendment_no_longer_blocks_its_fill(database):
+    books = Books(database)
+    assert books.consume(bust("X", "A", "55=BETA"), fill("A")) == (1, "CONFLICTING_AMENDMENT")
+    discard_amendment(database, 1, "ann", "wrong symbol", NOW)
+    assert books.book() == ["ACME ALFA 10 100 0 0"]
+    with database.read() as connection:
+        assert connection.scalar(select(resolutions.c.why)) == "bust X of ExecID A: wrong symbol"

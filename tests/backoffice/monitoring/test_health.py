@@ -69,6 +69,12 @@ def test_an_unrecoverable_hole_is_named_first():
     assert assess(holes=holes).checks[0].reason.startswith("hole 4 at log position 12: history removed")
 
 
+def test_a_hole_does_not_hide_the_state_of_its_recovery():
+    source = replace(SOURCE, recovering=True, reason="the venue rejected the trade replay")
+    health = assess(source, holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),))
+    assert health.problems[0].endswith("(the venue rejected the trade replay)")
+
+
 def test_a_stale_reporting_copy_only_degrades():
     assert assess(reporting={"directory": "x"}).status == "degraded"
 

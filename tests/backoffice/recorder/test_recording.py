@@ -135,3 +135,37 @@ def test_loss_announcement_is_a_hole_without_feed_heartbeats() -> None:
     venue = Harness("ordinal", feed_heartbeats=False).log_on()
     venue.send("B", "148=NOT_DELIVERED|")
     assert venue.holes == [(2, "unrecoverable", None, None)]
+
+
+def test_delayed_report_is_only_as_current_as_its_sending_time() -> None:
+    venue = Harness().log_on()
+    report = venue.frame("8")
+    venue.now += 100 * SECOND
+    venue.receive(report)
+    assert venue.state.current_at == NOW
+
+
+def test_logout_that_rejects_a_logon_does_not_excuse_a_gap_fill() -> None:
+    venue = Harness().log_on()
+    venue.connect()
+    venue.send("5", "58=try later|", 2)  # the venue then uses 2 for a fill
+    venue.log_on(3).gap_fill(4)
+    assert venue.holes == [(3, "gap_fill", 2, 2)]
+
+
+@pytest.mark.parametrize(("is_repeated", "holes"), [(True, []), (False, [(4, "session_reset", 4, None)])])
+def test_reset_in_session_after_a_garbled_message_is_a_hole(is_repeated: bool, holes: list) -> None:
+    venue = Harness().log_on().log_on(3)
+    venue.receive(venue.frame("8", "17=A|", 4).replace(b"17=A", b"17=B"))
+    venue.send("8", POSS_DUP)
+    if is_repeated:
+        venue.send("8", "17=A|")
+    venue.send("A", LOGON + "141=Y|", 1)
+    assert venue.holes == holes
+
+
+def test_declared_reset_restarts_the_sequence_numbers_once() -> None:
+    venue = Harness(unscheduled_resets=["2026-01-05T18:00:00Z"]).log_on().log_on()
+    venue.now += DAY
+    venue.log_on(1).log_on()
+    assert (venue.holes, venue.state.epoch, venue.state.next_out) == ([(3, "session_reset", 3, None)], 2, 3)
