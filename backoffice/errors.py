@@ -1,5 +1,8 @@
 """Failures that the command line reports without a traceback."""
 
+USE_NEW_DATABASE = "use a new database"
+"""Ends the detail of a hole that an operator should not resolve."""
+
 
 class BackofficeError(Exception):
     """The requested action could not be completed. The message includes the remedy."""

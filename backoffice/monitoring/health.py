@@ -6,6 +6,8 @@ from typing import Literal
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig, VenueProfile
 from backoffice.consumers.loop import HOLE, WATERMARK_AHEAD
+from backoffice.consumers.reporting import REPORTING_WRITE_FAILED
+from backoffice.errors import USE_NEW_DATABASE
 from backoffice.monitoring.facts import ConsumerFacts, Facts, OpenHole
 
 PROCESS_TIMEOUT_S = 10
@@ -57,11 +59,10 @@ class Health:
 
 def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> Health:
     """Check the source and every enabled consumer. `now` is in nanoseconds since 1970 UTC."""
-    limit_s = config.monitoring.staleness_limit_s
     consumers = {consumer.name: consumer for consumer in facts.consumers}
     checks = (
-        _check_source(facts, limit_s, now),
-        *(_check_consumer(consumers.get(name, ConsumerFacts(name)), facts, limit_s, now) for name in config.consumers),
+        _check_source(facts, config, now),
+        *(_check_consumer(consumers.get(name, ConsumerFacts(name)), facts, config, now) for name in config.consumers),
     )
     failing = {check.name for check in checks if check.code}
     return Health(
@@ -79,7 +80,8 @@ def report_outage(reason: str) -> Health:
     return Health("failed", (Check("database", False, False, False, None, "DATABASE_UNAVAILABLE", reason),))
 
 
-def _check_source(facts: Facts, limit_s: float, now: int) -> Check:
+def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> Check:
+    limit_s = config.monitoring.staleness_limit_s
     source = facts.source
     running = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now)
     connected = running and source.connected
@@ -91,9 +93,9 @@ def _check_source(facts: Facts, limit_s: float, now: int) -> Check:
     elif not connected:
         code, reason = "DISCONNECTED", source.reason or "the FIX session is not logged on"
     elif facts.holes:
-        code, reason = HOLE, _describe_hole(facts.holes)
+        code, reason = HOLE, _describe_hole(facts, config.profile, now)
         if source.recovering and source.reason:
-            reason += f", unless the recovery in progress resolves it ({source.reason})"
+            reason += f" ({source.reason})"
     elif source.recovering:
         code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
     elif not current:
@@ -101,17 +103,18 @@ def _check_source(facts: Facts, limit_s: float, now: int) -> Check:
     return Check("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
 
 
-def _check_consumer(consumer: ConsumerFacts, facts: Facts, limit_s: float, now: int) -> Check:
+def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: int) -> Check:
+    limit_s = config.monitoring.staleness_limit_s
     running = _is_recent(consumer.updated_at, PROCESS_TIMEOUT_S, now)
     lag, position = facts.source.last_position - consumer.watermark, consumer.watermark + 1
     caught_up = not consumer.stop_code and (lag == 0 or _is_recent(consumer.pending_since, limit_s, now))
     current = not consumer.stop_code and _is_recent(consumer.current_at, limit_s, now)
     code, reason = consumer.stop_code, None
     if code == HOLE and facts.holes:
-        reason = _describe_hole(facts.holes)
+        reason = _describe_hole(facts, config.profile, now)
     elif code and code != HOLE:
         reason = f"stopped at log position {position}: {consumer.stop_detail}"
-        if code != WATERMARK_AHEAD:
+        if code not in (WATERMARK_AHEAD, REPORTING_WRITE_FAILED):
             reason += f"; to skip, run `accept-loss --position {position}`"
     elif consumer.name == "trades" and facts.pending_amendment:
         caught_up, code, reason = False, "UNMATCHED_AMENDMENT", facts.pending_amendment
@@ -142,11 +145,17 @@ def _age_s(time: int | None, now: int) -> float | None:
     return round((now - time) / SECOND, 3) if time else None
 
 
-def _describe_hole(holes: tuple[OpenHole, ...]) -> str:
+def _describe_hole(facts: Facts, profile: VenueProfile, now: int) -> str:
+    source, holes = facts.source, facts.holes
     # An unrecoverable hole explains why no replay closes the ones before it.
     hole = next((hole for hole in holes if hole.kind == "unrecoverable"), holes[0])
-    remedy = f"run `reconcile` or `accept-loss` with --hole {hole.id}"
-    return f"hole {hole.id} at log position {hole.position}: {hole.detail}; {remedy}"
+    description = f"hole {hole.id} at log position {hole.position}: {hole.detail}"
+    if hole.detail.endswith(USE_NEW_DATABASE):
+        return description
+    is_trying = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now) and (source.recovering or not source.connected)
+    if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":
+        return f"{description}; wait while the recorder tries to recover it"
+    return f"{description}; run `reconcile` or `accept-loss` with --hole {hole.id}"
 
 
 def _describe_silence(role: str, updated_at: int | None, now: int) -> str:

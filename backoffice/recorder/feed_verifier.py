@@ -16,6 +16,7 @@ import msgspec
 
 from backoffice.config.calendar import SECOND
 from backoffice.database.log import LogRow, ResolutionKind
+from backoffice.errors import USE_NEW_DATABASE
 from backoffice.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
 from gateway.fix.dictionary.tags import Tag
@@ -294,7 +295,7 @@ class FeedVerifier:
 
     def _on_data_lost(self, evidence: str, row: LogRow) -> Hole:
         self._state = _FeedState()
-        return self._give_up(f"the venue lost its data ({evidence}) and will reuse ExecIDs; use a new database", row)
+        return self._give_up(f"the venue lost its data ({evidence}) and will reuse ExecIDs; {USE_NEW_DATABASE}", row)
 
     def _give_up(self, detail: str, row: LogRow) -> Hole:
         """Leave the open holes to the operator, and return one more that explains why."""

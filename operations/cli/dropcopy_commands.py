@@ -232,7 +232,7 @@ def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
 
     with _open(file, db) as (config, database), progress_bars() as progress:
         files = rebuild_reporting(database, config, partial(progress, "rebuilding"))
-    print(f"wrote {files} files")
+    print(f"wrote {files} {'file' if files == 1 else 'files'}")
 
 
 def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":

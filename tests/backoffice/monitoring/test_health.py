@@ -75,6 +75,33 @@ def test_a_hole_does_not_hide_the_state_of_its_recovery():
     assert health.problems[0].endswith("(the venue rejected the trade replay)")
 
 
+@pytest.mark.parametrize(
+    ("profile", "kind", "change", "remedy"),
+    [
+        ("ordinal", "gap_fill", {"recovering": True}, "wait while the recorder tries to recover it"),
+        ("ordinal", "gap_fill", {"connected": False}, "wait while the recorder tries to recover it"),
+        ("ordinal", "gap_fill", {}, "run `reconcile` or `accept-loss` with --hole 3"),
+        ("ordinal", "unrecoverable", {"recovering": True}, "run `reconcile` or `accept-loss` with --hole 3"),
+        ("generic", "gap_fill", {"recovering": True}, "run `reconcile` or `accept-loss` with --hole 3"),
+    ],
+)
+def test_a_hole_needs_an_operator_only_if_the_recorder_cannot_recover_it(profile, kind, change, remedy):
+    holes = (OpenHole(3, 10, kind, NOW, "skipped"),)
+    health = assess(replace(SOURCE, **change), replace(TRADES, stop_code="HOLE"), holes, profile={"name": profile})
+    assert health.checks[1].reason == f"hole 3 at log position 10: skipped; {remedy}"
+
+
+def test_a_new_database_is_the_only_remedy_after_the_venue_lost_its_data():
+    health = assess(holes=(OpenHole(3, 10, "unrecoverable", NOW, "data lost; use a new database"),))
+    assert health.problems == ["source: HOLE: hole 3 at log position 10: data lost; use a new database"]
+
+
+def test_skipping_is_not_suggested_for_a_failed_reporting_write():
+    reporting = replace(TRADES, name="reporting", stop_code="REPORTING_WRITE_FAILED", stop_detail="disk full")
+    health = assess_health(Facts(SOURCE, (TRADES, reporting), ()), make_config(reporting={"directory": "x"}), NOW)
+    assert health.problems == ["reporting: REPORTING_WRITE_FAILED: stopped at log position 10: disk full"]
+
+
 def test_a_stale_reporting_copy_only_degrades():
     assert assess(reporting={"directory": "x"}).status == "degraded"
 
