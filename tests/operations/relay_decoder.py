@@ -20,7 +20,7 @@ class Relay:
     def reads(self, stream: str) -> bool:
         return stream == self._stream
 
-    def outputs(
+    def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         self._count += 1
