@@ -8,6 +8,8 @@ from typing import get_args
 
 import msgspec
 
+from exchange.records.clearing.operations import Submission
+from exchange.records.clearing.transactions import AnyOperation, Effect, Transaction
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 from exchange.records.platform.bindings import Binding
@@ -30,8 +32,9 @@ _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload
+_ClearingRecord = Submission | AnyOperation | Transaction | Effect
 
-AnyRecord = _PlatformRecord | Projected | _TradingRecord | RefdataRecord | OperatorCommand
+AnyRecord = _PlatformRecord | Projected | _TradingRecord | RefdataRecord | OperatorCommand | _ClearingRecord
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

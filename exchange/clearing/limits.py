@@ -1,0 +1,21 @@
+"""The `[limits]` keys of the transactor, which receives them as records and never as config (architecture, rule 1)."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class LedgerLimits:
+    """Each limit is published as a LimitSet record with the field's name."""
+
+    deduplication_window: int = 200_000
+    """References and the names of closed holds are remembered for between one and two times this many transactions."""
+    ledger_accounts: int = 1_000_000
+    """Maximum number of accounts. Opening another is rejected, except for a participant."""
+    ledger_assets: int = 10_000
+    """Maximum number of assets. Defining another is rejected, except for an instrument."""
+    open_holds: int = 1_000_000
+    """Maximum number of open holds. Placing another is rejected."""
+    hold_expiries_per_tick: int = 1_000
+    """Maximum number of holds that one clock tick releases. The rest follow on later ticks."""
+    remembered_reversals: int = 100_000
+    """Number of reversed ids kept. Beyond it the lowest is dropped, and no transaction up to it can be reversed."""

@@ -1,0 +1,95 @@
+"""The ledger's tables, which the transactor and the read side both maintain by applying transactions. Sans-I/O."""
+
+from collections.abc import Mapping
+from typing import assert_never
+
+import msgspec
+
+from exchange.decoding.snapshot import Part
+from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.functions import FunctionChanged, ValueSet
+from exchange.records.clearing.names import SYSTEM_ACCOUNTS
+from exchange.records.clearing.transactions import (
+    AccountOpened,
+    AssetDefined,
+    Effect,
+    Hold,
+    HoldClosed,
+    Transaction,
+    TransactionReversed,
+)
+
+STATE_PART = "state"
+"""The only part of the transactor's snapshot that the read side needs."""
+
+
+class Account(msgspec.Struct, array_like=True, gc=False):
+    """An account's (total, held) by asset, and the id of its latest transaction with an entry, or 0."""
+
+    balances: dict[str, tuple[Amount, Amount]] = {}
+    last_id: int = 0
+
+
+class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """The state after transaction `last_id`. Only `apply` changes it. Tables are in order of insertion."""
+
+    last_id: int = 0
+    assets: dict[str, int] = {}
+    """The scale of each asset."""
+    accounts: dict[str, Account] = msgspec.field(default_factory=lambda: {name: Account() for name in SYSTEM_ACCOUNTS})
+    holds: dict[str, Hold] = {}
+    """The open holds."""
+    functions: dict[str, FunctionChanged] = {}
+    """The latest version of each function, including removed ones."""
+    values: dict[str, dict[tuple[str, str, int], Amount]] = {}
+    """The key-value state of each function, by (account, asset, key)."""
+    alert_counts: dict[int, int] = {}
+    """The number of alerts ever raised, by AlertReason."""
+    last_alert: int = 0
+    """The id of the latest transaction with alerts, or 0."""
+
+    def apply(self, transaction: Transaction) -> None:
+        """Apply the next transaction, whatever its status."""
+        self.last_id = last_id = transaction.id
+        details = transaction.details
+        for effect in details.effects:
+            self._apply_effect(effect)
+        for entry in transaction.entries:
+            account = self.accounts[entry.account]
+            account.balances[entry.asset] = entry.total, entry.held
+            account.last_id = last_id
+        for alert in details.alerts:
+            self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
+            self.last_alert = last_id
+
+    def _apply_effect(self, effect: Effect) -> None:
+        match effect:
+            case AccountOpened():
+                self.accounts[effect.account] = Account()
+            case AssetDefined():
+                self.assets[effect.asset] = effect.scale
+            case Hold():
+                self.holds[effect.name] = effect
+            case HoldClosed():
+                del self.holds[effect.name]
+            case FunctionChanged():
+                self.functions[effect.name] = effect
+            case ValueSet():
+                values = self.values.setdefault(effect.function, {})
+                if effect.value:
+                    values[effect.account, effect.asset, effect.key] = effect.value
+                else:
+                    values.pop((effect.account, effect.asset, effect.key), None)
+            case TransactionReversed():
+                pass
+            case _:
+                assert_never(effect)
+
+    def snapshot(self) -> Part:
+        """Return the state as a snapshot part."""
+        return Part(STATE_PART, False, lambda: msgspec.msgpack.encode(self))
+
+
+def restore_state(parts: Mapping[str, bytes]) -> LedgerState:
+    """Return the state in a transactor's uncompressed snapshot. Raises ValueError if it has another format."""
+    return msgspec.msgpack.decode(parts.get(STATE_PART, b""), type=LedgerState)

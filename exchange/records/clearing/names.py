@@ -1,0 +1,32 @@
+"""Names in the ledger: accounts, assets, holds and functions."""
+
+import re
+from typing import Annotated
+
+import msgspec
+
+SYSTEM_PREFIX = "@"
+"""Begins the names of the accounts and holds that the ledger itself creates."""
+
+EXTERNAL = "@external"
+"""The other side of every deposit and withdrawal. Its balance is minus the net amount deposited."""
+
+FEES = "@fees"
+"""Receives trade fees."""
+
+SYSTEM_ACCOUNTS = (EXTERNAL, FEES)
+
+MAX_TEXT_LENGTH = 128
+
+Text = Annotated[str, msgspec.Meta(max_length=MAX_TEXT_LENGTH)]
+"""A name or reference in an input record."""
+
+NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.:-]{0,63}"
+"""The names that a submitter may create. Participants and symbols keep the names that they have in the market."""
+
+_NAME = re.compile(NAME_PATTERN)
+
+
+def is_valid_name(name: str) -> bool:
+    """Return whether a submitter may give this name to an account, asset, hold or function."""
+    return _NAME.fullmatch(name) is not None

@@ -1,0 +1,62 @@
+"""Records of the `trades/<symbol partition>` streams, which the clearing partitioners write."""
+
+from collections.abc import Callable
+
+import msgspec
+
+from exchange.records.clearing.amounts import InputAmount, Scale
+from exchange.records.clearing.names import Text
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+
+DEFAULT_QUOTE_SCALE = 2
+"""The scale of a quote asset that was not defined before its first use."""
+
+
+class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
+    """Defines an instrument's assets, unless they exist. The base asset gets the scale `quantity_decimals`."""
+
+    symbol: Text
+    base: Text
+    quote: Text
+    quantity_decimals: Scale
+
+
+class ParticipantListed(Payload, frozen=True, tag=Kind.PARTICIPANT_LISTED.value):
+    """Opens the account with the participant's name, unless it exists."""
+
+    participant: Text
+
+
+class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
+    """The participant `buyer` bought from `seller`. Missing accounts and assets are created.
+
+    `cause`, `number` and `transact_time` are those of the Trade on the tape. The exact quantity of `base` is
+    `quantity / 10**quantity_decimals`, and the exact price in `quote` is `price / 10**price_decimals`.
+    """
+
+    cause: int
+    number: int
+    transact_time: int
+    symbol: Text
+    base: Text
+    quote: Text
+    price: InputAmount
+    price_decimals: Scale
+    quantity: InputAmount
+    quantity_decimals: Scale
+    buyer: Text
+    seller: Text
+    buyer_is_maker: bool
+
+
+class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
+    """The clearing partitioner skipped the quarantined record at `position` of its symbol partition."""
+
+    position: int
+
+
+MarketRecord = InstrumentListed | ParticipantListed | TradeExecuted | TradeNotCleared
+
+decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode
+"""Decode and validate a record of a trades stream. Raises one of DECODE_ERRORS if it is malformed."""
