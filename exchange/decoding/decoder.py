@@ -44,8 +44,8 @@ class Decoder(Protocol):
     ) -> Outputs:
         """Return the output for a quarantined record: a reject to its sender, and nothing else.
 
-        Called instead of `apply`. It must not change state or raise, and should run as little as possible of the code
-        that the record may crash.
+        Called instead of `apply`. It must not raise, and should run as little as possible of the code that the record
+        may crash. It may change state only to record the reject, such as by counting it.
         """
 
     def snapshot(self) -> Iterator[Part]:

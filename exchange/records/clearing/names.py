@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 SYSTEM_PREFIX = "@"
-"""Begins the names of the accounts and holds that the ledger itself creates."""
+"""Begins the names of the accounts that the ledger itself creates."""
 
 EXTERNAL = "@external"
 """The other side of every deposit and withdrawal. Its balance is minus the net amount deposited."""

@@ -12,21 +12,21 @@ class Status(IntEnum):
 
     OK = 0
 
-    QUARANTINED = 1
-    """The operator quarantined the input record."""
-    MALFORMED = 2
+    MALFORMED = 1
     """The input record cannot be decoded, or does not belong in its stream."""
-    DUPLICATE = 3
+    DUPLICATE = 2
     """The reference was used for the same operation. The first outcome stands."""
-    REFERENCE_CONFLICT = 4
+    REFERENCE_CONFLICT = 3
     """The reference was used for a different operation."""
+    QUARANTINED = 4
+    """The operator quarantined the input record."""
 
     INVALID_NAME = 10
     """The name of a new account, asset, hold or function is not allowed, or a limit is unknown."""
     INVALID_AMOUNT = 11
     """The amount is not between 1 and 2**127 - 1 minor units."""
     RESERVED = 12
-    """The operation names `@external` or a hold that the ledger manages."""
+    """The operation names `@external`."""
     SAME_ACCOUNT = 13
     UNKNOWN_ACCOUNT = 14
     UNKNOWN_ASSET = 15
@@ -58,14 +58,14 @@ class Status(IntEnum):
     FUNCTION_REJECTED = 44
     """The function returned a non-zero status."""
 
-    UNBALANCED = 50
+    LIMIT_EXCEEDED = 50
+    """A table of the ledger is full, or the transaction is too large. Its size is checked last."""
+    UNBALANCED = 51
     """The entries do not sum to zero in every asset."""
-    INSUFFICIENT_FUNDS = 51
+    INSUFFICIENT_FUNDS = 52
     """The operation would reduce an available balance to less than zero."""
-    OVERFLOW = 52
+    OVERFLOW = 53
     """An amount or a balance would leave the 128-bit range."""
-    LIMIT_EXCEEDED = 53
-    """A table of the ledger is full, or the transaction is too large."""
 
 
 class AlertReason(IntEnum):

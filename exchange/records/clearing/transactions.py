@@ -50,7 +50,7 @@ class AccountOpened(Payload, frozen=True, tag=Kind.ACCOUNT_OPENED.value):
 
 
 class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
-    """A hold was placed, or its amount changed. `expires_at` is in nanoseconds UTC; 0 means never."""
+    """A hold was placed. `expires_at` is in nanoseconds UTC; 0 means never."""
 
     name: str
     source: str

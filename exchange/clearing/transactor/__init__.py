@@ -1,0 +1,1 @@
+"""The transactor: the decoder that executes ledger operations (docs/internals/ledger.md)."""

@@ -1,0 +1,119 @@
+"""The deduplication window: the references and closed holds of recent transactions."""
+
+import struct
+from collections import deque
+from collections.abc import Iterator, Mapping
+from functools import partial
+from hashlib import blake2s
+from typing import NamedTuple
+
+import msgspec
+
+from exchange.decoding.snapshot import Part
+from exchange.records.clearing.operations import Chain, Operation, Reversal, Submission
+from exchange.records.clearing.statuses import Status
+from exchange.records.codec import encode
+
+PAGE_TRANSACTIONS = 8_192
+
+_OPEN_PART = "window"
+_PAGE_PART = "window/{}"
+_DIGEST_BYTES = 8
+"""Two different operations under one reference are mistaken for duplicates with a probability of 2**-64."""
+_OUTCOME = struct.Struct(f"<QB{_DIGEST_BYTES}s")
+
+
+class FirstUse(NamedTuple):
+    """The transaction that first used a reference."""
+
+    id: int
+    status: Status
+    is_same_operation: bool
+
+
+class _Page(NamedTuple):
+    last_id: int
+    keys: list[bytes]
+
+
+class DeduplicationWindow:
+    """Remembers each entry for at least N and at most 2N later transactions.
+
+    Entries are grouped into pages of consecutive transactions. A closed page never changes, so it is written to one
+    snapshot only, and it is dropped as a whole. Keys and values are packed, because there may be millions.
+    """
+
+    def __init__(self) -> None:
+        self._entries: dict[bytes, bytes] = {}
+        self._pages: deque[_Page] = deque()
+        self._open_keys: list[bytes] = []
+        self._opened_after = 0
+
+    def find_reference(self, submission: Submission) -> FirstUse | None:
+        """Return the first use of the submission's reference by its submitter, if it is remembered."""
+        found = self._entries.get(encode((submission.submitter, submission.reference)))
+        if found is None:
+            return None
+        first_id, status, digest = _OUTCOME.unpack(found)
+        return FirstUse(first_id, Status(status), _digest(submission.operation).startswith(digest))
+
+    def add_reference(self, submission: Submission, transaction_id: int, status: Status) -> None:
+        """Remember the outcome of a submission with an unused reference."""
+        key = encode((submission.submitter, submission.reference))
+        self._entries[key] = _OUTCOME.pack(transaction_id, status, _digest(submission.operation))
+        self._open_keys.append(key)
+
+    def find_closed_hold(self, name: str) -> Status | None:
+        """Return how a hold was closed, if it is remembered."""
+        found = self._entries.get(encode((name,)))
+        return None if found is None else Status(found[0])
+
+    def add_closed_hold(self, name: str, outcome: Status) -> None:
+        """Remember how a hold was closed."""
+        key = encode((name,))
+        self._entries[key] = bytes((outcome,))
+        self._open_keys.append(key)
+
+    def advance(self, last_id: int, size: int) -> None:
+        """Move the window past transaction `last_id`. `size` is N."""
+        length = last_id - self._opened_after
+        # An entry outlives N by up to two pages, so a page may span only half of N.
+        if length < PAGE_TRANSACTIONS and 2 * length < size:
+            return
+        if self._open_keys:
+            self._pages.append(_Page(last_id, self._open_keys))
+        self._open_keys, self._opened_after = [], last_id
+        while self._pages and self._pages[0].last_id <= last_id - size:
+            for key in self._pages.popleft().keys:
+                del self._entries[key]
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield one immutable part for each closed page, and then the open page."""
+        for page in self._pages:
+            yield Part(_PAGE_PART.format(page.last_id), True, partial(self._encode_page, page.keys))
+        closed = [page.last_id for page in self._pages]
+        yield Part(_OPEN_PART, False, lambda: encode((closed, self._opened_after, self._encode_page(self._open_keys))))
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore a new window from a snapshot. Raises ValueError if it has another format."""
+        closed, self._opened_after, open_page = msgspec.msgpack.decode(
+            parts.get(_OPEN_PART, b""), type=tuple[list[int], int, bytes]
+        )
+        for last_id in closed:
+            self._pages.append(_Page(last_id, self._restore_page(parts.get(_PAGE_PART.format(last_id), b""))))
+        self._open_keys = self._restore_page(open_page)
+
+    def _encode_page(self, keys: list[bytes]) -> bytes:
+        return encode((keys, [self._entries[key] for key in keys]))
+
+    def _restore_page(self, data: bytes) -> list[bytes]:
+        keys, values = msgspec.msgpack.decode(data, type=tuple[list[bytes], list[bytes]])
+        self._entries.update(zip(keys, values, strict=True))
+        return keys
+
+
+def _digest(operation: Operation) -> bytes:
+    """Return a digest of what the submitter chose, which excludes the legs of a reversal."""
+    if type(operation) is Chain:
+        return blake2s(b"".join(map(_digest, operation.operations))).digest()
+    return blake2s(encode(Reversal(operation.transaction) if type(operation) is Reversal else operation)).digest()

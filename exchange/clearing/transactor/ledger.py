@@ -1,0 +1,63 @@
+"""The transactor's whole state: the tables that it shares with the read side, and those that only it needs."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+import msgspec
+
+from exchange.clearing.limits import LedgerLimits
+from exchange.clearing.state import LedgerState, restore_state
+from exchange.clearing.transactor.deduplication import DeduplicationWindow
+from exchange.clearing.transactor.expiry import ExpiryQueue
+from exchange.clearing.transactor.reversed_ids import ReversedIds
+from exchange.decoding.snapshot import Part
+from exchange.records.clearing.transactions import Hold, HoldClosed, Transaction, TransactionReversed
+from exchange.records.codec import encode
+
+_RULES_PART = "rules"
+
+
+class Ledger:
+    """Everything that decides the outcome of the next operation."""
+
+    def __init__(self) -> None:
+        self.state = LedgerState()
+        self.limits = LedgerLimits()
+        self.window = DeduplicationWindow()
+        self.reversed = ReversedIds()
+        self.expiries = ExpiryQueue(self.state.holds)
+        # Snapshots store only the limits that were set, so that adding a limit does not change their bytes.
+        self._set_limits: dict[str, int] = {}
+
+    def set_limit(self, name: str, value: int) -> None:
+        """Set a field of LedgerLimits."""
+        self._set_limits[name] = value
+        self.limits = replace(self.limits, **self._set_limits)
+
+    def apply(self, transaction: Transaction) -> None:
+        """Apply the next transaction, whatever its status."""
+        self.state.apply(transaction)
+        for effect in transaction.details.effects:
+            if isinstance(effect, Hold):
+                self.expiries.add(effect)
+            elif isinstance(effect, HoldClosed):
+                self.window.add_closed_hold(effect.name, effect.outcome)
+            elif isinstance(effect, TransactionReversed):
+                self.reversed.add(effect.transaction, self.limits.remembered_reversals)
+        self.window.advance(transaction.id, self.limits.deduplication_window)
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        yield self.state.snapshot()
+        yield Part(_RULES_PART, False, lambda: encode((self._set_limits, self.reversed)))
+        yield from self.window.snapshot()
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
+        self.state = restore_state(parts)
+        self._set_limits, self.reversed = msgspec.msgpack.decode(
+            parts.get(_RULES_PART, b""), type=tuple[dict[str, int], ReversedIds]
+        )
+        self.limits = msgspec.convert(self._set_limits, LedgerLimits)
+        self.window.restore(parts)
+        self.expiries = ExpiryQueue(self.state.holds)

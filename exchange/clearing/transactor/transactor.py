@@ -1,0 +1,188 @@
+"""The transactor: turns each input record of the clearing partition into one transaction."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
+from exchange.clearing.transactor.deduplication import FirstUse
+from exchange.clearing.transactor.holds import close_hold
+from exchange.clearing.transactor.ledger import Ledger
+from exchange.clearing.transactor.operations import execute_operation, execute_refdata
+from exchange.clearing.transactor.trades import book_market_record
+from exchange.decoding.snapshot import Part
+from exchange.records.clearing.operations import Operation, decode_ledger_refdata, decode_submission
+from exchange.records.clearing.statuses import AlertReason, Status
+from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS
+from exchange.records.clearing.trades import decode_market_record
+from exchange.records.clearing.transactions import (
+    MAX_TRANSACTION_BYTES,
+    Alert,
+    AnyOperation,
+    Details,
+    ExpireHold,
+    Transaction,
+)
+from exchange.records.codec import encode, try_decode
+from exchange.records.record import Destination, Outputs
+from exchange.records.trading import clock, reference_data
+
+VERSION = 1
+"""Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
+
+_Record = TypeVar("_Record")
+_Outcome = tuple[Status, Details]
+_OK = Status.OK  # looking up an enum member is slow
+
+_MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
+_QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
+_TOO_LARGE = Status.LIMIT_EXCEEDED, f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
+
+
+class Transactor:
+    """Implements Decoder. `ledger` is its state, for read-only use."""
+
+    kind = "transactor"
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self.ledger = Ledger()
+        self._destination = (partition, TRANSACTIONS)
+
+    def reads(self, stream: str) -> bool:
+        """Return whether a stream holds operations, trades, reference data or clock ticks."""
+        return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in (clock.STREAM, reference_data.STREAM)
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Execute a record and return its transaction, or the expiries that a clock tick causes."""
+        if stream == clock.STREAM:
+            return list(self._expire_holds(stream_position, sequencing_time))
+        builder = TransactionBuilder(self.ledger, sequencing_time)
+        if stream.startswith(OPERATIONS_PREFIX):
+            return (self._submit(builder, stream, stream_position, payload, execute_operation),)
+        record: AnyOperation | None = None
+        try:
+            if stream.startswith(TRADES_PREFIX):
+                record = _decode(decode_market_record, payload)
+                book_market_record(builder, stream.removeprefix(TRADES_PREFIX), record)
+            else:
+                record = _decode(decode_ledger_refdata, payload)
+                execute_refdata(builder, record)
+            outcome = _OK, builder.details()
+        except RejectedError as reject:
+            outcome = _reject(builder, stream, reject)
+        return (self._emit(builder, stream, stream_position, record, outcome),)
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Reject a record without executing it. The holds that a skipped tick would expire are left to the next one.
+
+        Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
+        """
+        if stream == clock.STREAM:
+            return ()
+        builder = TransactionBuilder(self.ledger, sequencing_time)
+        if stream.startswith(OPERATIONS_PREFIX):
+            return (self._submit(builder, stream, stream_position, payload, _skip_operation),)
+        outcome = _reject(builder, stream, RejectedError(*_QUARANTINED))
+        return (self._emit(builder, stream, stream_position, None, outcome),)
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        return self.ledger.snapshot()
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore a new transactor from a snapshot. Raises ValueError if it has another format."""
+        self.ledger.restore(parts)
+
+    def _submit(
+        self,
+        builder: TransactionBuilder,
+        stream: str,
+        stream_position: int,
+        payload: bytes,
+        execute: Callable[[TransactionBuilder, Operation], None],
+    ) -> tuple[Destination, bytes]:
+        submission = try_decode(decode_submission, payload)
+        if submission is None:
+            outcome = _reject(builder, stream, RejectedError(*_MALFORMED))
+            return self._emit(builder, stream, stream_position, None, outcome)
+        ledger = self.ledger
+        first = ledger.window.find_reference(submission)
+        if first is not None:
+            status, details = _answer_repeat(first)
+        else:
+            try:
+                execute(builder, submission.operation)
+                status, details = _OK, builder.details()
+            except RejectedError as reject:
+                status, details = _reject(builder, stream, reject)
+        transaction = Transaction(
+            ledger.state.last_id + 1, builder.time, stream, stream_position, submission.reference,
+            submission.submitter, submission.operation, status, tuple(builder.entries), details,
+        )  # fmt: skip
+        output = encode(transaction)
+        if len(output) > MAX_TRANSACTION_BYTES:
+            status, details = _reject(builder, stream, RejectedError(*_TOO_LARGE))
+            transaction = replace(transaction, status=status, entries=(), details=details)
+            output = encode(transaction)
+        if first is None and submission.reference:
+            ledger.window.add_reference(submission, transaction.id, status)
+        ledger.apply(transaction)
+        return self._destination, output
+
+    def _expire_holds(self, tick: int, now: int) -> Iterator[tuple[Destination, bytes]]:
+        for _ in range(self.ledger.limits.hold_expiries_per_tick):
+            hold = self.ledger.expiries.pop_due(now)
+            if hold is None:
+                return
+            builder = TransactionBuilder(self.ledger, now)
+            close_hold(builder, hold, Status.HOLD_EXPIRED)
+            yield self._emit(builder, clock.STREAM, tick, ExpireHold(hold.name), (_OK, builder.details()))
+
+    def _emit(
+        self,
+        builder: TransactionBuilder,
+        stream: str,
+        stream_position: int,
+        operation: AnyOperation | None,
+        outcome: _Outcome,
+    ) -> tuple[Destination, bytes]:
+        """Apply and encode a transaction that has no submitter."""
+        builder.check_balanced()  # only a defect can fail this, and then the replica must stop
+        status, details = outcome
+        transaction = Transaction(
+            self.ledger.state.last_id + 1, builder.time, stream, stream_position, "", "", operation, status,
+            tuple(builder.entries), details,
+        )  # fmt: skip
+        self.ledger.apply(transaction)
+        return self._destination, encode(transaction)
+
+
+def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:
+    record = try_decode(decoder, payload)
+    if record is None:
+        raise RejectedError(*_MALFORMED)
+    return record
+
+
+def _skip_operation(builder: TransactionBuilder, operation: Operation) -> None:
+    raise RejectedError(*_QUARANTINED)
+
+
+def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> _Outcome:
+    builder.rollback()
+    if stream.startswith(TRADES_PREFIX):
+        builder.alerts.append(Alert(AlertReason.NOT_BOOKED, "", "", f"a trade may be missing: {reject.text}"))
+    return reject.status, replace(builder.details(), text=reject.text, failed_index=reject.failed_index)
+
+
+def _answer_repeat(first: FirstUse) -> _Outcome:
+    if first.is_same_operation:
+        return Status.DUPLICATE, Details(first_id=first.id, first_status=first.status)
+    text = f"transaction {first.id} used this reference for a different operation; choose a new reference"
+    return Status.REFERENCE_CONFLICT, Details(text=text, first_id=first.id, first_status=first.status)
