@@ -1,0 +1,1 @@
+"""WebAssembly functions of the ledger (docs/operators/ledger-functions.md)."""
