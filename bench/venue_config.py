@@ -10,7 +10,7 @@ WINDOW = 500
 ORDERS = 200_000
 SEED = 1
 ORDER_ENTRY_OFFSET, DROP_COPY_OFFSET = 1, 2
-PORT_OFFSETS = (1, 2, 3, 80)
+PORT_OFFSETS = (1, 2, 3, 70, 80)
 
 
 def config_with(directory: Path, **limits: int) -> Path:

@@ -26,6 +26,7 @@ class DecoderDriver:
 
     It may write to its input partition from the live edge. Output to other partitions must come from settled input
     (architecture, rule 3). `clients` maps each partition to the client of its sequencer. Reading begins at `start`.
+    `interval_ms` is the delivery interval of the input, or 0 for none.
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles.
@@ -40,10 +41,12 @@ class DecoderDriver:
         clients: Mapping[str, StreamClient],
         limits: CheckpointLimits,
         encode: Encode = encode_in_child,
+        interval_ms: int = 0,
     ) -> None:
         self.partition = partition
         self._tag = tag
         self._level = level
+        self._interval_ms = interval_ms
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
@@ -68,7 +71,7 @@ class DecoderDriver:
         await self._checkpointer.open(self.decoder.version, decisions.since, self._resume)
         # A rewind replaces the decoder, so the subscription must not hold one of its bound methods.
         self._subscription = self._clients[self.partition].subscribe(
-            self.partition, self, self._level, self._resumed_at, wants=self._reads
+            self.partition, self, self._level, self._resumed_at, wants=self._reads, interval_ms=self._interval_ms
         )
 
     def _reads(self, stream: str) -> bool:

@@ -51,9 +51,14 @@ class DecoderSpec:
     start_order: int
     """Decoders start in ascending order and stop in descending order. Clocks have the order 0."""
     read_level: ReadLevel = ReadLevel.SETTLED
+    batched: bool = False
+    """Whether input arrives once per `delivery_interval_ms`. Set it for a decoder that no order waits for."""
     snapshot_mode: SnapshotMode = SnapshotMode.IN_PROCESS
     required: bool = True
-    """Whether a venue with its input and output partitions must run it, and health is `failed` while it is down."""
+    """Whether a venue with its input and output partitions must run it.
+
+    Health is `failed` while a required pair is down, except that a market can trade without clearing.
+    """
 
     def __post_init__(self) -> None:
         # A new epoch may discard unsettled input, but not its effects in another partition (architecture, rule 3).

@@ -12,7 +12,7 @@ _HALF_NS = TICK_INTERVAL_MS * 1_000_000 // 2
 
 
 class ClockDriver:
-    """Drives one clock replica of a symbol partition."""
+    """Drives one clock replica of a partition."""
 
     def __init__(self, partition: str, tag: str, client: StreamClient) -> None:
         self._partition = partition

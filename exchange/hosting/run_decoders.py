@@ -29,6 +29,7 @@ from exchange.records.platform.decoder_commands import Decision
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
+from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
@@ -156,7 +157,8 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     level = SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level
     encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process
     limits = config.limits.select(CheckpointLimits)
-    return DecoderDriver(partial(spec.factory, partition), partition, tag, level, clients, limits, encode)
+    interval_ms = config.limits.select(StreamLimits).delivery_interval_ms if spec.batched else 0
+    return DecoderDriver(partial(spec.factory, partition), partition, tag, level, clients, limits, encode, interval_ms)
 
 
 if __name__ == "__main__":

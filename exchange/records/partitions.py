@@ -13,6 +13,9 @@ STATE = "state"
 SESSION = "session"
 """Holds the FIX session journals, which map sequence numbers to messages."""
 
+CLEARING = "clearing"
+"""Holds the ledger's operations and transactions. A venue has it only if the config declares it."""
+
 VENUE_PARTITIONS = (COMMAND, STATE, SESSION)
 """The built-in partitions. They have no clock ticks and may be idle for hours."""
 
@@ -33,6 +36,7 @@ class PartitionKind(Enum):
 
     SYMBOL = ("sym-N",), Ticks.CLOCK
     USER = ("user-N",), Ticks.FORWARDED
+    CLEARING = (CLEARING,), Ticks.CLOCK
     BUILT_IN = VENUE_PARTITIONS, Ticks.NONE
 
     def __init__(self, naming: tuple[str, ...], ticks: Ticks) -> None:

@@ -309,11 +309,15 @@ class StreamClient(Protocol):
         first: Position | None,
         streams: tuple[str, ...] | None = None,
         wants: Callable[[str], bool] | None = None,
+        interval_ms: int = 0,
     ) -> Subscription:
         """Deliver a partition's records as they reach `level`, from `first` or, if it is None, the current end.
 
         `streams` selects streams by name, and None requires read access to the whole partition. `wants` narrows the
         selection, for a reader that cannot list the names in advance.
+
+        With a delivery interval `interval_ms`, new records arrive in one batch per interval, so that a reader off the
+        order path is not woken for each order. A backlog is still delivered at full speed.
         """
 
     async def read_stream(

@@ -31,6 +31,8 @@ class StreamLimits:
     """Groups up to this size are synced on the event loop, not a thread, while the disk is fast. 1 disables this."""
     level_interval_ms: int = 20
     """Minimum interval between progress updates, and maximum sync delay for blocks that no reader is waiting for."""
+    delivery_interval_ms: int = 50
+    """Interval between batches for readers off the order path. A higher value saves CPU time but delays clearing."""
     owner_grace_ms: int = 2_000
     """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
     committer_wait_s: int = 30

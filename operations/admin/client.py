@@ -28,7 +28,6 @@ from exchange.records.trading.operator_commands import (
 )
 from exchange.records.trading.reference_data import (
     InstrumentAdded,
-    InstrumentOptions,
     ParticipantAdded,
     RefdataRecord,
     ReferenceData,
@@ -150,13 +149,7 @@ class AdminClient:
         for partition, entries in published.items():
             if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
                 raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
-        entry = InstrumentAdded(
-            symbol,
-            instrument.units,
-            instrument.largest_order,
-            *self._who_and_why,
-            options=InstrumentOptions(instrument.band),
-        )
+        entry = instrument.to_record(*self._who_and_why)
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
     async def add_participant(self, table: Mapping[str, object]) -> str:

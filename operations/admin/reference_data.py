@@ -23,7 +23,6 @@ from exchange.records.trading.reference_data import (
     DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
-    InstrumentOptions,
     LimitSet,
     ParticipantAdded,
     RefdataRecord,
@@ -49,13 +48,7 @@ def configured_entries(venue: Venue, partition: str) -> list[ReferenceData]:
     """Return the config's entries for a symbol partition's `refdata` stream, in publishing order."""
     limits = [LimitSet("remembered_orders", venue.limits.select(MatcherLimits).remembered_orders)]
     day_ends = [] if venue.day_end is None else [DayEndSet(venue.day_end)]
-    instruments = [
-        InstrumentAdded(
-            instrument.symbol, instrument.units, instrument.largest_order, options=InstrumentOptions(instrument.band)
-        )
-        for instrument in venue.instruments
-        if instrument.partition == partition
-    ]
+    instruments = [instrument.to_record() for instrument in venue.instruments if instrument.partition == partition]
     participants = [ParticipantAdded(entry.name, entry.user_partition) for entry in venue.participants]
     accounts = [AccountAdded(entry.name, entry.participant) for entry in venue.accounts]
     return [*limits, *day_ends, *instruments, *participants, *accounts]
@@ -165,6 +158,8 @@ def _values(entry: ReferenceData) -> dict[str, str]:
             f"{key}.lot": f'"{quantity_text(1, entry.units)}"',
             f"{key}.largest_order": str(entry.max_order_qty),
             f"{key}.price_band": _ABSENT if band is None else f'"{percent_text(band)}"',
+            f"{key}.base": f'"{entry.base_asset}"',
+            f"{key}.quote": f'"{entry.quote_asset}"',
         }
     if isinstance(entry, ParticipantAdded):
         return {f"{key}.user_partition": f'"{entry.user_partition}"'}

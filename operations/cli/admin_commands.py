@@ -61,6 +61,8 @@ def add_instrument(
     lot: Annotated[str, typer.Option(help="Smallest quantity step, such as 1.")],
     largest_order: Annotated[int, typer.Option(help="Largest order, in lots.")],
     price_band: Annotated[str | None, typer.Option(help="Percent around the last trade. Default: none.")] = None,
+    base: Annotated[str | None, typer.Option(help="The asset that the seller delivers. Default: the symbol.")] = None,
+    quote: Annotated[str | None, typer.Option(help="The asset that the buyer pays. Default: USD.")] = None,
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,
@@ -73,7 +75,7 @@ def add_instrument(
     """
     table = {
         "symbol": symbol, "partition": partition, "tick": tick, "lot": lot, "largest_order": largest_order,
-        "price_band": price_band,
+        "price_band": price_band, "base": base, "quote": quote,
     }  # fmt: skip
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.add_instrument(table))
 
@@ -140,7 +142,7 @@ def add_session(
 
     Example: ordinal admin config/demo.toml session add DUNE-1 --participant DUNE --set cancel_on_disconnect=true
     """
-    home = home_partition or load_venue(context.obj).symbol_partitions[0]
+    home = home_partition or next(iter(load_venue(context.obj).symbol_partitions), "")
     table = _session_options(options or ()) | {
         "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home,
     }  # fmt: skip

@@ -61,6 +61,7 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
             errors.add(f"{key}.comp_id", "same as the venue's CompID; choose a different one")
         _check_options(venue, session, key, errors)
     _check_unique("instrument", "symbol", (i.symbol for i in venue.instruments), errors)
+    _check_unique("asset", "name", (a.name for a in venue.assets), errors)
     _check_unique("participant", "name", (p.name for p in venue.participants), errors)
     _check_unique("account", "name", (a.name for a in venue.accounts), errors)
     _check_unique("session", "comp_id", (s.comp_id for s in venue.sessions), errors)
@@ -246,7 +247,7 @@ def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
 
 
 def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
-    for kind in ("sequencer", "gateway"):
+    for kind in ("sequencer",) if venue.is_ledger_only else ("sequencer", "gateway"):
         if kind not in running:
             yield "process", f"no process runs {kind}; add at least one"
     homes = {partition.home for partition in venue.partitions.values()}

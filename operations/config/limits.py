@@ -62,6 +62,9 @@ def check_limits(limits: LimitTable, errors: ConfigErrors) -> None:
         errors.add("limits.replay_loop_percent", f"too large; allowed: at most {_MAX_REPLAY_LOOP_PERCENT}")
     if (timeout_ms := limits.select(MatcherLimits).stall_timeout_ms) < _MIN_STALL_TIMEOUT_MS:
         errors.add("limits.stall_timeout_ms", f"{timeout_ms} is too small; allowed: at least {_MIN_STALL_TIMEOUT_MS}")
+    if streams.delivery_interval_ms > (longest_ms := limits.select(SupervisionLimits).stale_after_ms // 2):
+        allowed = f"at most {longest_ms}, half of limits.stale_after_ms"
+        errors.add("limits.delivery_interval_ms", f"{streams.delivery_interval_ms} is too large; allowed: {allowed}")
     for key, value, bound_key, bound in (
         ("record_bytes", streams.record_bytes, "block_bytes", streams.block_bytes),
         ("block_bytes", streams.block_bytes, "frame_bytes", streams.frame_bytes),

@@ -20,6 +20,7 @@ from exchange.records.partitions import VENUE_PARTITIONS
 from exchange.streams.tls import TlsEntry, server_context
 from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.reasons import reason_of, system_reason_of
+from operations.config.assets import check_assets
 from operations.config.checks import (
     check_durability,
     check_echo_options,
@@ -35,6 +36,7 @@ from operations.config.limits import check_limits, read_limits
 from operations.config.ports import PORTS
 from operations.config.tables import (
     AccountTable,
+    AssetTable,
     CredentialsTables,
     DurabilityTable,
     InstrumentTable,
@@ -71,6 +73,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     venue = replace(venue, host=host or venue.host)
     check_plain_tcp(venue, plain_tcp or text["venue"].get("plain_tcp", False), errors)
     check_names(venue, errors)
+    check_assets(venue, errors)
     check_projected_scopes(venue, errors)
     check_roles(venue, errors)
     check_durability(venue, errors)
@@ -79,7 +82,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_streams_tls(venue, errors)
     check_echo_options(venue, errors)
     credentials = text["venue"].get("credentials")
-    if not credentials and not venue.echoes:
+    if not credentials and not venue.echoes and not venue.is_ledger_only:
         errors.add("venue.credentials", f"missing; allowed: {VenueTable.model_fields['credentials'].description}")
     errors.raise_if_any()
     venue = _with_credentials(venue, file.parent / credentials if credentials else None)
@@ -103,7 +106,7 @@ def _parse(file: Path) -> dict[str, Any]:
 
 _TABLES = (
     "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
-    "projection", "tls",
+    "projection", "tls", "asset",
 )  # fmt: skip
 _Model = TypeVar("_Model", bound=Table)
 
@@ -118,6 +121,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     partitions = _read_named(PartitionTable, text, "partition", errors)
     processes = _read_named(ProcessTable, text, "process", errors)
     instruments = _read_array(InstrumentTable, text, "instrument", "symbol", errors)
+    assets = _read_array(AssetTable, text, "asset", "name", errors)
     participants = _read_array(ParticipantTable, text, "participant", "name", errors)
     accounts = _read_array(AccountTable, text, "account", "name", errors)
     sessions = _read_array(SessionTable, text, "session", "comp_id", errors)
@@ -152,6 +156,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         accounts=accounts,
         session_reset=venue.session_reset,
         tls=tls,
+        assets=assets,
     )
 
 

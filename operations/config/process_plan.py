@@ -15,7 +15,7 @@ from exchange.hosting.process_config import (
     Role,
     SessionEntry,
 )
-from exchange.records.partitions import COMMAND, SESSION, STATE
+from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
 from exchange.records.trading import clock, operator_commands, reference_data
@@ -112,6 +112,7 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
                 allow(process.name, partition, reads, writes)
     operator_writes: dict[str, tuple[str, ...]] = {
         COMMAND: (damage.STREAM, decoder_commands.STREAM),
+        CLEARING: (reference_data.STREAM,),
         SESSION: (f"{passwords.STREAMS}*",),
     }
     operator_writes |= dict.fromkeys(venue.symbol_partitions, (operator_commands.STREAM, reference_data.STREAM))

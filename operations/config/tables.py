@@ -8,7 +8,14 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 
 from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions, Units
+from exchange.records.trading.reference_data import (
+    CONFIG,
+    NO_OPTIONS,
+    InstrumentAdded,
+    InstrumentOptions,
+    SessionOptions,
+    Units,
+)
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
 from gateway.fix.dictionary.version import Version
@@ -22,6 +29,9 @@ _TIME_OF_DAY = re.compile(r"([01][0-9]|2[0-3]):[0-5][0-9]")
 Name = Annotated[
     str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,31}$", description="1 to 32 of A-Z a-z 0-9 _ . - in quotes")
 ]
+_SYMBOL_TEXT = "1 to 32 of A-Z a-z 0-9 _ . - / : + = & in quotes, starting with a letter or digit"
+# Unlike a Name, a symbol is never part of a stream name, a role or a path, so it may contain their separators.
+Symbol = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_./:+=&-]{0,31}$", description=_SYMBOL_TEXT)]
 Network = Annotated[str, AfterValidator(lambda text: str(ip_network(text)))]
 Port = Annotated[int, Field(ge=1, le=65535, description="a port, 1 to 65535")]
 SymbolPartitionName = Annotated[str, Field(description="the name of a symbol partition of this file")]
@@ -106,11 +116,7 @@ ProcessTable = create_model("ProcessTable", __base__=ProcessSettings, **_PORT_FI
 class InstrumentTable(Table):
     """`[[instrument]]`."""
 
-    # Unlike a Name, a symbol is never part of a stream name, a role or a path, so it may contain their separators.
-    symbol: str = Field(
-        pattern=r"^[A-Za-z0-9][A-Za-z0-9_./:+=&-]{0,31}$",
-        description="1 to 32 of A-Z a-z 0-9 _ . - / : + = & in quotes, starting with a letter or digit",
-    )
+    symbol: Symbol
     partition: SymbolPartitionName
     tick: DecimalText
     lot: DecimalText
@@ -120,6 +126,13 @@ class InstrumentTable(Table):
         pattern=f"^{_PERCENT.pattern}$",
         description='percent in quotes such as "10" or "2.5", below 10000, with two decimals at most',
     )
+    base: Symbol | None = Field(default=None, description=_SYMBOL_TEXT)
+    quote: Symbol | None = Field(default=None, description=_SYMBOL_TEXT)
+
+    def to_record(self, who: str = CONFIG, why: str = "") -> InstrumentAdded:
+        """Build the reference data record that lists this instrument."""
+        options = InstrumentOptions(self.band, self.base, self.quote)
+        return InstrumentAdded(self.symbol, self.units, self.largest_order, who, why, options)
 
     @property
     def units(self) -> Units:
@@ -133,6 +146,13 @@ class InstrumentTable(Table):
             return None
         mantissa, decimals = mantissa_and_decimals(self.price_band)
         return int(mantissa * 10 ** (2 - decimals))
+
+
+class AssetTable(Table):
+    """`[[asset]]`."""
+
+    name: Symbol
+    scale: int = Field(ge=0, le=18, description="the number of decimal places, 0 to 18")
 
 
 class ParticipantTable(Table):

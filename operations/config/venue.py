@@ -9,12 +9,19 @@ from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.limits import LimitTable
 from exchange.hosting.process_config import Role
-from exchange.records.partitions import PartitionKind
+from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.projection import ProjectionEntry
 
 if TYPE_CHECKING:  # lets the monitor and auditors import this module without loading pydantic
-    from operations.config.tables import AccountTable, InstrumentTable, ParticipantTable, PartitionTable, SessionTable
+    from operations.config.tables import (
+        AccountTable,
+        AssetTable,
+        InstrumentTable,
+        ParticipantTable,
+        PartitionTable,
+        SessionTable,
+    )
 
 SERVICE_KINDS = ("sequencer", "committer", "gateway", "monitor")
 """Role kinds that name no partition. Several processes may run the same one."""
@@ -71,11 +78,22 @@ class Venue:
     accounts: tuple["AccountTable", ...] = ()
     session_reset: str = ""
     tls: TlsEntry | None = None
+    assets: tuple["AssetTable", ...] = ()
+
+    @property
+    def has_clearing(self) -> bool:
+        """Whether the venue has a ledger."""
+        return CLEARING in self.partitions
+
+    @property
+    def is_ledger_only(self) -> bool:
+        """Whether the venue has a ledger but no market, and so needs no gateway."""
+        return self.has_clearing and not self.symbol_partitions
 
     @property
     def echoes(self) -> bool:
         """Whether this is an echo venue: it has no instruments or decoders, and its gateways echo orders back."""
-        return not self.instruments and not self.processes_in_family("decoders")
+        return not self.instruments and not self.has_clearing and not self.processes_in_family("decoders")
 
     @property
     def decoders(self) -> Mapping[str, DecoderSpec]:

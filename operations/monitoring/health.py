@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, Role
-from exchange.records.partitions import Ticks, select_by_ticks
+from exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
     CommitterStatus,
@@ -87,6 +87,9 @@ class HealthEvaluator:
         self._homes = {home.name: home.sequencer for home in config.partitions}
         self._without_ticks = {*select_by_ticks(self._homes, Ticks.NONE), *config.monitor.without_participants}
         self._optional = {AUDITOR, *(spec.kind for spec in DECODERS if not spec.required)}
+        self._has_market = bool(PartitionKind.SYMBOL.select(self._homes))
+        if self._has_market:
+            self._optional |= {spec.kind for spec in DECODERS if spec.output_patterns(CLEARING)}
         self._replicas = [
             (process, Role.parse(role)) for process, roles in config.monitor.decoder_roles.items() for role in roles
         ]
@@ -109,7 +112,8 @@ class HealthEvaluator:
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
-        trading = self._is_trading(partitions, replicas, now) and any(check.alive for check in gateways)
+        is_reachable = not self._has_market or any(check.alive for check in gateways)
+        trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
         if differing or not trading or any(damaged[name] for name in self._homes.values()):
             return Health(FAILED, checks, states)
@@ -123,6 +127,8 @@ class HealthEvaluator:
                 pairs.setdefault((role.partition, role.kind), []).append(check)
         idle = {name for name, check in partitions.items() if not check.alive}
         idle |= {str(partition) for (partition, _), pair in pairs.items() if not any(check.alive for check in pair)}
+        if self._has_market:
+            idle.discard(CLEARING)  # trading continues, and the ledger catches up from the tape
         self._grace_deadlines = {
             name: min(until, now + NEW_PARTITION_GRACE_S)
             for name, until in self._grace_deadlines.items()

@@ -24,6 +24,8 @@ STALL_TIMEOUT_MS = "stall_timeout_ms"
 CONFIG = "config"
 """The `who` of records published from the config file."""
 
+DEFAULT_QUOTE_ASSET = "USD"
+
 _Text = Annotated[str, msgspec.Meta(min_length=1)]
 _StreamNamePart = Annotated[str, msgspec.Meta(pattern="^[^/]+$")]
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
@@ -35,9 +37,12 @@ class InstrumentOptions(Options, frozen=True):
     """The optional settings of an instrument.
 
     - `price_band_bps`: the maximum distance of a limit price from the last trade price, in basis points (1,000 is 10%).
+    - `base`, `quote`: the assets of its trades. None selects the default; see InstrumentAdded.
     """
 
     price_band_bps: _Positive | None = None
+    base: _Text | None = None
+    quote: _Text | None = None
 
 
 class InstrumentAdded(Payload, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
@@ -49,6 +54,16 @@ class InstrumentAdded(Payload, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
     who: str = CONFIG
     why: str = ""
     options: InstrumentOptions = InstrumentOptions()
+
+    @property
+    def base_asset(self) -> str:
+        """The asset that the seller delivers. The default is the symbol."""
+        return self.options.base or self.symbol
+
+    @property
+    def quote_asset(self) -> str:
+        """The asset that the buyer pays, in which prices are quoted."""
+        return self.options.quote or DEFAULT_QUOTE_ASSET
 
 
 class ParticipantOptions(Options, frozen=True):

@@ -74,6 +74,7 @@ class _Reader:
     level: int
     streams: tuple[str, ...] | None
     block_reader: BlockReader
+    interval_ms: int
     ignored_sent: int = 0
 
 
@@ -104,6 +105,7 @@ class LocalClient(asyncio.Protocol):
         self._writers: dict[tuple[str, str], StreamWriter] = {}
         self._open_writers: dict[tuple[int, int], StreamWriter] = {}
         self._readers: dict[int, _Reader] = {}
+        self._open_batches: dict[int, _Reader] = {}
         self._subscribing: set[int] = set()
         self._waiting: dict[int, Callable[[replies.Reply], None]] = {}
         self._progress_waiter: asyncio.Future[None] | None = None
@@ -228,10 +230,13 @@ class LocalClient(asyncio.Protocol):
         first: Position | None,
         streams: tuple[str, ...] | None = None,
         wants: Callable[[str], bool] | None = None,
+        interval_ms: int = 0,
     ) -> BlockReader:
         """Subscribe to a partition now if connected, and again after every reconnect."""
         number = self._next_request_id()
-        reader = self._readers[number] = _Reader(handler, level, streams, BlockReader(partition, first, wants))
+        reader = self._readers[number] = _Reader(
+            handler, level, streams, BlockReader(partition, first, wants), interval_ms
+        )
         if self._partitions:
             self._subscribe(number, reader)
         return reader.block_reader
@@ -327,6 +332,9 @@ class LocalClient(asyncio.Protocol):
         try:
             for kind, body in self._splitter.feed(data):
                 self._handlers[kind](body)
+            while self._open_batches:
+                _, reader = self._open_batches.popitem()
+                reader.handler.on_level(reader.block_reader.end)
         except Exception as error:
             # A reader error is fatal. The supervisor restarts the process.
             self.fail(error)
@@ -391,6 +399,7 @@ class LocalClient(asyncio.Protocol):
                 reader.level,
                 reader.streams,
                 block_reader.epoch,
+                reader.interval_ms,
             )
         )
 
@@ -415,7 +424,10 @@ class LocalClient(asyncio.Protocol):
         block_reader = reader.block_reader
         for run in block_reader.read(body[BLOCK_BODY.size :], since):
             reader.handler.on_records(run)
-        reader.handler.on_level(block_reader.end)
+        if reader.interval_ms:
+            self._open_batches[number] = reader  # one on_level for all blocks, so that a decoder publishes one run
+        else:
+            reader.handler.on_level(block_reader.end)
         if len(block_reader.ignored) > reader.ignored_sent:
             self._send_ignored(number, reader)
 
@@ -430,6 +442,7 @@ class LocalClient(asyncio.Protocol):
         for update in decode(body, type=replies.Levels).updates:
             reader = self._readers[update.subscription]
             reader.block_reader.skip_range(update.skipped_from, update.skipped_to)
+            self._open_batches.pop(update.subscription, None)
             reader.handler.on_level(update.end)
 
     def _on_records(self, body: bytes) -> None:

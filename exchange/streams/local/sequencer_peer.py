@@ -95,7 +95,8 @@ class Peer(asyncio.Protocol):
 
     def _unsubscribe(self) -> None:
         for subscription in self._subscriptions.values():
-            self._sequencer.remove_subscription(subscription)
+            if not subscription.interval_ms:
+                self._sequencer.remove_subscription(subscription)
         self._subscriptions = {}
 
     def pause_writing(self) -> None:
@@ -343,8 +344,8 @@ class Peer(asyncio.Protocol):
 
     def _on_subscribe(self, body: bytes) -> None:
         absent = type(None)
-        request, name, first, level, streams, epoch = typed_fields(
-            body, int, str, (int, absent), int, (tuple, absent), int
+        request, name, first, level, streams, epoch, interval_ms = typed_fields(
+            body, int, str, (int, absent), int, (tuple, absent), int, int
         )
         if streams is not None and not all(type(stream) is str for stream in streams):
             raise ProtocolError("a stream name in SUBSCRIBE is not a string")
@@ -376,10 +377,23 @@ class Peer(asyncio.Protocol):
         named = [(stream.number, stream.name, stream.end) for stream in _select_streams(appender, streams)]
         self._send(reply_frame(FrameType.SUBSCRIBED, replies.Subscribed(request, appender.epoch, position, named)))
         wanted = None if streams is None else frozenset(streams)
-        subscription = Subscription(self.deliver, request, appender, level, position, wanted, position)
+        subscription = Subscription(self.deliver, request, appender, level, position, wanted, position, interval_ms)
         self._subscriptions[request] = subscription
-        self._sequencer.add_subscription(subscription)
+        if interval_ms:
+            self._deliver_batch(subscription)
+        else:
+            self._sequencer.add_subscription(subscription)
+            self.deliver(subscription)
+
+    def _deliver_batch(self, subscription: Subscription) -> None:
+        """Serve a subscription with a delivery interval. Only this timer does, so appends and commits never see it."""
+        if self._subscriptions.get(subscription.number) is not subscription:
+            return
+        asyncio.get_running_loop().call_later(subscription.interval_ms / 1000, self._deliver_batch, subscription)
         self.deliver(subscription)
+        # A failed delivery ends all subscriptions and closes the connection.
+        if self._subscriptions and not self._paused and (levels := self._collect_levels([subscription])):
+            self._send(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
 
     def _on_ignore(self, body: bytes) -> None:
         """Record the numbers of the streams that a subscription ignores."""
@@ -535,15 +549,15 @@ class Peer(asyncio.Protocol):
         frames = [
             reply_frame(FrameType.PROGRESS, replies.Progress(partition, rows)) for partition, rows in ends.items()
         ]
-        levels = self._collect_levels()
+        levels = self._collect_levels([each for each in self._subscriptions.values() if not each.interval_ms])
         if levels:
             frames.append(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
         if frames:
             self._send(b"".join(frames))
 
-    def _collect_levels(self) -> list[replies.LevelUpdate]:
+    def _collect_levels(self, subscriptions: list[Subscription]) -> list[replies.LevelUpdate]:
         levels: list[replies.LevelUpdate] = []
-        for subscription in self._subscriptions.values():
+        for subscription in subscriptions:
             level_end = subscription.level_end
             # Blocks normally imply the level. A separate update is needed if the reader's socket was full or all blocks
             # were skipped.

@@ -30,6 +30,8 @@ class Subscription:
     next: Position
     streams: frozenset[str] | None
     sent_position: Position
+    interval_ms: int
+    """The delivery interval, or 0 to deliver each block as soon as it reaches the level."""
     sent_level_end: End = End(0)
     deferred: bool = False
     """Whether the scan budget is used up and delivery continues in the next event loop iteration."""

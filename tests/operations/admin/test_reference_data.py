@@ -179,7 +179,7 @@ def test_removing_a_published_entry_is_rejected(tmp_path: Path) -> None:
     assert rejected(file) == [
         'venue.toml: venue.day_end: missing; restore it as published in sym-1: day_end = "00:00"',
         "venue.toml: instrument[ALFA]: missing; restore it as published in sym-1: "
-        'tick = "0.01", lot = "1", largest_order = 1000000',
+        'tick = "0.01", lot = "1", largest_order = 1000000, base = "ALFA", quote = "USD"',
     ]
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 import msgspec
 
-PROTOCOL_VERSION = 6
+PROTOCOL_VERSION = 7
 _FRAME = struct.Struct("<IB")
 FRAME_HEADER_SIZE = _FRAME.size
 _PUBLISH = struct.Struct("<IBHI")

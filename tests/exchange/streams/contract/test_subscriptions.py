@@ -45,12 +45,13 @@ async def test_a_reader_of_named_streams_gets_those_and_no_others(engine: Engine
         assert recorder.of("tape") == []
 
 
-async def test_subscription_advances_over_unwanted_streams(engine: Engine) -> None:
+@pytest.mark.parametrize("interval_ms", [0, 5])
+async def test_subscription_advances_over_unwanted_streams(engine: Engine, interval_ms: int) -> None:
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
         recorder = Recorder(SETTLED, Position(0))
         recorder.wants = lambda stream: stream.startswith("orders/")
-        recorder.subscribe(writer)
+        recorder.subscribe(writer, interval_ms=interval_ms)
         writer.publication("sym-1", "orders/A/1", None).stage([b"order"])
         await recorder.until(1)
         tape.stage([b"trade"])
@@ -60,10 +61,30 @@ async def test_subscription_advances_over_unwanted_streams(engine: Engine) -> No
         assert [payload for *_, payload in recorder.records] == [b"order"]
 
 
-async def test_settled_reader_receives_a_record_only_once_it_is_settled(engine: Engine) -> None:
+async def test_delivery_interval_batches_the_backlog_and_delays_new_records(engine: Engine) -> None:
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
-        live, settled = (Recorder(level, Position(0)).subscribe(writer) for level in (SEQUENCED, SETTLED))
+        for payload in (b"0", b"1", b"2"):
+            tape.stage([payload])
+            await tape.wait_settled()
+        hourly, frequent = (
+            Recorder(SETTLED, Position(0)).subscribe(writer, interval_ms=interval_ms) for interval_ms in (3_600_000, 5)
+        )
+        await hourly.wait_for("tape", 3)
+        tape.stage([b"3"])
+        await tape.wait_settled()
+        assert await frequent.wait_for("tape", 4) == [(0, b"0"), (1, b"1"), (2, b"2"), (3, b"3")]
+        assert hourly.of("tape") == [(0, b"0"), (1, b"1"), (2, b"2")]
+        assert hourly.batch_ends == {len(hourly.records)}
+
+
+@pytest.mark.parametrize("interval_ms", [0, 5])
+async def test_settled_reader_receives_a_record_only_once_it_is_settled(engine: Engine, interval_ms: int) -> None:
+    async with engine.running(), engine.client("writer") as writer:
+        tape = writer.publication("sym-1", "tape", "a")
+        live, settled = (
+            Recorder(level, Position(0)).subscribe(writer, interval_ms=interval_ms) for level in (SEQUENCED, SETTLED)
+        )
         tape.stage([b"0"])
         await tape.wait_settled()
         await settled.wait_for("tape", 1)

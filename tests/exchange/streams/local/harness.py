@@ -122,12 +122,16 @@ class Recorder:
         self.first = first
         self.records: list[tuple[int, str, int, bytes]] = []
         self.wants: Callable[[str], bool] | None = None
+        self.batch_ends: set[int] = set()
+        """The number of records received at each `on_level`."""
         self.cuts: list[int] = []
         self.ends: dict[str, StreamEnd] = {}
         self._moved = asyncio.Event()
 
-    def subscribe(self, client: StreamClient, partition: str = "sym-1") -> "Recorder":
-        self.subscription = client.subscribe(partition, self, self.level, self.first, self.streams, self.wants)
+    def subscribe(self, client: StreamClient, partition: str = "sym-1", interval_ms: int = 0) -> "Recorder":
+        self.subscription = client.subscribe(
+            partition, self, self.level, self.first, self.streams, self.wants, interval_ms
+        )
         return self
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
@@ -144,6 +148,7 @@ class Recorder:
             self.records.append((run.position + offset, run.stream, run.first + offset, payload))
 
     def on_level(self, end: End) -> None:
+        self.batch_ends.add(len(self.records))
         self._moved.set()
 
     def of(self, stream: str) -> list[tuple[int, bytes]]:
