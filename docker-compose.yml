@@ -43,6 +43,14 @@ services:
     <<: *process
     command: ["process", "config/demo.toml", "clock-b", "--data", "/data"]
 
+  clearing-a:
+    <<: *process
+    command: ["process", "config/demo.toml", "clearing-a", "--data", "/data"]
+
+  clearing-b:
+    <<: *process
+    command: ["process", "config/demo.toml", "clearing-b", "--data", "/data"]
+
   gateway-1:
     <<: *connected-process
     ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002"]

@@ -2,10 +2,13 @@
 
 from collections.abc import Mapping
 
+from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
+from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
 from exchange.records.partitions import PartitionKind
 from exchange.records.platform.projection import projected_user_stream, projection_stream
 from exchange.records.trading import heartbeat, trade_tape
+from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, kind_of_projection, make_projection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
@@ -27,6 +30,23 @@ DECODERS = (
         outputs=(OutputStreams("{source}/*", into=PartitionKind.USER),),
         start_order=20,
     ),
+    DecoderSpec(
+        kind=Transactor.kind,
+        factory=Transactor,
+        input=PartitionKind.CLEARING,
+        outputs=(OutputStreams(TRANSACTIONS),),
+        start_order=10,
+        read_level=ReadLevel.SEQUENCED,
+        snapshot_mode=SnapshotMode.FORKED,
+    ),
+    DecoderSpec(
+        kind=ClearingPartitioner.kind,
+        factory=ClearingPartitioner,
+        input=PartitionKind.SYMBOL,
+        outputs=(OutputStreams(trades_stream("{source}"), into=PartitionKind.CLEARING),),
+        start_order=20,
+        batched=True,
+    ),
 )
 """The built-in decoders."""
 
@@ -46,8 +66,3 @@ def _projection_spec(name: str, entry: ProjectionEntry) -> DecoderSpec:
         outputs=(OutputStreams(pattern, into=entry.into),),
         start_order=30,
     )
-
-
-def is_upstream(partition: str) -> bool:
-    """Return whether records of `partition` cause records in other partitions."""
-    return any(spec.reads(partition) and spec.writes_other_partitions for spec in DECODERS)

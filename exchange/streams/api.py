@@ -222,7 +222,9 @@ class Subscription(Protocol):
 
 
 class History(Protocol):
-    """A fixed view of a venue's stored records, for tools. It includes the cause of every record that it includes.
+    """A fixed view of a venue's stored records, for tools.
+
+    Partitions may be captured at different times, so a record's cause is certain to be included only after `refresh`.
 
     The last records of a running venue may be unsettled. All calls block. Reads stop at the view's ends, and raise
     LogError or a subclass for unreadable records. Reading a range of an unknown partition raises KeyError.

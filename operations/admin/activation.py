@@ -11,14 +11,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.decoding.decisions import decisions_about
+from exchange.decoding.decisions import decisions_about, logged_decisions
 from exchange.decoding.source_digest import SOURCE_DIGEST
 from exchange.hosting.limits import SupervisionLimits
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, decode_decision
-from exchange.records.positions import End
+from exchange.records.positions import End, Position
 from exchange.records.trading.reference_data import CONFIG
+from exchange.streams.api import HistoryRemovedError
 from exchange.streams.levels import SEQUENCED, level_name
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import PartitionStatus
@@ -32,6 +33,8 @@ from operations.history.venue_log import level_end, read_log, sequencer_status
 log = logger()
 
 _POLL_S = 0.05
+_CHECKED_POSITIONS = End(1_000_000)
+"""Retention removes the oldest records first, so checking the start of a long partition is enough."""
 
 
 class ReplicaPair(NamedTuple):
@@ -57,6 +60,8 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
     async with operator_peer(venue, data_dir) as peer:
         await peer.open(COMMAND, STREAM)
         decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
+        if any(not decisions_about(*pair, decision_records).version_ranges for pair in _pairs(venue)):
+            await asyncio.to_thread(check_input_retained, venue, data_dir)
         activated = []
         for pair in _pairs(venue):
             active = decisions_about(*pair, decision_records).version
@@ -81,6 +86,21 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
             position=activation.position,
             version=activation.version,
         )
+
+
+def check_input_retained(venue: Venue, data_dir: Path) -> None:
+    """Raise CheckFailedError if a decoder that has never run cannot read its input from position 0."""
+    history = read_log(data_dir)
+    for pair in _pairs(venue):
+        if pair.partition not in history.partitions or logged_decisions(history, *pair).version_ranges:
+            continue
+        try:
+            list(history.search(pair.partition, Position(0), _CHECKED_POSITIONS, patterns=()))
+        except HistoryRemovedError as error:
+            raise CheckFailedError(
+                f"{pair}: must read {pair.partition} from position 0, but those records are gone ({error}); "
+                f"restore the segments, use a new data directory, or undo the change that added it to {venue.file}"
+            ) from error
 
 
 def _pairs(venue: Venue) -> list[ReplicaPair]:

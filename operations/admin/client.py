@@ -37,6 +37,11 @@ from exchange.records.trading.reference_data import (
 from exchange.records.trading.trade_tape import CommandRejected, InputRejected
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
+from operations.admin.ledger_reference_data import (
+    missing_assets,
+    publish_ledger_records,
+    read_ledger_records,
+)
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.quarantine import QuarantineTarget, quarantine
 from operations.admin.reference_data import read_entries
@@ -150,6 +155,8 @@ class AdminClient:
             if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
                 raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
         entry = instrument.to_record(*self._who_and_why)
+        ledger = await read_ledger_records(self._venue, self._peer)
+        await publish_ledger_records(self._peer, missing_assets(self._venue, ledger, [entry]))
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
     async def add_participant(self, table: Mapping[str, object]) -> str:

@@ -34,6 +34,12 @@ from exchange.records.trading.reference_data import (
 )
 from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
+from operations.admin.ledger_reference_data import (
+    missing_assets,
+    missing_limits,
+    publish_ledger_records,
+    read_ledger_records,
+)
 from operations.admin.operator_peer import operator_peer
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.tables import percent_text, time_of_day_text
@@ -202,7 +208,7 @@ def _decode_entry(venue: Venue, partition: str, payload: bytes) -> RefdataRecord
 
 
 async def publish_reference_data(venue: Venue, data_dir: Path) -> None:
-    """Publish the missing reference data to every symbol partition, and wait until it is settled.
+    """Publish the missing reference data to the ledger and every symbol partition, and wait until it is settled.
 
     All partitions are checked before anything is published. Raises ConfigError if an entry was changed, and
     UnreachableError if the sequencer does not respond.
@@ -213,6 +219,9 @@ async def publish_reference_data(venue: Venue, data_dir: Path) -> None:
             await peer.open(partition, STREAM)
         recorded = {partition: await peer.read(partition, STREAM) for partition in venue.symbol_partitions}
         missing = missing_records(venue, recorded)
+        ledger = await read_ledger_records(venue, peer)
+        market = (decode_reference_data(payload) for payloads in recorded.values() for payload in payloads)
+        await publish_ledger_records(peer, [*missing_limits(venue, ledger), *missing_assets(venue, ledger, market)])
         await asyncio.gather(
             *(peer.publish(partition, STREAM, [*map(encode, entries)]) for partition, entries in missing.items())
         )

@@ -12,7 +12,6 @@ from typing import NamedTuple
 import uvloop
 
 from exchange.decoding.spec import DecoderSpec
-from exchange.hosting.decoders import is_upstream
 from exchange.hosting.history import open_history
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM as DECISIONS
@@ -41,6 +40,8 @@ class SettledEnds(NamedTuple):
     """The settled end and the epoch of every partition."""
 
     ends: Mapping[str, End]
+    input_ends: Mapping[str, End]
+    """Later settled ends, which include the cause of every record below `ends`."""
     epochs: Mapping[str, int]
 
 
@@ -49,13 +50,12 @@ def merge_settled_ends(
 ) -> SettledEnds:
     """Combine two consecutive polls of the sequencers into consistent ends.
 
-    Sequencers respond at different times, and the cause of a report may be on another sequencer. Taking the upstream
-    partitions from the second poll and the others from the first ensures that every cause is included.
+    Sequencers respond at different times, and the cause of a report may be on another sequencer. Comparing output up
+    to the first poll with input up to the second includes every cause, even if two partitions feed each other.
     """
     level = level_name(settle_level)
     earlier, later = ({entry.name: End(entry.levels[level]) for entry in status} for status in (first, second))
-    ends = earlier | {name: later[name] for name in later if is_upstream(name)}
-    return SettledEnds(ends, {entry.name: entry.epoch for entry in second})
+    return SettledEnds(earlier, later, {entry.name: entry.epoch for entry in second})
 
 
 class ContinuousAudit:
@@ -79,7 +79,7 @@ class ContinuousAudit:
         self._decoders = decoders
         self._partitions = partitions
         self._history: History | None = None
-        self.settled = SettledEnds({}, {})
+        self.settled = SettledEnds({}, {}, {})
         self.audits: dict[str, PartitionAudit] = {}
         self.differences: dict[str, DifferenceError] = {}
         self.stopped: dict[str, str] = {}
@@ -105,7 +105,7 @@ class ContinuousAudit:
             try:
                 if self._only_active:
                     self.audits[partition].check_active()
-                self.audits[partition].advance(log, settled.ends, progress)
+                self.audits[partition].advance(log, settled.ends[partition], settled.input_ends, progress)
             except DifferenceError as difference:
                 self.differences[partition] = difference
             except NotComparableError as error:

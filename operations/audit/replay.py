@@ -135,12 +135,14 @@ def audit_venue(
     if only is not None:
         check_partition(venue, only)
     log = read_log(data_dir)
+    ends = log_ends(log)
+    log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
     audits = []
     for partition in venue.partitions if only is None else (only,):
-        if partition not in log.partitions or partition not in venue.audited_partitions:
+        if partition not in ends or partition not in venue.audited_partitions:
             continue  # the partition is empty, or holds no decoder output
         audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
-        audit.advance(log, log_ends(log), progress)
+        audit.advance(log, ends[partition], log_ends(log), progress)
         audits.append(audit)
     streams = collect_results(audits)
     return AuditReport(streams, list(dict.fromkeys(found for audit in audits for found in audit.unproved)))
@@ -396,14 +398,13 @@ class PartitionAudit:
         for source in self._sources:
             source.check_active()
 
-    def advance(self, log: History, ends: Mapping[str, End], progress: Progress) -> None:
-        """Compare the records up to `ends`, which must be consistent across partitions.
+    def advance(self, log: History, end: End, input_ends: Mapping[str, End], progress: Progress) -> None:
+        """Compare the records below `end`. Their causes must lie below `input_ends`, by partition.
 
         Raises DifferenceError at the first mismatch.
         """
-        end = ends[self._partition]
         for source in self._sources:
-            source.extend_input(log, ends.get(source.name, End(0)))
+            source.extend_input(log, input_ends.get(source.name, End(0)))
         for record in log.records(self._partition, Position(self.proved), end):
             if record.position % _REPORT_EVERY == 0:
                 progress(self._partition, record.position, end)

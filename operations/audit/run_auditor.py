@@ -35,7 +35,7 @@ class Auditor:
         self._sequencers = list(dict.fromkeys(home.sequencer for home in config.partitions))
         self._reloaded = False
         self._reasons = dict.fromkeys(self._sequencers, "not polled yet")
-        self._settled = SettledEnds({}, {})
+        self._settled = SettledEnds({}, {}, {})
         self._compared_ns = time.monotonic_ns()
 
     async def run(self) -> int:

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import typer
 
+from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
+from exchange.records.partitions import CLEARING
 from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
 from exchange.records.trading.order_entry import order_stream
 from exchange.records.trading.user_feed import user_stream
@@ -51,6 +53,8 @@ def _streams(venue: Venue, partition: str) -> list[str]:
             operator_commands.STREAM,
             *orders,
         ]
+    if partition == CLEARING:
+        return [TRANSACTIONS, clock.STREAM, reference_data.STREAM, *map(trades_stream, venue.symbol_partitions)]
     members = [participant.name for participant in venue.participants if participant.user_partition == partition]
     return [user_stream(source, participant) for source in venue.symbol_partitions for participant in members]
 

@@ -2,11 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 
+from exchange.records.clearing.trades import DEFAULT_QUOTE_SCALE
 from exchange.records.trading.reference_data import InstrumentAdded
 from operations.config.venue import Venue
 from operations.errors import ConfigErrors
-
-_DEFAULT_QUOTE_SCALE = 2
 
 
 def check_assets(venue: Venue, errors: ConfigErrors) -> None:
@@ -31,7 +30,7 @@ def resolve_scales(
         key, base, quote = f"instrument[{instrument.symbol}]", instrument.base_asset, instrument.quote_asset
         _, _, lot, decimals = instrument.units
         implied[base] = max(implied.get(base, 0), decimals)
-        implied[quote] = max(implied.get(quote, 0), _DEFAULT_QUOTE_SCALE)
+        implied[quote] = max(implied.get(quote, 0), DEFAULT_QUOTE_SCALE)
         if base == quote:
             errors.add(f"{key}.quote", f'"{quote}" is also the base asset; allowed: two different assets')
         if base in declared and lot * 10 ** declared[base] % 10**decimals:

@@ -5,8 +5,10 @@ Each component defines its limits next to the code that enforces them (architect
 
 from dataclasses import asdict
 
+from exchange.clearing.limits import LedgerLimits
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.limits import LimitTable, SupervisionLimits
+from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES
 from exchange.records.codec import MAX_PAYLOAD_BYTES
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
@@ -19,6 +21,7 @@ GROUPS = (
     StreamLimits(),
     CheckpointLimits(),
     MatcherLimits(),
+    LedgerLimits(),
     LogonLimits(),
     GatewayLimits(),
     SupervisionLimits(),
@@ -53,7 +56,7 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
     return LimitTable(values)
 
 
-def check_limits(limits: LimitTable, errors: ConfigErrors) -> None:
+def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -> None:
     """Check each limit against its bounds and against related limits."""
     streams, fix = limits.select(StreamLimits), limits.select(GatewayLimits)
     if fix.identifier_bytes > _MAX_IDENTIFIER_BYTES:
@@ -62,6 +65,9 @@ def check_limits(limits: LimitTable, errors: ConfigErrors) -> None:
         errors.add("limits.replay_loop_percent", f"too large; allowed: at most {_MAX_REPLAY_LOOP_PERCENT}")
     if (timeout_ms := limits.select(MatcherLimits).stall_timeout_ms) < _MIN_STALL_TIMEOUT_MS:
         errors.add("limits.stall_timeout_ms", f"{timeout_ms} is too small; allowed: at least {_MIN_STALL_TIMEOUT_MS}")
+    if has_clearing and streams.record_bytes < MAX_TRANSACTION_BYTES:
+        allowed = f"at least {MAX_TRANSACTION_BYTES}, the size of the largest ledger transaction"
+        errors.add("limits.record_bytes", f"{streams.record_bytes} is too small; allowed: {allowed}")
     if streams.delivery_interval_ms > (longest_ms := limits.select(SupervisionLimits).stale_after_ms // 2):
         allowed = f"at most {longest_ms}, half of limits.stale_after_ms"
         errors.add("limits.delivery_interval_ms", f"{streams.delivery_interval_ms} is too large; allowed: {allowed}")

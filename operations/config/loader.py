@@ -77,11 +77,13 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_projected_scopes(venue, errors)
     check_roles(venue, errors)
     check_durability(venue, errors)
-    check_limits(venue.limits, errors)
+    check_limits(venue.limits, venue.has_clearing, errors)
     check_session_reset(venue, errors)
     check_streams_tls(venue, errors)
     check_echo_options(venue, errors)
     credentials = text["venue"].get("credentials")
+    if not venue.comp_id and venue.processes_in_family("gateway"):
+        errors.add("venue.comp_id", f"missing; allowed: {VenueTable.model_fields['comp_id'].description}")
     if not credentials and not venue.echoes and not venue.is_ledger_only:
         errors.add("venue.credentials", f"missing; allowed: {VenueTable.model_fields['credentials'].description}")
     errors.raise_if_any()

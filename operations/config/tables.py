@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 
+from exchange.records.clearing.amounts import MAX_SCALE
 from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.reference_data import (
     CONFIG,
@@ -50,7 +51,7 @@ class VenueTable(Table):
     """`[venue]`."""
 
     name: Name
-    comp_id: Name
+    comp_id: Name = ""
     credentials: str = Field(default="", description="the path of the credentials file, relative to this one")
     host: str = Field(default="127.0.0.1", min_length=1, description="the address that ports listen on, in quotes")
     port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000 (overridden by --port-base)")
@@ -152,7 +153,7 @@ class AssetTable(Table):
     """`[[asset]]`."""
 
     name: Symbol
-    scale: int = Field(ge=0, le=18, description="the number of decimal places, 0 to 18")
+    scale: int = Field(ge=0, le=MAX_SCALE, description=f"the number of decimal places, 0 to {MAX_SCALE}")
 
 
 class ParticipantTable(Table):

@@ -1,8 +1,8 @@
 """`ordinal trace`: every record that one order caused, in sequencing order.
 
-An OrderID is the position of the order's record. Its effects follow it in the symbol partition and in the participant's
-user stream. Few records are decoded: a relevant one contains the order's position, one of its ClOrdIDs, or the position
-of a request that refers to it, and each of these has exactly one encoding.
+An OrderID is the position of the order's record. Its effects follow it in the symbol partition, the participant's user
+stream and the ledger. Few records are decoded: a relevant one contains the order's position, one of its ClOrdIDs, the
+position of a request that refers to it or the time of one of its trades, and each of these has exactly one encoding.
 """
 
 from bisect import bisect_left
@@ -15,7 +15,11 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
+from exchange.records.clearing.trades import TradeExecuted
+from exchange.records.clearing.transactions import decode_transaction
 from exchange.records.codec import Payload, encode, try_decode
+from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.registry import decode_record
@@ -75,7 +79,7 @@ _REPORT_EVERY = 10_000
 
 _REQUEST_FIELDS = (
     "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price", "reject_reason",
-    "detail", "who", "why",
+    "detail", "who", "why", "id", "status",
 )  # fmt: skip
 _RESPONSE_FIELDS = (
     "last_qty", "last_px", "liquidity", "cum_qty", "leaves_qty", "keeps_priority", "ord_status", "reason",
@@ -164,7 +168,28 @@ class _Search:
             report = next(self._log.stream_records(partition, self._user_stream, StreamPosition(first)), None)
             if report is not None:
                 self._scan(partition, report.position, end, progress)
+        if CLEARING in ends:
+            self._scan_ledger(ends[CLEARING])
         return sorted(self._found.values(), key=lambda traced: traced.record.sequencing_time)
+
+    def _scan_ledger(self, end: End) -> None:
+        """Find the transaction that booked each of the order's trades."""
+        fills = [entry.subject for entry in self._found.values() if isinstance(entry.subject, Fill)]
+        pending = {(fill.cause, fill.trade_number) for fill in fills}
+        if not pending:
+            return
+        first = _find_by_time(self._log, CLEARING, self._order.sequencing_time)
+        for record in self._log.search(CLEARING, first, end, {_needle(fill.transact_time) for fill in fills}):
+            if record.stream != TRANSACTIONS:
+                continue
+            transaction = decode_transaction(record.payload)
+            trade = transaction.operation if transaction.source == trades_stream(self._partition) else None
+            if isinstance(trade, TradeExecuted) and (trade.cause, trade.number) in pending:
+                entry = TraceEntry(CLEARING, record, transaction.kind.name.lower(), None, None, transaction)
+                self._found[CLEARING, record.position] = entry
+                pending.remove((trade.cause, trade.number))
+                if not pending:
+                    return
 
     def _scan(self, partition: str, first: Position, end: End, progress: Progress) -> None:
         for start in range(first, end, _REPORT_EVERY):
@@ -174,7 +199,7 @@ class _Search:
                 self._on_record(partition, record)
 
     def _add_needle(self, identifier: int | str) -> None:
-        self._needles[encode((identifier,))[1:]] = None
+        self._needles[_needle(identifier)] = None
 
     def _on_record(self, partition: str, record: Record) -> None:
         # Every symbol partition has a tape, and the same position is a different order in each.
@@ -238,6 +263,11 @@ class _Search:
         self._found[partition, record.position] = entry
 
 
+def _needle(identifier: int | str) -> bytes:
+    """Return the bytes with which a value appears inside a payload."""
+    return encode((identifier,))[1:]
+
+
 def _originating_request(response: TapeRecord) -> Request | None:
     """Return the request that a tape record responds to, if any."""
     source = response.requester if isinstance(response, OrderCanceled | OrderReplaced) else response
@@ -292,6 +322,18 @@ def _text(name: str, value: object, units: Units | None) -> str:
     if units is not None and isinstance(value, int) and name in _QUANTITIES:
         return quantity_text(value, units)
     return value_text(name, value)
+
+
+def _find_by_time(log: History, partition: str, time: int) -> Position:
+    """Return the first position of a partition that was sequenced at or after `time`."""
+
+    def sequencing_time(position: int) -> int:
+        try:
+            return next(log.records(partition, Position(position))).sequencing_time
+        except HistoryRemovedError:
+            return -1  # retention removes the oldest records
+
+    return Position(bisect_left(range(log.partitions[partition].end), time, key=sequencing_time))
 
 
 def _find_by_cause(log: History, partition: str, user_stream: str, position: int) -> int:

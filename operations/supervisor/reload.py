@@ -16,13 +16,20 @@ from typing import TypeVar
 import msgspec
 
 from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
+from exchange.records.clearing.operations import LedgerRefdata
 from exchange.records.codec import encode
-from exchange.records.partitions import PartitionKind
+from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import CONFIG, RefdataRecord, SessionRemoved, decode_reference_data
 from exchange.streams.tls import TlsEntry
 from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
-from operations.admin.activation import activate_installed
+from operations.admin.activation import activate_installed, check_input_retained
+from operations.admin.ledger_reference_data import (
+    missing_assets,
+    missing_limits,
+    publish_ledger_records,
+    read_ledger_records,
+)
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from operations.admin.reference_data import config_key, missing_records
 from operations.config.loader import load_venue
@@ -50,13 +57,15 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
     if the venue is not running, and CheckFailedError if a process does not apply the reload in time.
     """
     current = await _load_running_configs(data_dir)
-    endpoints = [(config.port_base, config.gateway.host) for config in current.values() if config.gateway is not None]
-    if not endpoints:
+    port_base = next(iter(current.values())).port_base
+    listeners = [entry for config in current.values() if (entry := config.gateway or config.monitor)]
+    venue = load_venue(file, port_base, listeners[0].host if listeners else None)
+    if not venue.is_ledger_only and not any(config.gateway for config in current.values()):
         raise UnreachableError(f"{data_dir}: no gateway is running; nothing was published")
-    venue = load_venue(file, *endpoints[0])
     plan = plan_processes(venue, data_dir)
     _reject_changes(venue, current, plan)
     check_ports_free(venue, own=_ports(current))
+    await asyncio.to_thread(check_input_retained, venue, data_dir)
     async with operator_peer(venue, data_dir) as peer:
         return await _Reloader(venue, data_dir, peer, current, plan).run(
             f"reload by {who}" + (f": {why}" if why else "")
@@ -187,16 +196,20 @@ class _Reloader:
         self._processes = [name for name in plan if name not in current]
 
     async def run(self, why: str) -> str:
-        published = await self._read_reference_data()
+        published, ledger = await self._read_reference_data()
         missing = {
             partition: [_with_reason(entry, why) for entry in entries]
             for partition, entries in missing_records(self._venue, published).items()
         }
+        market = (decode_reference_data(payload) for payloads in published.values() for payload in payloads)
+        assets = missing_assets(self._venue, ledger, market)
         await self._update_configs("sequencer")
+        await publish_ledger_records(self._peer, missing_limits(self._venue, ledger))
+        locations = [f"{CLEARING} position {position}" for position in await publish_ledger_records(self._peer, assets)]
         await activate_installed(self._venue, self._data_dir, only_new=True)
         await self._update_configs("committer", "decoders", "monitor", "auditor")
-        names = _list_new_entries(published, missing)
-        locations = await self._publish(missing, _is_added)
+        names = [f"asset[{record.asset}]" for record in assets] + _list_new_entries(published, missing)
+        locations += await self._publish(missing, _is_added)
         await self._update_configs("gateway")
         supervised = await self._start_processes()
         # Gateways now use the config's version of any session first added by command, so remove the old record.
@@ -211,22 +224,21 @@ class _Reloader:
             lines.append(f"to be started: {', '.join(self._processes)}")
         return "\n".join(lines) or "nothing to add: the venue already matches the config"
 
-    async def _read_reference_data(self) -> dict[str, list[bytes]]:
-        """Return each symbol partition's `refdata` payloads. Existing streams stay locked until the reload ends."""
+    async def _read_reference_data(self) -> tuple[dict[str, list[bytes]], list[LedgerRefdata]]:
+        """Return the `refdata` of each symbol partition and of the ledger. It stays locked until the reload ends."""
         sequencers = await poll_statuses(
             run_dir(self._data_dir),
             (process.name for process in self._venue.processes_in_family("sequencer")),
             SequencerStatus,
         )
-        existing = PartitionKind.SYMBOL.select(
-            entry.name for status in sequencers.values() for entry in status.partitions
-        )
+        hosted = [entry.name for status in sequencers.values() for entry in status.partitions]
+        existing = PartitionKind.SYMBOL.select(hosted)
         for partition in existing:
             await self._peer.open(partition, _REFDATA)
         published: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
         for partition in existing:
             published[partition] = await self._peer.read(partition, _REFDATA)
-        return published
+        return published, await read_ledger_records(self._venue, self._peer) if CLEARING in hosted else []
 
     async def _publish(
         self, missing: Mapping[str, list[RefdataRecord]], select: Callable[[RefdataRecord], bool]

@@ -19,6 +19,7 @@ def test_decoder_reproduces_its_golden_file(name: str) -> None:
 def test_golden_files_cover_every_output_kind() -> None:
     payloads = [payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"]
     output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
+    output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.PARTICIPANT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
 

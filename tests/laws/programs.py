@@ -46,6 +46,7 @@ from exchange.records.trading.reference_data import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import OrderAccepted, decode_tape
+from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.matching import cl_ord_ids
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -273,6 +274,7 @@ DESK = ProjectionEntry(
 CASES = (
     Case("matcher", lambda: Matcher("sym-1"), program),
     Case("partitioner", lambda: UserPartitioner("sym-1"), program),
+    Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
     Case(
         "projection.alfa",
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),

@@ -27,12 +27,14 @@ def services() -> dict[str, list[str]]:
 
 
 def test_there_is_a_service_for_each_process_and_the_operator() -> None:
-    assert sorted(services()) == sorted([*demo_venue().processes, OPERATOR])
+    assert sorted(services()) == sorted([*demo_venue(clearing=True).processes, OPERATOR])
 
 
 def test_each_service_runs_the_process_it_is_named_after() -> None:
     listening = [
-        process.name for process in demo_venue().processes.values() if process.ports.keys() & {"order_entry", "http"}
+        process.name
+        for process in demo_venue(clearing=True).processes.values()
+        if process.ports.keys() & {"order_entry", "http"}
     ]
     for name, command in services().items():
         host = ["--host", "0.0.0.0", "--plain-tcp"] if name in listening else []
@@ -42,7 +44,7 @@ def test_each_service_runs_the_process_it_is_named_after() -> None:
 def test_published_ports_match_the_config() -> None:
     published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', VENUE_SERVICES)
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
-    ports = [port for process in demo_venue().processes.values() for port in process.ports.values()]
+    ports = [port for process in demo_venue(clearing=True).processes.values() for port in process.ports.values()]
     assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080"]
 
 

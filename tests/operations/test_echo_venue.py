@@ -9,10 +9,10 @@ from operations.cli.app import run_command
 from operations.config.loader import load_venue
 from operations.errors import ConfigError
 from tests.operations.running_demo import RunningVenue, ordinal, running_demo
-from tests.operations.venues import DEMO
+from tests.operations.venues import CONFIGS, DEMO
 from tests.scenarios.test_scenarios import SCENARIOS
 
-CERTIFICATION = DEMO.with_name("certification.toml")
+CERTIFICATION = CONFIGS / "certification.toml"
 
 
 @pytest.fixture(scope="module")

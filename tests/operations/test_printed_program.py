@@ -7,10 +7,10 @@ from pathlib import Path
 
 from gateway.fix.dictionary.version import Version
 from tests.operations.running_demo import DEADLINE_S, ordinal, running_demo
-from tests.operations.venues import DEMO
+from tests.operations.venues import CONFIGS
 from tests.processes.stock_quickfix import StockClient
 
-ROOT = DEMO.parents[1]
+ROOT = CONFIGS.parent
 
 
 def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:

@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 
 from bench.venue_process import running_venue
+from tests.operations.venues import DEMO
 from tests.processes.stock_quickfix import StockClient
 
-DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"
 
 

@@ -12,35 +12,23 @@ from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load
 
 
 class LocalHistory:
-    """Combines the logs in `directories`. Each partition is stored in exactly one of them.
+    """Combines the logs in `directories`. Each partition is stored in exactly one of them."""
 
-    `is_upstream` selects the partitions whose records cause records in other partitions.
-    """
-
-    def __init__(self, directories: Iterable[Path], is_upstream: Callable[[str], bool]) -> None:
-        self._is_upstream = is_upstream
+    def __init__(self, directories: Iterable[Path]) -> None:
         self._logs = {directory: load_log(directory) for directory in directories}
         self._capture()
 
     def refresh(self) -> None:
         """Extend the view to the current ends of the logs."""
-        self._load_new_blocks()
-        self._capture()
-
-    def _load_new_blocks(self) -> None:
         for directory, loaded in self._logs.items():
             try:
                 load_more(directory, loaded)
             except LogError:  # a partly written block can look damaged, so retry with a full load
                 self._logs[directory] = load_log(directory)
+        self._capture()
 
     def _capture(self) -> None:
         self.partitions = _describe_partitions(self._logs.values())
-        if len(self._logs) > 1:
-            # The cause of a record may have been written to another log after that log was loaded.
-            self._load_new_blocks()
-            later = _describe_partitions(self._logs.values())
-            self.partitions |= {name: later[name] for name in filter(self._is_upstream, later)}
         self._readers = {name: reader for reader in map(LogReader, self._logs.values()) for name in reader.partitions}
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:

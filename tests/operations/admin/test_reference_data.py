@@ -33,7 +33,7 @@ from operations.admin.reference_data import (
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.loader import load_venue
 from operations.errors import ConfigError
-from tests.operations.venues import DEMO, demo_venue, write_demo
+from tests.operations.venues import CONFIGS, demo_venue, write_demo
 
 HASHES = demo_venue().password_hashes
 SYM_1: list[ReferenceData] = [
@@ -212,7 +212,7 @@ def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Pat
 
 
 def test_echo_venue_rejects_the_data_of_a_trading_venue() -> None:
-    file = DEMO.with_name("certification.toml")
+    file = CONFIGS / "certification.toml"
     with pytest.raises(ConfigError) as rejected:
         missing_entries(load_venue(file), "sym-1", [EPSI])
     why = "is listed in this data directory; use a separate one for --echo"

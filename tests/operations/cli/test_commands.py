@@ -26,7 +26,7 @@ from tests.operations.running_demo import (
     running_demo,
     wait_until_healthy,
 )
-from tests.operations.venues import DEMO, write_demo
+from tests.operations.venues import CONFIGS, DEMO, write_demo
 from tests.scenarios.test_scenarios import SCENARIOS
 
 ORDER_ENTRY = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "CRUX-2")
@@ -451,7 +451,7 @@ def test_every_command_has_help_and_an_example(command: str, capsys: pytest.Capt
 def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path: Path) -> None:
     record = tmp_path / "crux.json"
     for port, session, script in ((1, "CRUX-2", "order-entry"), (2, "CRUX-DC", "drop-copy")):
-        directory = DEMO.parent / "conformance" / script
+        directory = CONFIGS / "conformance" / script
         played = ordinal(
             "certify", f"127.0.0.1:{venue.port_base + port}", "--session", session, "--password", "demo",
             "--symbol", "GAMA", "--script", str(directory), "--record", str(record),

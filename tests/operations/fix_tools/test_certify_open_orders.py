@@ -10,9 +10,9 @@ from operations.errors import CheckFailedError
 from operations.fix_tools.certify import Certification, play_all
 from tests.gateway.fix_client import FixClient, values
 from tests.operations.running_demo import RunningVenue, running_demo
-from tests.operations.venues import DEMO, write_demo
+from tests.operations.venues import CONFIGS, write_demo
 
-CONFORMANCE = DEMO.parent / "conformance" / "order-entry"
+CONFORMANCE = CONFIGS / "conformance" / "order-entry"
 
 
 @pytest.fixture(scope="module")

@@ -19,9 +19,9 @@ from bench.venue_config import PORT_OFFSETS
 from exchange.telemetry.status_socket import fetch_status
 from tests.gateway.fix_client import FixClient, values
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, ROOT, running_demo
-from tests.operations.venues import DEMO
+from tests.operations.venues import CONFIGS, DEMO
 
-ECHO_VENUE = DEMO.with_name("certification.toml")
+ECHO_VENUE = CONFIGS / "certification.toml"
 """Two processes, so it starts quickly."""
 
 

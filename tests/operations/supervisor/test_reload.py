@@ -19,7 +19,7 @@ from tests.gateway.fix_client import FixClient, values
 from tests.operations.admin.test_admin import admin, summarize_reports
 from tests.operations.members import logged_on
 from tests.operations.running_demo import RunningVenue, http, ordinal, running_demo, wait_until_healthy
-from tests.operations.venues import DEMO, write_demo
+from tests.operations.venues import CLEARING_DEMO, write_demo
 
 AUDITOR = """
 [process.auditor]
@@ -92,10 +92,10 @@ async def trade(seller: FixClient, buyer: FixClient, number: int, symbol: str) -
 def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "operators" / "operations.md").read_text()
     example = page.partition("## Extending a running venue")[2].partition("```toml")[2].partition("```")[0]
-    config = write_demo(tmp_path, append=example)
+    config = write_demo(tmp_path, append=example, clearing=True)
     with (tmp_path / "demo.credentials.toml").open("a") as credentials:
         credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
-    added_processes = load_venue(config).processes.keys() - load_venue(DEMO).processes.keys()
+    added_processes = load_venue(config).processes.keys() - load_venue(CLEARING_DEMO).processes.keys()
     assert added_processes == {"market-3a", "market-3b", "gateway-2"}
 
 

@@ -1,0 +1,116 @@
+"""The clearing partitioner: forwards a symbol partition's instruments, participants and trades to the ledger.
+
+It converts ticks and lots to exact decimals. Rounding is left to the transactor, which knows the scale of each asset.
+"""
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from exchange.decoding.snapshot import Part
+from exchange.records.clearing.amounts import pack_amount
+from exchange.records.clearing.streams import trades_stream
+from exchange.records.clearing.trades import (
+    InstrumentListed,
+    MarketRecord,
+    ParticipantListed,
+    TradeExecuted,
+    TradeNotCleared,
+)
+from exchange.records.codec import DECODE_ERRORS, encode
+from exchange.records.partitions import CLEARING
+from exchange.records.record import Outputs
+from exchange.records.trading import reference_data, trade_tape
+from exchange.records.trading.order_entry import BOOK_SIDES, Side
+from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
+from exchange.records.trading.trade_tape import Trade, decode_tape
+
+VERSION = 1
+"""Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
+
+_INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM)
+_STATE = "state"
+_decode_state = msgspec.msgpack.Decoder(list[tuple[str, str, str, int]]).decode
+
+
+class ClearingPartitioner:
+    """The decoder of kind `clearer` for one symbol partition; see exchange.decoding.decoder.Decoder."""
+
+    kind = "clearer"
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self._destination = (CLEARING, trades_stream(partition))
+        self._instruments: dict[str, InstrumentListed] = {}
+
+    def reads(self, stream: str) -> bool:
+        """Return whether the stream holds records that concern the ledger."""
+        return stream in _INPUT_STREAMS
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
+        output = None
+        if stream == trade_tape.STREAM:
+            output = self._convert_tape_record(position, payload)
+        elif stream == reference_data.STREAM:
+            output = self._on_reference_data(payload)
+        return () if output is None else ((self._destination, encode(output)),)
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Make the ledger raise an alert, because the skipped record may be a trade."""
+        return ((self._destination, encode(TradeNotCleared(position))),)
+
+    def _convert_tape_record(self, position: int, payload: bytes) -> MarketRecord | None:
+        try:
+            trade = decode_tape(payload)
+        except DECODE_ERRORS:
+            return TradeNotCleared(position)
+        if type(trade) is not Trade:
+            return None
+        instrument = self._instruments.get(trade.symbol)
+        if instrument is None:  # its listing was quarantined, and default assets could be the wrong ones
+            return TradeNotCleared(position)
+        tick, price_decimals, lot, quantity_decimals = trade.units
+        buyer_is_maker = BOOK_SIDES.get(trade.maker.attributes.side) == Side.BUY
+        buyer, seller = (trade.maker, trade.taker) if buyer_is_maker else (trade.taker, trade.maker)
+        return TradeExecuted(
+            cause=trade.cause,
+            number=trade.number,
+            transact_time=trade.transact_time,
+            symbol=instrument.symbol,
+            base=instrument.base,
+            quote=instrument.quote,
+            price=pack_amount(trade.price * tick),
+            price_decimals=price_decimals,
+            quantity=pack_amount(trade.quantity * lot),
+            quantity_decimals=quantity_decimals,
+            buyer=buyer.participant,
+            seller=seller.participant,
+            buyer_is_maker=buyer_is_maker,
+        )
+
+    def _on_reference_data(self, payload: bytes) -> MarketRecord | None:
+        added = decode_reference_data(payload)
+        if isinstance(added, ParticipantAdded):
+            return ParticipantListed(added.participant)
+        if not isinstance(added, InstrumentAdded) or added.symbol in self._instruments:
+            return None
+        *_, quantity_decimals = added.units
+        listed = InstrumentListed(added.symbol, added.base_asset, added.quote_asset, quantity_decimals)
+        self._instruments[added.symbol] = listed
+        return listed
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the instruments and their assets, in creation order."""
+        yield Part(_STATE, False, self._encode_state)
+
+    def _encode_state(self) -> bytes:
+        return encode([msgspec.structs.astuple(listed) for listed in self._instruments.values()])
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore the state from a snapshot. Raises ValueError if it is malformed."""
+        self._instruments = {row[0]: InstrumentListed(*row) for row in _decode_state(parts[_STATE])}

@@ -1,0 +1,71 @@
+"""Publishes assets and ledger limits to the clearing partition's `refdata` stream.
+
+An instrument's assets are defined before it is listed. Otherwise the transactor would define them from whichever
+symbol partition reached it first, and an asset's scale can never change.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict
+
+from exchange.clearing.limits import LedgerLimits
+from exchange.records.clearing.operations import DefineAsset, LedgerRefdata, decode_ledger_refdata
+from exchange.records.codec import encode, try_decode
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import Position
+from exchange.records.trading.reference_data import STREAM, InstrumentAdded, LimitSet, RefdataRecord
+from operations.admin.operator_peer import OperatorPeer
+from operations.config.assets import resolve_scales
+from operations.config.venue import Venue
+from operations.errors import ConfigError, ConfigErrors
+
+
+async def read_ledger_records(venue: Venue, peer: OperatorPeer) -> list[LedgerRefdata]:
+    """Lock the stream and return its records, if the venue has a ledger. Raise ConfigError if one is unreadable."""
+    if not venue.has_clearing:
+        return []
+    await peer.open(CLEARING, STREAM)
+    decoded = [try_decode(decode_ledger_refdata, payload) for payload in await peer.read(CLEARING, STREAM)]
+    if None in decoded:
+        raise ConfigError(f"{venue.file}: {CLEARING} holds reference data that this version cannot read")
+    return [record for record in decoded if record is not None]
+
+
+def missing_limits(venue: Venue, published: Sequence[LedgerRefdata]) -> list[LimitSet]:
+    """Return the records that set the configured ledger limits, except for values that are already in force."""
+    if not venue.has_clearing:
+        return []
+    in_force = {record.name: record.value for record in published if isinstance(record, LimitSet)}
+    configured = asdict(venue.limits.select(LedgerLimits))
+    return [LimitSet(name, value) for name, value in configured.items() if in_force.get(name) != value]
+
+
+def missing_assets(
+    venue: Venue, published: Sequence[LedgerRefdata], market: Iterable[RefdataRecord | None]
+) -> list[DefineAsset]:
+    """Return the definitions that the ledger lacks, for the config and for the instruments among the `market` records.
+
+    Raises ConfigError if a scale was changed, or if an instrument does not fit its assets.
+    """
+    if not venue.has_clearing:
+        return []
+    errors = ConfigErrors(venue.file)
+    defined = {record.asset: record.scale for record in published if isinstance(record, DefineAsset)}
+    declared = {asset.name: asset.scale for asset in venue.assets}
+    for name, scale in declared.items():
+        if defined.get(name, scale) != scale:
+            errors.add(f"asset[{name}].scale", f"changed to {scale}; must keep the published value {defined[name]}")
+    instruments = {table.symbol: table.to_record() for table in venue.instruments}
+    instruments |= {entry.symbol: entry for entry in market if isinstance(entry, InstrumentAdded)}
+    scales = resolve_scales(declared | defined, list(instruments.values()), errors)
+    if len(scales) > (limit := venue.limits.select(LedgerLimits).ledger_assets):
+        errors.add("limits.ledger_assets", f"{limit} is too small; allowed: at least {len(scales)}, one per asset")
+    errors.raise_if_any()
+    return [DefineAsset(name, scale) for name, scale in scales.items() if name not in defined]
+
+
+async def publish_ledger_records(peer: OperatorPeer, records: Sequence[LedgerRefdata]) -> list[Position]:
+    """Publish records, wait until they are settled, and return their positions."""
+    if not records:
+        return []
+    await peer.open(CLEARING, STREAM)
+    return (await peer.publish(CLEARING, STREAM, [*map(encode, records)])).positions
