@@ -5,7 +5,15 @@ from collections import Counter
 from msgspec.structs import replace
 
 from exchange.clearing.transactor.transactor import Transactor
-from exchange.records.clearing.operations import DefineAsset, Deposit, OpenAccount, Operation, Submission
+from exchange.records.clearing.operations import (
+    Chain,
+    DefineAsset,
+    Deposit,
+    OpenAccount,
+    Operation,
+    Reversal,
+    Submission,
+)
 from exchange.records.clearing.trades import TradeExecuted
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.codec import Payload, encode
@@ -53,6 +61,14 @@ class ClearingPartition:
     def submit(self, operation: Operation, reference: str = "", submitter: str = "operator") -> Transaction:
         (transaction,) = self.put(OPERATIONS, Submission(operation, reference, submitter))
         return transaction
+
+    def with_legs(self, operation: Operation) -> Operation:
+        """Fill in the legs of reversals, as the ledger service does."""
+        if isinstance(operation, Chain):
+            return Chain(tuple(map(self.with_legs, operation.operations)))
+        if isinstance(operation, Reversal) and operation.transaction <= len(self.transactions):
+            return self.transactions[operation.transaction - 1].reversal()
+        return operation
 
     def trade(self, **changes: object) -> Transaction:
         (transaction,) = self.put(TRADES, replace(TRADE, **changes))

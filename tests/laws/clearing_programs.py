@@ -1,0 +1,80 @@
+"""Seeded inputs of the clearing partition, with limits so low that every table turns over."""
+
+import random
+
+from msgspec.structs import replace
+
+from exchange.records.clearing.amounts import MAX_AMOUNT, pack_amount
+from exchange.records.clearing.operations import (
+    Chain,
+    DefineAsset,
+    Deposit,
+    OpenAccount,
+    Operation,
+    PlaceHold,
+    PostHold,
+    ReleaseHold,
+    Reversal,
+    Transfer,
+    Withdrawal,
+)
+from exchange.records.clearing.trades import InstrumentListed, ParticipantListed, TradeNotCleared
+from exchange.records.codec import Payload
+from exchange.records.record import Record
+from tests.exchange.clearing.partition import OPERATIONS, TRADE, TRADES, funded
+
+ACCOUNTS = ("ACME", "BOLT") * 4 + ("CRUX", "@fees", "@external")
+
+
+def clearing_program(seed: int, length: int) -> list[Record]:
+    """Return the partition's records, including the transactions, after `length` random steps."""
+    choice, partition = random.Random(seed), funded(ACME=50_000, BOLT=50_000)
+    for name, value in (("deduplication_window", 24), ("remembered_reversals", 3), ("hold_expiries_per_tick", 1)):
+        partition.set_limit(name, value)
+    for _ in range(length):
+        draw, last_id = choice.random(), len(partition.transactions)
+        if draw < 0.1:
+            partition.tick(1)
+        elif draw < 0.2:
+            partition.put(TRADES, _market_record(choice))
+        elif draw < 0.24:
+            partition.put(
+                choice.choice((OPERATIONS, TRADES, "refdata", "refdata")), DefineAsset("EUR", choice.randrange(2))
+            )
+        else:
+            linked = tuple(_operation(choice, last_id) for _ in range(choice.choice((1, 1, 1, 2))))
+            operation = partition.with_legs(Chain(linked) if len(linked) > 1 else linked[0])
+            reference = choice.choice(("", f"r{choice.randrange(60)}"))
+            for _ in range(1 + (draw > 0.9)):
+                partition.submit(operation, reference)
+    return partition.records
+
+
+def _market_record(choice: random.Random) -> Payload:
+    buyer, seller = choice.choices(("ACME", "BOLT"), k=2)
+    trade = replace(
+        TRADE, buyer=buyer, seller=seller, price=choice.randrange(999), quantity_decimals=choice.randrange(3)
+    )
+    huge = replace(trade, quote="JPY", price=str(2**100), quantity=2**40)
+    others = (huge, InstrumentListed("BETA", "BTC", "USD", 8), ParticipantListed("DUNE"), TradeNotCleared(5))
+    return choice.choice((trade, trade, choice.choice(others)))
+
+
+def _operation(choice: random.Random, last_id: int) -> Operation:
+    source, target = choice.choices(ACCOUNTS, k=2)
+    asset = choice.choice(("USD",) * 8 + ("EUR", "GBP"))
+    amount = pack_amount(choice.choice((10, 200, 3000) * 3 + (0, 2**64, MAX_AMOUNT)))
+    hold = f"h{choice.randrange(4)}"
+    return choice.choice(
+        (
+            OpenAccount(source),
+            Deposit(target, asset, amount),
+            Withdrawal(source, asset, amount),
+            Transfer(source, target, asset, amount),
+            PlaceHold(hold, source, target, asset, amount, choice.randrange(3)),
+            PlaceHold(hold, "ACME", "BOLT", "USD", 200, 2),
+            PostHold(hold, asset, choice.choice((None, amount))),
+            ReleaseHold(hold),
+            Reversal(choice.choice((3, 5, last_id - 1, last_id, last_id, last_id + 1))),
+        )
+    )
