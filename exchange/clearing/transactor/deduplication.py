@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from exchange.decoding.snapshot import Part
-from exchange.records.clearing.operations import Chain, Operation, Reversal, Submission
+from exchange.records.clearing.operations import Chain, Operation, Reversal
 from exchange.records.clearing.statuses import Status
 from exchange.records.codec import encode
 
@@ -49,18 +49,17 @@ class DeduplicationWindow:
         self._open_keys: list[bytes] = []
         self._opened_after = 0
 
-    def find_reference(self, submission: Submission) -> FirstUse | None:
-        """Return the first use of the submission's reference by its submitter, if it is remembered."""
-        found = self._entries.get(encode((submission.submitter, submission.reference)))
+    def find_reference(self, key: bytes, operation: Operation) -> FirstUse | None:
+        """Return the first use of a reference, if it is remembered. `key` is the encoded (submitter, reference)."""
+        found = self._entries.get(key)
         if found is None:
             return None
         first_id, status, digest = _OUTCOME.unpack(found)
-        return FirstUse(first_id, Status(status), _digest(submission.operation).startswith(digest))
+        return FirstUse(first_id, Status(status), _digest(operation).startswith(digest))
 
-    def add_reference(self, submission: Submission, transaction_id: int, status: Status) -> None:
-        """Remember the outcome of a submission with an unused reference."""
-        key = encode((submission.submitter, submission.reference))
-        self._entries[key] = _OUTCOME.pack(transaction_id, status, _digest(submission.operation))
+    def add_reference(self, key: bytes, operation: Operation, transaction_id: int, status: Status) -> None:
+        """Remember the outcome of an operation with an unused reference."""
+        self._entries[key] = _OUTCOME.pack(transaction_id, status, _digest(operation))
         self._open_keys.append(key)
 
     def find_closed_hold(self, name: str) -> Status | None:

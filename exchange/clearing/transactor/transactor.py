@@ -10,17 +10,20 @@ from exchange.clearing.transactor.deduplication import FirstUse
 from exchange.clearing.transactor.holds import close_hold
 from exchange.clearing.transactor.ledger import Ledger
 from exchange.clearing.transactor.operations import execute_operation, execute_refdata
+from exchange.clearing.transactor.plain_transfer import build_plain_transfer
 from exchange.clearing.transactor.trades import book_market_record
 from exchange.decoding.snapshot import Part
-from exchange.records.clearing.operations import Operation, decode_ledger_refdata, decode_submission
+from exchange.records.clearing.operations import Transfer, decode_ledger_refdata, decode_submission
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS
 from exchange.records.clearing.trades import decode_market_record
 from exchange.records.clearing.transactions import (
     MAX_TRANSACTION_BYTES,
+    NO_DETAILS,
     Alert,
     AnyOperation,
     Details,
+    Entry,
     ExpireHold,
     Transaction,
 )
@@ -37,7 +40,7 @@ _OK = Status.OK  # looking up an enum member is slow
 
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
 _QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
-_TOO_LARGE = Status.LIMIT_EXCEEDED, f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
+_TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
 
 
 class Transactor:
@@ -58,11 +61,11 @@ class Transactor:
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Execute a record and return its transaction, or the expiries that a clock tick causes."""
+        if stream.startswith(OPERATIONS_PREFIX):
+            return self._submit(stream, stream_position, sequencing_time, payload)
         if stream == clock.STREAM:
             return list(self._expire_holds(stream_position, sequencing_time))
         builder = TransactionBuilder(self.ledger, sequencing_time)
-        if stream.startswith(OPERATIONS_PREFIX):
-            return (self._submit(builder, stream, stream_position, payload, execute_operation),)
         record: AnyOperation | None = None
         try:
             if stream.startswith(TRADES_PREFIX):
@@ -83,13 +86,9 @@ class Transactor:
 
         Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
         """
-        if stream == clock.STREAM:
-            return ()
-        builder = TransactionBuilder(self.ledger, sequencing_time)
         if stream.startswith(OPERATIONS_PREFIX):
-            return (self._submit(builder, stream, stream_position, payload, _skip_operation),)
-        outcome = _reject(builder, stream, RejectedError(*_QUARANTINED))
-        return (self._emit(builder, stream, stream_position, None, outcome),)
+            return self._submit(stream, stream_position, sequencing_time, payload, is_quarantined=True)
+        return () if stream == clock.STREAM else self._skip(stream, stream_position, sequencing_time, _QUARANTINED)
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
@@ -100,40 +99,44 @@ class Transactor:
         self.ledger.restore(parts)
 
     def _submit(
-        self,
-        builder: TransactionBuilder,
-        stream: str,
-        stream_position: int,
-        payload: bytes,
-        execute: Callable[[TransactionBuilder, Operation], None],
-    ) -> tuple[Destination, bytes]:
-        submission = try_decode(decode_submission, payload)
+        self, stream: str, stream_position: int, now: int, payload: bytes, is_quarantined: bool = False
+    ) -> Outputs:
+        ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
-            outcome = _reject(builder, stream, RejectedError(*_MALFORMED))
-            return self._emit(builder, stream, stream_position, None, outcome)
-        ledger = self.ledger
-        first = ledger.window.find_reference(submission)
-        if first is not None:
+            return self._skip(stream, stream_position, now, _MALFORMED)
+        operation, key = submission.operation, encode((submission.submitter, submission.reference))
+        entries: tuple[Entry, ...] = ()
+        if first := ledger.window.find_reference(key, operation):
             status, details = _answer_repeat(first)
+        elif is_quarantined:
+            status, details = _reject(TransactionBuilder(ledger, now), stream, RejectedError(*_QUARANTINED))
+        elif type(operation) is Transfer and (entries := build_plain_transfer(ledger.state, operation)):
+            status, details = _OK, NO_DETAILS
         else:
+            builder = TransactionBuilder(ledger, now)
             try:
-                execute(builder, submission.operation)
-                status, details = _OK, builder.details()
+                execute_operation(builder, operation)
+                status, entries, details = _OK, tuple(builder.entries), builder.details()
             except RejectedError as reject:
                 status, details = _reject(builder, stream, reject)
         transaction = Transaction(
-            ledger.state.last_id + 1, builder.time, stream, stream_position, submission.reference,
-            submission.submitter, submission.operation, status, tuple(builder.entries), details,
+            ledger.state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
+            operation, status, entries, details,
         )  # fmt: skip
         output = encode(transaction)
         if len(output) > MAX_TRANSACTION_BYTES:
-            status, details = _reject(builder, stream, RejectedError(*_TOO_LARGE))
-            transaction = replace(transaction, status=status, entries=(), details=details)
+            details = Details(functions=details.functions, text=_TOO_LARGE)
+            transaction = replace(transaction, status=Status.LIMIT_EXCEEDED, entries=(), details=details)
             output = encode(transaction)
         if first is None and submission.reference:
-            ledger.window.add_reference(submission, transaction.id, status)
+            ledger.window.add_reference(key, operation, transaction.id, transaction.status)
         ledger.apply(transaction)
-        return self._destination, output
+        return ((self._destination, output),)
+
+    def _skip(self, stream: str, stream_position: int, now: int, reason: tuple[Status, str]) -> Outputs:
+        """Reject a record that was not decoded."""
+        builder = TransactionBuilder(self.ledger, now)
+        return (self._emit(builder, stream, stream_position, None, _reject(builder, stream, RejectedError(*reason))),)
 
     def _expire_holds(self, tick: int, now: int) -> Iterator[tuple[Destination, bytes]]:
         for _ in range(self.ledger.limits.hold_expiries_per_tick):
@@ -168,10 +171,6 @@ def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:
     if record is None:
         raise RejectedError(*_MALFORMED)
     return record
-
-
-def _skip_operation(builder: TransactionBuilder, operation: Operation) -> None:
-    raise RejectedError(*_QUARANTINED)
 
 
 def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> _Outcome:

@@ -1,5 +1,7 @@
 """Transfers, chains and reversals, and the checks that all operations share."""
 
+from itertools import product
+
 import pytest
 from msgspec.structs import replace
 
@@ -191,3 +193,16 @@ def test_assets_do_not_balance_each_other() -> None:
     partition.submit(DefineAsset("EUR", 2))
     reject = partition.submit(Reversal(3, (Leg("A", "USD", 1), Leg("A", "EUR", -1))))
     assert reject.details.text == "the entries sum to 0.01 EUR, not zero"
+
+
+def test_transfer_shortcut_agrees_with_the_general_path() -> None:
+    """An operation in a chain never takes the shortcut."""
+    names, sizes = ("A", "B", "@external"), (1, 10, 2**63 - 2, 2**63)
+    for a, b, source, target, amount in product(sizes, (0, *sizes), names, names, (-1, 0, 1, 2, 9, 10, "3", 2**63)):
+        transfer, results = Transfer(source, target, "USD", amount), []
+        for operation in (transfer, Chain((transfer,))):
+            partition = funded(A=a, B=b)
+            partition.submit(PlaceHold("h", "A", "B", "USD", 1))
+            transaction = partition.submit(operation)
+            results.append((transaction.status, transaction.entries, transaction.details.text))
+        assert results[0] == results[1]
