@@ -97,6 +97,15 @@ class GatewayEntry:
 
 
 @dataclass(frozen=True, slots=True)
+class LedgerEntry:
+    """The address of a ledger service. TLS is disabled if `tls` is None."""
+
+    host: str
+    port: int
+    tls: TlsEntry | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class MonitorEntry:
     """The monitor's settings. It polls the status sockets of `processes`.
 
@@ -109,6 +118,8 @@ class MonitorEntry:
     decoder_roles: Mapping[str, tuple[str, ...]]
     without_participants: tuple[str, ...] = ()
     tls: TlsEntry | None = None
+    ledgers: tuple[str, ...] = ()
+    """The processes that run the ledger service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +139,7 @@ class ProcessConfig:
     limits: LimitTable
     gateway: GatewayEntry | None = None
     monitor: MonitorEntry | None = None
+    ledger: LedgerEntry | None = None
     committers: Mapping[str, CommitterEntry] = field(default_factory=dict)
     projections: Mapping[str, ProjectionEntry] = field(default_factory=dict)
     port_base: int = 0

@@ -233,6 +233,44 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     counters: GatewayCounters
 
 
+# --- the ledger service
+
+
+class LedgerIndexes(Struct, frozen=True):
+    """The id of the last transaction that is executed, durable and visible to queries, as known to one service.
+
+    `compute` >= `commit` >= `snapshot`. Only `compute` can decrease, when a sequencer loses unsettled records.
+    """
+
+    compute: int
+    commit: int
+    snapshot: int
+
+
+class LedgerStatus(ProcessStatus, tag="ledger"):
+    """The status of a ledger service."""
+
+    reason: str
+    """Why the service is not ready. Empty if it is."""
+    indexes: LedgerIndexes
+    position: int
+    """The end that the service has read in the clearing partition."""
+    in_flight: int
+    """Submitted operations whose transactions are not committed yet."""
+    in_flight_age_ns: int
+    """Time since the oldest of them was submitted."""
+    waiting_requests: int
+    accounts: int
+    holds: int
+    transactions: dict[str, int]
+    """Committed transactions by status, without those that preceded the process's start."""
+    alerts: dict[str, int]
+    """Alerts by kind, over the ledger's whole history."""
+    failed_submissions: dict[str, int]
+    """Requests to submit that failed, by error code."""
+    log_reads: int
+
+
 # --- the supervisor and the monitor
 
 
@@ -276,5 +314,7 @@ class MonitorStatus(ProcessStatus, tag="monitor"):
     health: Health
 
 
-StatusDocument = SequencerStatus | CommitterStatus | DecoderHostStatus | GatewayStatus | NodeStatus | MonitorStatus
+StatusDocument = (
+    SequencerStatus | CommitterStatus | DecoderHostStatus | GatewayStatus | LedgerStatus | NodeStatus | MonitorStatus
+)
 """Every kind of document. In JSON, the `type` field holds the tag."""

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.clearing.service.recovery import restore_stored_view
 from exchange.decoding.checkpoints.logged_checkpoints import LoggedCheckpoint, checkpoints_from, restore_nearest
 from exchange.decoding.checkpoints.stored_snapshot import digest_of_state
 from exchange.decoding.cut import Cut
@@ -30,11 +31,13 @@ from exchange.decoding.quarantine import under_quarantine
 from exchange.decoding.rederive import Derived, rederive
 from exchange.decoding.runner import DecoderCrashedError
 from exchange.decoding.spec import DecoderSpec
+from exchange.records.clearing.streams import TRANSACTIONS
 from exchange.records.codec import encode
-from exchange.records.partitions import COMMAND
+from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import History
+from operations.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, describe_payload, payload_text, record_to_json
@@ -64,6 +67,8 @@ def format_audit_result(entry: AuditedStream) -> str:
     unwritten = f", {entry.unwritten} not written yet" if entry.unwritten else ""
     others = f", {entry.other_versions} of other versions" if entry.other_versions else ""
     records = f"{entry.equal} records{begin} match the replay of {entry.source}{unwritten}{others}"
+    if (entry.partition, entry.stream) == (CLEARING, TRANSACTIONS):
+        records += "; ids are gapless, entries sum to zero and balances add up"
     return f"{entry.partition} {entry.stream}: {records}"
 
 
@@ -77,14 +82,22 @@ class DifferenceJson(RecordJson):
 
 
 class DifferenceError(CheckFailedError):
-    """A published record differs from the replay."""
+    """A published record differs from the replay. `expected` describes what was due if no record was `derived`."""
 
-    def __init__(self, found: Record, partition: str, source: str, derived: bytes | None, version: str | None) -> None:
+    def __init__(
+        self,
+        found: Record,
+        partition: str,
+        source: str,
+        derived: bytes | None,
+        version: str | None,
+        expected: str = "nothing: no input caused it",
+    ) -> None:
         described = None if derived is None else dict(zip(("kind", "payload"), describe_payload(derived), strict=True))
         self.difference = DifferenceJson(
             **record_to_json(found), partition=partition, source=source, version=version, derived=described
         )
-        derived_text = "nothing: no input caused it" if derived is None else payload_text(derived)
+        derived_text = expected if derived is None else payload_text(derived)
         location = f"{partition} position {found.position}: {found.stream}[{found.stream_position}]"
         writer = "" if version is None else f" (written by version {version})"
         super().__init__(
@@ -387,6 +400,10 @@ class PartitionAudit:
                     self._result_for(pattern, source)
         self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
         self.proved = End(self.start)
+        self._bookkeeping = None
+        if partition == CLEARING:
+            view, _ = restore_stored_view(log, log.partitions[CLEARING].end if from_checkpoint else End(0))
+            self._bookkeeping = BookkeepingAudit(view.state)
 
     @property
     def version(self) -> str:
@@ -413,8 +430,16 @@ class PartitionAudit:
             writer = self._writers[record.stream]
             if writer is not None and writer.prove(record):
                 self._result_for(record.stream, writer).equal += 1
+            self._check_bookkeeping(record)
             self.proved = End(record.position + 1)
         progress(self._partition, end, end)
+
+    def _check_bookkeeping(self, record: Record) -> None:
+        if self._bookkeeping is not None and record.stream == TRANSACTIONS:
+            try:
+                self._bookkeeping.check(record.stream_position, record.payload)
+            except BookkeepingError as error:
+                raise DifferenceError(record, CLEARING, "the bookkeeping rules", None, None, str(error)) from error
 
     def results(self) -> list[AuditedStream]:
         """Return the result for each stream, including checkpoint streams."""

@@ -135,8 +135,10 @@ def _announce(venue: Venue, data_dir: Path) -> None:
     lines = list(dict.fromkeys(lines))  # gateways share ports
     if lines:
         lines[0] += f"  (TargetCompID {venue.comp_id})"
+    origin = f"{'http' if venue.tls is None else 'https'}://{venue.host}"
+    lines += [f"  ledger           {origin}:{it.ports['ledger']}" for it in venue.processes_in_family("ledger")]
     for monitor in venue.processes_in_family("monitor"):
-        address = f"{'http' if venue.tls is None else 'https'}://{venue.host}:{monitor.ports['http']}"
+        address = f"{origin}:{monitor.ports['http']}"
         lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
         lines += [f"  console          {address}/"]
     lines += [f"  data             {data_dir.resolve()}"]

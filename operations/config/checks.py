@@ -217,6 +217,8 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
                 check_one_of(key, role.partition, _partitions_for(venue, role.kind), errors)
             if any(spec.kind == role.kind and not _has_output_partition(venue, spec) for spec in DECODERS):
                 errors.add(key, f"{role} has no partition for its output; add one, or remove the role")
+        if process.family == "ledger" and not venue.has_clearing:
+            errors.add(key, "ledger needs a clearing partition; add [partition.clearing], or remove the process")
         for kind, partition in _colocated_replicas(process):
             errors.add(key, f"both replicas of {kind}:{partition}; run them in separate processes")
     for role_text, names in running.items():
@@ -247,7 +249,7 @@ def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
 
 
 def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
-    for kind in ("sequencer",) if venue.is_ledger_only else ("sequencer", "gateway"):
+    for kind in ("sequencer", "ledger" if venue.is_ledger_only else "gateway"):
         if kind not in running:
             yield "process", f"no process runs {kind}; add at least one"
     homes = {partition.home for partition in venue.partitions.values()}

@@ -6,6 +6,7 @@ Each component defines its limits next to the code that enforces them (architect
 from dataclasses import asdict
 
 from exchange.clearing.limits import LedgerLimits
+from exchange.clearing.service.limits import LedgerServiceLimits
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.limits import LimitTable, SupervisionLimits
 from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES
@@ -25,6 +26,7 @@ GROUPS = (
     LogonLimits(),
     GatewayLimits(),
     SupervisionLimits(),
+    LedgerServiceLimits(),
 )
 """Every group of limits, with its defaults. Each field is a key, so field names must be unique across groups."""
 
@@ -63,6 +65,8 @@ def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -
         errors.add("limits.identifier_bytes", f"too large; allowed: at most {_MAX_IDENTIFIER_BYTES}")
     if fix.replay_loop_percent > _MAX_REPLAY_LOOP_PERCENT:
         errors.add("limits.replay_loop_percent", f"too large; allowed: at most {_MAX_REPLAY_LOOP_PERCENT}")
+    if (percent := limits.select(LedgerServiceLimits).ledger_read_percent) > 100:
+        errors.add("limits.ledger_read_percent", f"{percent} is too large; allowed: at most 100")
     if (timeout_ms := limits.select(MatcherLimits).stall_timeout_ms) < _MIN_STALL_TIMEOUT_MS:
         errors.add("limits.stall_timeout_ms", f"{timeout_ms} is too small; allowed: at least {_MIN_STALL_TIMEOUT_MS}")
     if has_clearing and streams.record_bytes < MAX_TRANSACTION_BYTES:

@@ -19,6 +19,7 @@ class PortKind(NamedTuple):
 PORTS = (
     PortKind("order_entry", "gateway", required=True),
     PortKind("drop_copy", "gateway"),
+    PortKind("ledger", "ledger", required=True),
     PortKind("http", "monitor", required=True),
     PortKind("streams", "sequencer"),
 )

@@ -9,12 +9,14 @@ from exchange.hosting.process_config import (
     CLOCK,
     CommitterEntry,
     GatewayEntry,
+    LedgerEntry,
     MonitorEntry,
     PartitionHome,
     ProcessConfig,
     Role,
     SessionEntry,
 )
+from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR, operations_stream
 from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
@@ -29,8 +31,8 @@ OPERATOR = "operator"
 OBSERVER = "observer"
 """The peer name of read-only tools such as `tail`."""
 
-_START_ORDER = ("committer", "sequencer", "decoders", "gateway", "monitor", "auditor")
-_STOP_ORDER = ("auditor", "gateway", "decoders", "monitor", "sequencer", "committer")
+_START_ORDER = ("committer", "sequencer", "decoders", "gateway", "ledger", "monitor", "auditor")
+_STOP_ORDER = ("auditor", "gateway", "ledger", "decoders", "monitor", "sequencer", "committer")
 """Publishers stop first. The sequencer and its committers stop last, because they settle the others' final records."""
 
 _ENTRY_MODULES = {
@@ -38,6 +40,7 @@ _ENTRY_MODULES = {
     "committer": "exchange.hosting.run_committer",
     "decoders": "exchange.hosting.run_decoders",
     "gateway": "gateway.run_gateway",
+    "ledger": "operations.ledger.run_ledger",
     "monitor": "operations.monitoring.run_monitor",
     "auditor": "operations.audit.run_auditor",
 }
@@ -108,7 +111,7 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
 
     for process in venue.processes.values():
         for role in process.roles:
-            for partition, reads, writes in _role_permissions(venue, role):
+            for partition, reads, writes in _role_permissions(venue, process.name, role):
                 allow(process.name, partition, reads, writes)
     operator_writes: dict[str, tuple[str, ...]] = {
         COMMAND: (damage.STREAM, decoder_commands.STREAM),
@@ -125,7 +128,7 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     )
 
 
-def _role_permissions(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ...], tuple[str, ...]]]:
+def _role_permissions(venue: Venue, process: str, role: Role) -> list[tuple[str, tuple[str, ...], tuple[str, ...]]]:
     """Return the (partition, reads, writes) permissions that a role needs."""
     if role.kind == "gateway":
         # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
@@ -135,6 +138,12 @@ def _role_permissions(venue: Venue, role: Role) -> list[tuple[str, tuple[str, ..
         ]
         journal = (SESSION, ("*",), ("*",))
         return [*orders, *((name, ("*",), ()) for name in venue.user_partitions), journal]
+    if role.kind == "ledger":
+        return [
+            (CLEARING, (TRANSACTIONS,), (operations_stream(process),)),
+            (COMMAND, (checkpoint_stream(TRANSACTOR, CLEARING, "*"),), ()),
+            (STATE, (snapshot_stream(TRANSACTOR, CLEARING, "*"),), ()),
+        ]
     if role.partition is None or role.kind == AUDITOR:  # an auditor reads the log
         return []
     if role.kind == CLOCK:
@@ -170,6 +179,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         limits=venue.limits,
         gateway=_gateway_entry(venue, process) if process.family == "gateway" else None,
         monitor=_monitor_entry(venue, process) if process.family == "monitor" else None,
+        ledger=LedgerEntry(venue.host, process.ports["ledger"], venue.tls) if process.family == "ledger" else None,
         committers={
             committer.name: CommitterEntry(
                 str(data_dir / str(committer.directory)),
@@ -230,6 +240,7 @@ def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
         processes=tuple(venue.processes),
         decoder_roles=decoder_roles(venue.processes),
         without_participants=tuple(name for name in venue.user_partitions if name not in served),
+        ledgers=tuple(ledger.name for ledger in venue.processes_in_family("ledger")),
         tls=venue.tls,
     )
 

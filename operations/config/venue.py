@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # lets the monitor and auditors import this module without lo
         SessionTable,
     )
 
-SERVICE_KINDS = ("sequencer", "committer", "gateway", "monitor")
+SERVICE_KINDS = ("sequencer", "committer", "gateway", "ledger", "monitor")
 """Role kinds that name no partition. Several processes may run the same one."""
 
 AUDITOR = "auditor"
@@ -128,5 +128,5 @@ class Venue:
         return committer.replicates or self.processes_in_family("sequencer")[0].name
 
     def processes_in_family(self, family: str) -> tuple[Process, ...]:
-        """Return the processes of a family: `sequencer`, `committer`, `decoders`, `gateway`, `monitor` or `auditor`."""
+        """Return the processes of a family: `decoders`, `auditor` or one of SERVICE_KINDS."""
         return tuple(process for process in self.processes.values() if process.family == family)

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import astuple
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
@@ -15,6 +16,8 @@ from exchange.telemetry.status import (
     DecoderHostStatus,
     GatewayStatus,
     HaltedInstrument,
+    LedgerIndexes,
+    LedgerStatus,
     MonitorStatus,
     NodeStatus,
     PartitionStatus,
@@ -73,6 +76,16 @@ class SessionRow(Struct):
     in_flight: int
 
 
+class LedgerRow(Struct):
+    """The public fields of a LedgerStatus."""
+
+    name: str
+    indexes: LedgerIndexes
+    in_flight: int
+    accounts: int
+    alerts: dict[str, int]
+
+
 class RetentionRow(Struct):
     """A sequencer's name and the fields of its RetentionStatus."""
 
@@ -103,6 +116,7 @@ class VenueStatus(Struct):
     history: list[RetentionRow]
     rejected_logons: list[RejectedLogon]
     health: Health | UnknownHealth
+    ledgers: list[LedgerRow] = []
 
 
 async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
@@ -142,6 +156,10 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
         ],
         rejected_logons=[logon for gateway in gateways for logon in gateway.rejected_logons],
         health=_health(venue, polled) if any_running else UnknownHealth(reason="the venue is not running"),
+        ledgers=[
+            LedgerRow(name, ledger.indexes, ledger.in_flight, ledger.accounts, ledger.alerts)
+            for name, ledger in select_statuses(polled, LedgerStatus).items()
+        ],
     )
 
 
@@ -225,6 +243,10 @@ def _list_tables(status: VenueStatus) -> list[tuple[str, Sequence[str], Sequence
     sessions = [
         (row.name, row.gateway, row.connected, row.next_in, row.next_out, row.in_flight) for row in status.sessions
     ]
+    ledgers = [
+        (row.name, *astuple(row.indexes), row.in_flight, row.accounts, sum(row.alerts.values()))
+        for row in status.ledgers
+    ]
     retention = [(row.sequencer, row.history, row.segments) for row in status.history]
     rejected = [
         (time_text(logon.time), times, logon.session, logon.reason)
@@ -237,6 +259,7 @@ def _list_tables(status: VenueStatus) -> list[tuple[str, Sequence[str], Sequence
         ("installed versions", ("decoder", "version"), list(status.installed_versions.items())),
         ("clocks", ("partition", "tag", "ticks"), [(row.partition, row.tag, row.ticks) for row in status.clocks]),
         ("sessions", ("name", "gateway", "connected", "next in", "next out", "in flight"), sessions),
+        ("ledger", ("name", "compute", "commit", "snapshot", "in flight", "accounts", "alerts"), ledgers),
         ("retention", ("sequencer", "history", "segments"), retention),
         ("halted instruments", ("symbol", "partition"), [(row.symbol, row.partition) for row in status.halted]),
         ("rejected logons", ("last", "times", "session", "reason"), rejected),

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.records.clearing.streams import TRANSACTOR
 from exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
@@ -21,6 +22,7 @@ from exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     GatewayStatus,
+    LedgerStatus,
     NodeStatus,
     ProcessState,
     ProcessStatus,
@@ -95,7 +97,8 @@ class HealthEvaluator:
         ]
         self._committers = {name: committer.sequencer for name, committer in config.committers.items()}
         self._settled = f"committed:{config.settle_level}"
-        others = {*config.sequencers, *config.monitor.decoder_roles, *self._committers, config.name}
+        self._ledgers = config.monitor.ledgers
+        others = {*config.sequencers, *config.monitor.decoder_roles, *self._committers, *self._ledgers, config.name}
         self.gateways = [name for name in config.monitor.processes if name not in others]
 
     def evaluate(self, polled: Mapping[str, PollResult], now: float) -> Health:
@@ -106,13 +109,15 @@ class HealthEvaluator:
             self._states.observe(role, find_decoder_status(polled[process].status, role))
         replicas = [(role, self._check_replica(process, role, polled, node, now)) for process, role in self._replicas]
         gateways = [self._check_gateway(name, polled, node, now) for name in self.gateways]
+        can_execute = any(check.alive for role, check in replicas if role.kind == TRANSACTOR)
+        ledgers = [self._check_ledger(name, polled, node, can_execute, now) for name in self._ledgers]
         committers = [self._check_committer(name, polled, node, now) for name in self._committers]
         damaged = {name: _log_damage(name, polled) for name in (*self._homes.values(), *self._committers)}
-        checks = (*partitions.values(), *(check for _, check in replicas), *gateways, *committers)
+        checks = (*partitions.values(), *(check for _, check in replicas), *gateways, *ledgers, *committers)
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
-        is_reachable = not self._has_market or any(check.alive for check in gateways)
+        is_reachable = any(check.alive for check in (gateways if self._has_market else ledgers))
         trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
         if differing or not trading or any(damaged[name] for name in self._homes.values()):
@@ -228,6 +233,26 @@ class HealthEvaluator:
             max((check.age_s for check in checks), default=0.0),
             _join_reasons(f"{check.name} {check.reason}" for check in checks if check.reason),
         )
+
+    def _check_ledger(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], can_execute: bool, now: float
+    ) -> Check:
+        """Check that a ledger service follows the clearing partition, and that its operations are executed."""
+        tracker, source, status = self._tracker(f"{name} {CLEARING}"), self._tracker(CLEARING), polled[name].status
+        if not isinstance(status, LedgerStatus) or not all(link.connected for link in status.sequencers.values()):
+            reason = self._disconnect_reason(name, polled, node) or f"{name} is not a ledger service"
+            return _disconnected_check(name, tracker, reason, now)
+        tracker.observe(status.position, now)
+        if not status.ready:
+            return Check(name, True, False, False, tracker.age_s(now), status.reason)
+        progress = self._check_progress(name, tracker, source.earlier_end, source, now)
+        waited_s = status.in_flight_age_ns / 1e9
+        stalls = [
+            "" if can_execute else "no transactor is working",
+            f"an operation has been in flight for {waited_s:.1f} s" if waited_s > self._stale_after_s else "",
+        ]
+        current = progress.current and not any(stalls)
+        return replace(progress, current=current, reason=_join_reasons([progress.reason, *stalls]))
 
     def _check_progress(
         self, name: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: float

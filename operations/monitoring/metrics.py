@@ -11,6 +11,7 @@ from exchange.telemetry.health import DEGRADED, FAILED, OK, Health
 from exchange.telemetry.status import (
     DecoderHostStatus,
     GatewayStatus,
+    LedgerStatus,
     NodeStatus,
     ProcessStatus,
     RecordCounts,
@@ -51,6 +52,8 @@ class VenueCollector(Collector):
         yield from _log_metrics(sequencers)
         yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
         yield from _gateway_metrics(select_statuses(self._polled, GatewayStatus))
+        if ledgers := select_statuses(self._polled, LedgerStatus):
+            yield from _ledger_metrics(ledgers)
 
 
 def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
@@ -256,3 +259,39 @@ def _gateway_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
         "gateway_events", "Gateway events, by name.", ("gateway", "event"),
         (((name, event), n) for name, status in gateways.items() for event, n in asdict(status.counters).items()),
     )  # fmt: skip
+
+
+def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:
+    label = ("process",)
+    rows = [((name,), status) for name, status in ledgers.items()]
+    # Values that come from the view would fall and rise again while a restarted service catches up.
+    ready = [(key, row) for key, row in rows if row.ready]
+    yield _gauge(
+        "ledger_index", "Id of the last transaction at a stage of the pipeline.", (*label, "index"),
+        (((*key, index), value) for key, row in rows for index, value in asdict(row.indexes).items()),
+    )  # fmt: skip
+    yield _gauge(
+        "ledger_in_flight", "Submitted operations that are not committed yet.", label,
+        ((key, row.in_flight) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "ledger_waiting_requests", "Requests that wait for room in the pipeline.", label,
+        ((key, row.waiting_requests) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge("ledger_accounts", "Ledger accounts.", label, ((key, row.accounts) for key, row in ready))
+    yield _gauge("ledger_holds", "Open holds.", label, ((key, row.holds) for key, row in ready))
+    yield _counter(
+        "ledger_transactions", "Committed transactions, by status.", (*label, "status"),
+        (((*key, status), count) for key, row in rows for status, count in row.transactions.items()),
+    )  # fmt: skip
+    yield _counter(
+        "ledger_alerts", "Clearing alerts over the ledger's whole history, by kind.", (*label, "kind"),
+        (((*key, kind), count) for key, row in ready for kind, count in row.alerts.items()),
+    )  # fmt: skip
+    yield _counter(
+        "ledger_failed_submissions", "Requests to submit that failed, by error code.", (*label, "code"),
+        (((*key, code), count) for key, row in rows for code, count in row.failed_submissions.items()),
+    )  # fmt: skip
+    yield _counter(
+        "ledger_log_reads", "Reads of the log by queries.", label, ((key, row.log_reads) for key, row in rows)
+    )

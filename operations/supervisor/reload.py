@@ -132,6 +132,8 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
             process["sequencer_transport"] = "tcp" if uses_tcp else "unix"
         if name in config.committers:
             process["directory"] = config.committers[name].directory
+        if config.ledger is not None:
+            process["ledger_port"] = config.ledger.port
         if config.monitor is not None:
             process["http_port"] = config.monitor.port
         if config.gateway is not None:
@@ -207,7 +209,7 @@ class _Reloader:
         await publish_ledger_records(self._peer, missing_limits(self._venue, ledger))
         locations = [f"{CLEARING} position {position}" for position in await publish_ledger_records(self._peer, assets)]
         await activate_installed(self._venue, self._data_dir, only_new=True)
-        await self._update_configs("committer", "decoders", "monitor", "auditor")
+        await self._update_configs("committer", "decoders", "ledger", "monitor", "auditor")
         names = [f"asset[{record.asset}]" for record in assets] + _list_new_entries(published, missing)
         locations += await self._publish(missing, _is_added)
         await self._update_configs("gateway")

@@ -15,7 +15,7 @@ from exchange.clearing.transactor.trades import book_market_record
 from exchange.decoding.snapshot import Part
 from exchange.records.clearing.operations import Transfer, decode_ledger_refdata, decode_submission
 from exchange.records.clearing.statuses import AlertReason, Status
-from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS
+from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
 from exchange.records.clearing.trades import decode_market_record
 from exchange.records.clearing.transactions import (
     MAX_TRANSACTION_BYTES,
@@ -46,7 +46,7 @@ _TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
 class Transactor:
     """Implements Decoder. `ledger` is its state, for read-only use."""
 
-    kind = "transactor"
+    kind = TRANSACTOR
     version = str(VERSION)
 
     def __init__(self, partition: str) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, S
 from typing import NamedTuple
 
 from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from exchange.decoding.checkpoints.snapshot_reader import SnapshotReader
+from exchange.decoding.checkpoints.snapshot_reader import SnapshotReader, read_recent_checkpoints
 from exchange.decoding.checkpoints.stored_snapshot import (
     EncodedPart,
     StoredPart,
@@ -30,12 +30,11 @@ from exchange.records.platform.checkpoints import (
     Checkpoint,
     OutputEnd,
     checkpoint_stream,
-    decode_checkpoint,
     snapshot_stream,
 )
-from exchange.records.positions import End, StreamEnd, StreamPosition
+from exchange.records.positions import End, StreamEnd
 from exchange.records.record import Destination
-from exchange.streams.api import LogError, StreamClient
+from exchange.streams.api import StreamClient
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import CheckpointStatus
@@ -132,22 +131,7 @@ class Checkpointer:
         return [record for name, end in replicas for record in await self._read_recent(name, end)]
 
     async def _read_recent(self, name: str, end: int) -> list[Checkpoint]:
-        """Return one replica's most recent checkpoints, oldest first."""
-        found: list[Checkpoint] = []
-        position = StreamPosition(max(0, end - _DIGESTS_KEPT))
-        while position < end:
-            try:
-                payloads, _ = await self._clients[COMMAND].read_stream(COMMAND, name, position)
-            except LogError as error:
-                # This record or an adjacent one is corrupt. Later checkpoints may be intact.
-                self._log.warning("checkpoint rejected", checkpoint=position, reason=reason_of(error))
-                position = StreamPosition(position + 1)
-                continue
-            if not payloads:
-                break
-            found += [decode_checkpoint(payload) for payload in payloads]
-            position = StreamPosition(position + len(payloads))
-        return found
+        return await read_recent_checkpoints(self._clients[COMMAND], name, end, _DIGESTS_KEPT, self._log)
 
     async def _load(self, record: Checkpoint, version: str) -> ResumePoint:
         stream = snapshot_stream(record.decoder, record.partition, record.tag)

@@ -4,11 +4,10 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
 from heapq import merge
 from itertools import islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 from exchange.decoding.checkpoints.stored_snapshot import decompress_parts, read_contents, read_part
 from exchange.decoding.cut import Cut, cut_of
-from exchange.decoding.decoder import Decoder
 from exchange.records.partitions import COMMAND, STATE
 from exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
@@ -21,7 +20,19 @@ from exchange.records.positions import End, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import History, LogError
 
-DecoderT = TypeVar("DecoderT", bound=Decoder)
+
+class Restorable(Protocol):
+    """A decoder, or another reader of its snapshots."""
+
+    @property
+    def kind(self) -> str:
+        """The kind of decoder that writes the snapshots."""
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Load a snapshot. Raises ValueError if it has another format."""
+
+
+DecoderT = TypeVar("DecoderT", bound=Restorable)
 
 
 class LoggedCheckpoint(NamedTuple):

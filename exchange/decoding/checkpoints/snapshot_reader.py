@@ -1,12 +1,35 @@
-"""Reads one replica's snapshots from its stream in the state partition."""
+"""Reads one replica's checkpoints and snapshots through a stream client."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from exchange.decoding.checkpoints.stored_snapshot import StoredPart, UnusableSnapshotError, read_contents, read_part
-from exchange.records.partitions import STATE
-from exchange.records.platform.checkpoints import Checkpoint
+from exchange.records.partitions import COMMAND, STATE
+from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
 from exchange.records.positions import StreamPosition
 from exchange.streams.api import LogError, ReadGapError, StreamClient
+from exchange.telemetry.log import Logger
+from exchange.telemetry.reasons import reason_of
+
+
+async def read_recent_checkpoints(
+    client: StreamClient, name: str, end: int, count: int, log: Logger
+) -> list[Checkpoint]:
+    """Return the last `count` checkpoints of a replica's stream, oldest first."""
+    found: list[Checkpoint] = []
+    position = StreamPosition(max(0, end - count))
+    while position < end:
+        try:
+            payloads, _ = await client.read_stream(COMMAND, name, position)
+        except LogError as error:
+            # This record or an adjacent one is corrupt. Later checkpoints may be intact.
+            log.warning("checkpoint rejected", checkpoint=position, reason=reason_of(error))
+            position = StreamPosition(position + 1)
+            continue
+        if not payloads:
+            break
+        found += [decode_checkpoint(payload) for payload in payloads]
+        position = StreamPosition(position + len(payloads))
+    return found
 
 
 class SnapshotReader:
@@ -18,8 +41,10 @@ class SnapshotReader:
         self._first = 0
         self._payloads: list[bytes] = []
 
-    async def read_parts(self, checkpoint: Checkpoint) -> tuple[list[StoredPart], Mapping[str, bytes]]:
-        """Return a checkpoint's table of contents and its verified, compressed parts.
+    async def read_parts(
+        self, checkpoint: Checkpoint, only: Container[str] | None = None
+    ) -> tuple[list[StoredPart], Mapping[str, bytes]]:
+        """Return a checkpoint's table of contents and its verified, compressed parts: all, or `only` those named.
 
         Raises UnusableSnapshotError and the errors of `read_stream`.
         """
@@ -28,7 +53,9 @@ class SnapshotReader:
             await self._read_records(StreamPosition(checkpoint.contents_position), checkpoint.contents_pieces),
         )
         return contents, {
-            part.name: read_part(part, await self._read_records(part.at, part.pieces)) for part in contents
+            part.name: read_part(part, await self._read_records(part.at, part.pieces))
+            for part in contents
+            if only is None or part.name in only
         }
 
     async def _read_records(self, at: StreamPosition, count: int) -> list[bytes]:

@@ -3,6 +3,8 @@
 OPERATIONS_PREFIX = "operations/"
 TRADES_PREFIX = "trades/"
 TRANSACTIONS = "transactions"
+TRANSACTOR = "transactor"
+"""The kind of the decoder that writes TRANSACTIONS, which is part of the names of its checkpoint streams."""
 
 
 def operations_stream(process: str) -> str:

@@ -41,8 +41,10 @@ async def sequencer(
     committers: tuple[str, ...] = (),
     settle_level: int = 1,
     loss: AcceptedLoss | None = None,
+    partitions: tuple[str, ...] = ("sym-1",),
+    access: tuple[Access, ...] = ACCESS,
 ) -> AsyncIterator[Sequencer]:
-    """Run a sequencer for partition sym-1, using the production start-up sequence."""
+    """Run a sequencer, using the production start-up sequence."""
     limits = limits or StreamLimits()
     links = [CommitterLink(name, committer_socket(data_dir, name), limits) for name in committers]
     for link in links:
@@ -50,7 +52,7 @@ async def sequencer(
     try:
         repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk)
         running = Sequencer(
-            repaired, ("sym-1",), AccessTable(ACCESS), limits, None, committers=links, settle_level=settle_level,
+            repaired, partitions, AccessTable(access), limits, None, committers=links, settle_level=settle_level,
             loss=loss,
         )  # fmt: skip
         async with asyncio.timeout(30):

@@ -1,0 +1,1 @@
+"""The ledger service: submits operations and answers queries from committed transactions (decision 54)."""

@@ -1,0 +1,23 @@
+"""The `[limits]` keys of the ledger service, each with a default and a consequence (architecture, rule 15)."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class LedgerServiceLimits:
+    """Each limit applies to one ledger process. None affects the outcome of an operation."""
+
+    ledger_batch_operations: int = 10_000
+    """Operations in one request. A larger request is rejected."""
+    ledger_in_flight_operations: int = 20_000
+    """Submitted operations whose transactions are not committed yet. At the limit, further requests wait."""
+    ledger_in_flight_bytes: int = 8 * 1024 * 1024
+    """Encoded size of those operations. At the limit, further requests wait."""
+    ledger_waiting_requests: int = 64
+    """Requests that wait to submit, and requests that wait to read the log. A further one is rejected."""
+    ledger_timeout_ms: int = 10_000
+    """Time for a request to reach its wait level, and for a read of the log."""
+    ledger_page_size: int = 1_000
+    """The largest `limit` of a paged query."""
+    ledger_read_percent: int = 20
+    """Share of the time for which queries may occupy the sequencer with reads of the log. Further reads wait."""

@@ -1,0 +1,30 @@
+"""Completes reversals with the legs of their originals, because the transactor keeps no history."""
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from exchange.records.clearing.operations import Chain, Reversal, Submission
+
+
+def find_reversed_ids(submissions: Sequence[Submission]) -> set[int]:
+    """Return the ids of the transactions that the submissions reverse, also within chains."""
+    ids = set()
+    for submission in submissions:
+        operation = submission.operation
+        if type(operation) is Reversal:
+            ids.add(operation.transaction)
+        elif type(operation) is Chain:
+            ids.update(linked.transaction for linked in operation.operations if isinstance(linked, Reversal))
+    return ids
+
+
+def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal]) -> Submission:
+    """Replace each reversal with the one for its id. The transactor trusts the legs, so a caller's are never kept."""
+    match submission.operation:
+        case Reversal(transaction=original):
+            return replace(submission, operation=reversals[original])
+        case Chain(operations=operations):
+            linked = (reversals[each.transaction] if isinstance(each, Reversal) else each for each in operations)
+            return replace(submission, operation=Chain(tuple(linked)))
+    return submission

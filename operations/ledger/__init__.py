@@ -1,0 +1,1 @@
+"""The ledger process, its HTTP API and client, and statements."""

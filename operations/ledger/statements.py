@@ -1,0 +1,177 @@
+"""Daily statements as CSV, read from the log of a running or stopped venue.
+
+The opening balances come from the last checkpoint before the day. Rows are written as transactions are read, so memory
+depends on the number of accounts and not on the number of entries.
+"""
+
+import csv
+from bisect import bisect_left
+from datetime import date
+from typing import NamedTuple, TextIO
+
+from exchange.clearing.service.errors import HistoryUnavailableError, NotFoundError
+from exchange.clearing.service.recovery import restore_stored_view, stored_end
+from exchange.clearing.state import LedgerState
+from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
+from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.streams import TRADES_PREFIX, TRANSACTOR
+from exchange.records.clearing.trades import TradeExecuted
+from exchange.records.clearing.transactions import Transaction, decode_transaction
+from exchange.records.decimal_text import decimal_text
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import End, Position
+from exchange.streams.api import History, HistoryRemovedError, LogError
+from operations.history.record_text import printable, time_text
+
+_DAY_NS = 86_400 * 1_000_000_000
+_TRADE_ENTRIES = 4
+"""The number of entries in a trade before its fees."""
+_FORMULA_PREFIXES = ("=", "+", "-", "@", "\uff1d", "\uff0b", "\uff0d", "\uff20")
+"""Characters that begin a spreadsheet formula, and their full-width forms (CWE-1236)."""
+
+
+class _Row(NamedTuple):
+    """The columns of a statement."""
+
+    date: str
+    account: str
+    asset: str
+    type: str
+    amount: str
+    total: str
+    held: str
+    transaction: int | None = None
+    time: str = ""
+    operation: str = ""
+    reference: str = ""
+
+
+def write_statement(
+    history: History, day: date, out: TextIO, account: str | None = None, settled: End | None = None
+) -> bool:
+    """Write the statement of one account, or of all, for a day in UTC. Return whether it is final.
+
+    It is final once the log shows that the transactor has passed the day's end. For a running venue, `settled` is the
+    clearing partition's settled end, taken before `history` was opened. Raises NotFoundError, before any output, if the
+    account did not exist by the day's end. Raises HistoryUnavailableError, in which case no closing rows are written.
+    """
+    end = stored_end(history) if settled is None else min(settled, stored_end(history))
+    start_ns = (day - date(1970, 1, 1)).days * _DAY_NS
+    end_ns = start_ns + _DAY_NS
+    try:
+        view, records = restore_stored_view(history, _find_position(history, start_ns, end))
+        statement = _Statement(view.state, day, out, account)
+        next_day = _find_position(history, end_ns, end)
+        checkpoint = next(checkpoints_from(history, TRANSACTOR, CLEARING, next_day), None) if next_day < end else None
+        is_final = checkpoint is not None
+        for record in records:
+            transaction = decode_transaction(record.payload)
+            if transaction.time >= end_ns or record.position >= end:
+                is_final = transaction.time >= end_ns and next_day < end
+                break
+            if transaction.time >= start_ns:
+                statement.add(transaction)
+            else:
+                view.state.apply(transaction)
+    except LogError as error:
+        raise HistoryUnavailableError(f"the history of {day}", isinstance(error, HistoryRemovedError)) from error
+    statement.close()
+    return is_final
+
+
+def _find_position(history: History, time_ns: int, end: End) -> End:
+    """Return the number of clearing records that were sequenced before a time. Raises LogError."""
+
+    def read_time(position: int) -> int:
+        return next(history.records(CLEARING, Position(position))).sequencing_time
+
+    def is_reached(position: int) -> bool:
+        try:
+            return read_time(position) >= time_ns
+        except HistoryRemovedError:
+            return False
+
+    found = bisect_left(range(end), True, key=is_reached)
+    if found:
+        read_time(found - 1)  # raises if the time lies within removed history
+    return End(found)
+
+
+class _Statement:
+    """Writes the opening balances, then the entries in order of id, then the closing balances."""
+
+    def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None) -> None:
+        self._state = state
+        self._day = day.isoformat()
+        # Unquoted, a reference such as "a;=1" would become a formula where the list separator is a semicolon.
+        self._writer = csv.writer(out, quoting=csv.QUOTE_ALL)
+        self._account = account
+        self._is_open = False
+
+    def add(self, transaction: Transaction) -> None:
+        """Apply one of the day's transactions and write its entries."""
+        entries = [(n, entry) for n, entry in enumerate(transaction.entries) if self._account in (None, entry.account)]
+        if entries:
+            self._open()
+        accounts = self._state.accounts
+        new_balances = dict.fromkeys(
+            (entry.account, entry.asset)
+            for _, entry in entries
+            if entry.account not in accounts or entry.asset not in accounts[entry.account].balances
+        )
+        self._state.apply(transaction)
+        for account, asset in new_balances:
+            self._writer.writerow(self._build_row("opening", account, asset, 0, 0))
+        for number, entry in entries:
+            operation, reference = _describe_entry(transaction, number)
+            row = self._build_row("entry", entry.account, entry.asset, entry.total, entry.held)._replace(
+                amount=self._format_amount(entry.amount, entry.asset),
+                transaction=transaction.id,
+                time=time_text(transaction.time),
+                operation=operation,
+                reference=_escape(reference),
+            )
+            self._writer.writerow(row)
+
+    def close(self) -> None:
+        """Write the closing balances."""
+        if self._account is not None and self._account not in self._state.accounts:
+            raise NotFoundError("account", self._account)
+        self._open()
+        self._write_balances("closing")
+
+    def _open(self) -> None:
+        if not self._is_open:
+            self._is_open = True
+            self._writer.writerow(_Row._fields)
+            self._write_balances("opening")
+
+    def _write_balances(self, row_type: str) -> None:
+        accounts = self._state.accounts
+        for name in sorted(accounts if self._account is None else accounts.keys() & {self._account}):
+            for asset, (total, held) in sorted(accounts[name].balances.items()):
+                self._writer.writerow(self._build_row(row_type, name, asset, total, held))
+
+    def _build_row(self, row_type: str, account: str, asset: str, total: Amount, held: Amount) -> _Row:
+        balance = self._format_amount(total, asset), self._format_amount(held, asset)
+        return _Row(self._day, _escape(account), _escape(asset), row_type, "", *balance)
+
+    def _format_amount(self, amount: Amount, asset: str) -> str:
+        return decimal_text(int(amount), self._state.assets[asset]).decode()
+
+
+def _describe_entry(transaction: Transaction, number: int) -> tuple[str, str]:
+    """Return the operation and the reference of an entry. The reference of a trade is its SecondaryExecID(527)."""
+    operation = transaction.operation
+    assert operation is not None, "a transaction with entries has an operation"
+    if not isinstance(operation, TradeExecuted):
+        return operation.kind.name.lower(), transaction.reference
+    is_fee = number >= _TRADE_ENTRIES and transaction.entries[number].amount != 0
+    partition = transaction.source.removeprefix(TRADES_PREFIX)
+    return "fee" if is_fee else "trade", f"{partition}-{operation.cause}-T{operation.number}"
+
+
+def _escape(text: str) -> str:
+    """Make a cell inert: escape control characters, and put an apostrophe before a possible formula."""
+    text = printable(text)
+    return f"'{text}" if text.lstrip().startswith((*_FORMULA_PREFIXES, "'")) else text
