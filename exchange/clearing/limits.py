@@ -19,3 +19,7 @@ class LedgerLimits:
     """Maximum number of holds that one clock tick releases. The rest follow on later ticks."""
     remembered_reversals: int = 100_000
     """Number of reversed ids kept. Beyond it the lowest is dropped, and no transaction up to it can be reversed."""
+    ledger_functions: int = 256
+    """Maximum number of function names, including removed ones. Registering another is rejected."""
+    function_values: int = 1_000_000
+    """Maximum number of keys in the state of all functions. A call that would add more is rejected."""

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 from exchange.clearing.functions.errors import TrapError
+from exchange.clearing.functions.limits import MAX_WRITES
 
 StateKey = tuple[str, str, str, int]
 """Function, account, asset and key. The account or asset is empty if the value does not belong to one."""
@@ -57,6 +58,8 @@ class HostCall:
 
     def set_state(self, account: int, asset: int, key: int, value: int) -> None:
         self.writes[self._resolve_key(account, asset, key)] = value
+        if len(self.writes) > MAX_WRITES:
+            raise TrapError(f"more than {MAX_WRITES} keys written")
 
     def credit_128(self, account: int, asset: int, low: int, high: int) -> None:
         self.credit(account, asset, _join(low, high))

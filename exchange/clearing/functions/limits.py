@@ -12,6 +12,5 @@ MAX_LOCALS = 64
 
 FUEL = 100_000
 MAX_HOST_CALLS = 128
-
-MAX_FUNCTIONS = 64
-MAX_STATE_KEYS = 1_000_000
+MAX_WRITES = 32
+"""Keeps a trade and its fee within MAX_TRANSACTION_BYTES, even with the longest names."""

@@ -5,12 +5,14 @@ from dataclasses import replace
 
 import msgspec
 
+from exchange.clearing.functions.registry import FunctionRegistry
 from exchange.clearing.limits import LedgerLimits
 from exchange.clearing.state import LedgerState, restore_state
 from exchange.clearing.transactor.deduplication import DeduplicationWindow
 from exchange.clearing.transactor.expiry import ExpiryQueue
 from exchange.clearing.transactor.reversed_ids import ReversedIds
 from exchange.decoding.snapshot import Part
+from exchange.records.clearing.functions import FunctionChanged, RegisterFunction
 from exchange.records.clearing.transactions import Hold, HoldClosed, Transaction, TransactionReversed
 from exchange.records.codec import encode
 
@@ -25,6 +27,7 @@ class Ledger:
         self.limits = LedgerLimits()
         self.window = DeduplicationWindow()
         self.reversed = ReversedIds()
+        self.registry = FunctionRegistry()
         self.expiries = ExpiryQueue(self.state.holds)
         # Snapshots store only the limits that were set, so that adding a limit does not change their bytes.
         self._set_limits: dict[str, int] = {}
@@ -44,6 +47,10 @@ class Ledger:
                 self.window.add_closed_hold(effect.name, effect.outcome)
             elif isinstance(effect, TransactionReversed):
                 self.reversed.add(effect.transaction, self.limits.remembered_reversals)
+            elif isinstance(effect, FunctionChanged):
+                operation = transaction.operation
+                binary = operation.binary if isinstance(operation, RegisterFunction) else None
+                self.registry.replace(effect.name, binary)
         self.window.advance(transaction.id, self.limits.deduplication_window)
 
     def snapshot(self) -> Iterator[Part]:
@@ -51,6 +58,7 @@ class Ledger:
         yield self.state.snapshot()
         yield Part(_RULES_PART, False, lambda: encode((self._set_limits, self.reversed)))
         yield from self.window.snapshot()
+        yield from self.registry.snapshot(self.state.functions)
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
@@ -60,4 +68,5 @@ class Ledger:
         )
         self.limits = msgspec.convert(self._set_limits, LedgerLimits)
         self.window.restore(parts)
+        self.registry.restore(self.state.functions, parts)
         self.expiries = ExpiryQueue(self.state.holds)

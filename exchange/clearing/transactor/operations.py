@@ -5,6 +5,7 @@ from typing import assert_never
 
 from exchange.clearing.limits import LedgerLimits
 from exchange.clearing.transactor.builder import START, RejectedError, Savepoint, TransactionBuilder
+from exchange.clearing.transactor.functions import call_function, register_function, remove_function
 from exchange.clearing.transactor.holds import place_hold, post_hold, release_hold
 from exchange.clearing.transactor.validation import (
     check_capacity,
@@ -44,8 +45,8 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
             _move(builder, operation.source, operation.target, operation.asset, amount)
         case Deposit() | Withdrawal():
             _move_external(builder, operation)
-        case CallFunction() | RegisterFunction() | RemoveFunction():
-            raise RejectedError(Status.UNKNOWN_FUNCTION, f"function {operation.name!a} is not registered")
+        case CallFunction():
+            call_function(builder, operation)
         case PlaceHold():
             place_hold(builder, operation)
         case PostHold():
@@ -58,6 +59,10 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
             _reverse(builder, operation)
         case Chain():
             _execute_chain(builder, operation)
+        case RegisterFunction():
+            register_function(builder, operation)
+        case RemoveFunction():
+            remove_function(builder, operation.name)
         case DefineAsset():
             check_name("asset", operation.asset)
             _define_asset(builder, operation)

@@ -3,6 +3,7 @@
 from typing import assert_never
 
 from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
+from exchange.clearing.transactor.functions import charge_fees
 from exchange.records.clearing.amounts import rescale
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.trades import (
@@ -43,6 +44,7 @@ def _book_trade(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     builder.post(trade.seller, trade.base, -quantity)
     builder.post(trade.buyer, trade.quote, -cash)
     builder.post(trade.seller, trade.quote, cash)
+    charge_fees(builder, trade, cash, quantity)
     for account, asset, shortfall in builder.find_overdrafts():
         text = f"the available balance is {builder.format_amount(-shortfall, asset)}"
         builder.alerts.append(Alert(AlertReason.OVERDRAFT, account, asset, text))

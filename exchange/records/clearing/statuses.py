@@ -26,7 +26,7 @@ class Status(IntEnum):
     INVALID_AMOUNT = 11
     """The amount is not between 1 and 2**127 - 1 minor units."""
     RESERVED = 12
-    """The operation names `@external`."""
+    """The operation names `@external`, or calls `trade_fee`."""
     SAME_ACCOUNT = 13
     UNKNOWN_ACCOUNT = 14
     UNKNOWN_ASSET = 15
