@@ -8,6 +8,7 @@ import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
@@ -96,13 +97,28 @@ class GatewayEntry:
     reset_on_logon: tuple[str, ...] = ()
 
 
+Permission = Literal["read", "write", "admin"]
+"""What a token of the ledger API may do. Each permission includes the ones before it."""
+
+
+@dataclass(frozen=True, slots=True)
+class TokenEntry:
+    """A bearer token of the ledger API. Unless `accounts` is None, it may read only those accounts."""
+
+    name: str
+    sha256: str
+    permission: Permission
+    accounts: tuple[str, ...] | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class LedgerEntry:
-    """The address of a ledger service. TLS is disabled if `tls` is None."""
+    """The address and tokens of a ledger service. TLS is disabled if `tls` is None."""
 
     host: str
     port: int
     tls: TlsEntry | None = None
+    tokens: tuple[TokenEntry, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,7 @@ from operations.cli import completion
 from operations.cli.admin_commands import admin_app
 from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
+from operations.cli.ledger_commands import ledger_app
 from operations.cli.parameters import Config, Data, Json, console, progress_bars, read_password
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
@@ -69,6 +70,7 @@ app = typer.Typer(
 )
 app.add_typer(admin_app, name="admin")
 app.add_typer(dropcopy_app, name="dropcopy")
+app.add_typer(ledger_app, name="ledger")
 
 
 def _print_version(wanted: bool) -> None:

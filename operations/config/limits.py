@@ -6,7 +6,7 @@ Each component defines its limits next to the code that enforces them (architect
 from dataclasses import asdict
 
 from exchange.clearing.limits import LedgerLimits
-from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.service.limits import LedgerApiLimits, LedgerServiceLimits
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.limits import LimitTable, SupervisionLimits
 from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES
@@ -27,6 +27,7 @@ GROUPS = (
     GatewayLimits(),
     SupervisionLimits(),
     LedgerServiceLimits(),
+    LedgerApiLimits(),
 )
 """Every group of limits, with its defaults. Each field is a key, so field names must be unique across groups."""
 

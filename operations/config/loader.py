@@ -15,7 +15,7 @@ import argon2
 from pydantic import ValidationError
 
 from exchange.hosting.decoders import DECODERS
-from exchange.hosting.process_config import CLOCK, Role
+from exchange.hosting.process_config import CLOCK, Role, TokenEntry
 from exchange.records.partitions import VENUE_PARTITIONS
 from exchange.streams.tls import TlsEntry, server_context
 from exchange.symbol_partition.projection import kind_of_projection
@@ -48,6 +48,7 @@ from operations.config.tables import (
     SessionTable,
     Table,
     TlsTable,
+    TokenTable,
     VenueTable,
     format_value,
 )
@@ -56,6 +57,8 @@ from operations.errors import ConfigError, ConfigErrors
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator")
 _PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
+_TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,31}")
+_SHA256 = re.compile(r"[0-9a-f]{64}")
 _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
@@ -276,6 +279,9 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     errors = ConfigErrors(file or venue.file)
     text = {} if file is None else _parse(file)
     credentials = CredentialsTables(passwords={})
+    tokens = read_tokens(text.pop("tokens", {}), errors)
+    if tokens and not venue.processes_in_family("ledger"):
+        errors.add("tokens", "unused; remove the tokens, or add a process that runs `ledger`")
     for key, value in text.items():
         if key not in CredentialsTables.model_fields:
             errors.add(key, f"no such table; allowed: {', '.join(CredentialsTables.model_fields)}")
@@ -296,7 +302,26 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     errors.raise_if_any()
     # An empty hash matches no password.
     hashes = {session.comp_id: "" for session in venue.sessions} | credentials.passwords
-    return replace(venue, password_hashes=hashes, secrets=dict(credentials.secrets))
+    return replace(venue, password_hashes=hashes, secrets=dict(credentials.secrets), tokens=tokens)
+
+
+def read_tokens(tables: object, errors: ConfigErrors) -> tuple[TokenEntry, ...]:
+    """Parse `[tokens]`, and add its problems to `errors`. An invalid hash is not quoted, since it may be the token."""
+    named = {} if tables == {} else _read_named(TokenTable, {"tokens": tables}, "tokens", errors)
+    tokens: dict[str, TokenEntry] = {}
+    for name, table in named.items():
+        key = f"tokens.{name}"
+        if name == "operator" or not _TOKEN_NAME.fullmatch(name):
+            errors.add(key, "invalid name; allowed: 1 to 32 of A-Z a-z 0-9 _ -, except `operator`")
+        if not _SHA256.fullmatch(table.sha256):
+            errors.add(f"{key}.sha256", f"not a hash; allowed: {TokenTable.model_fields['sha256'].description}")
+        elif table.sha256 in tokens:
+            errors.add(f"{key}.sha256", f"the same as that of {tokens[table.sha256].name}; generate another token")
+        if table.accounts and table.permission != "read":
+            errors.add(f"{key}.accounts", f'not allowed with permission "{table.permission}"; allowed: with "read"')
+        accounts = tuple(table.accounts) if table.accounts else None
+        tokens[table.sha256] = TokenEntry(name, table.sha256, table.permission, accounts)
+    return tuple(tokens.values())
 
 
 def _check_owners(

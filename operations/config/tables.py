@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 
+from exchange.hosting.process_config import Permission
 from exchange.records.clearing.amounts import MAX_SCALE
 from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.reference_data import (
@@ -263,11 +264,20 @@ class DurabilityTable(Table):
     history: Literal["keep", "archive", "remove"] = Field(default="keep", description='"keep", "archive" or "remove"')
 
 
+class TokenTable(Table):
+    """`[tokens.NAME]` in the credentials file."""
+
+    sha256: str = Field(description="the hash that `ordinal ledger CONFIG token NAME` prints, in quotes")
+    permission: Permission = Field(description='"read", "write" or "admin"')
+    accounts: list[str] | None = Field(default=None, min_length=1, description='account names, such as ["ACME"]')
+
+
 class CredentialsTables(Table):
     """The credentials file."""
 
     passwords: dict[str, str] = Field(description='session = "argon2 hash" (ordinal hash-password makes one)')
     secrets: dict[str, str] = Field(default={}, description='process = "shared secret of its streams_port"')
+    tokens: dict[str, TokenTable] = Field(default={}, description="one [tokens.NAME] per token of the ledger API")
 
 
 def mantissa_and_decimals(text: str) -> tuple[int, int]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.limits import LimitTable
-from exchange.hosting.process_config import Role
+from exchange.hosting.process_config import Role, TokenEntry
 from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.projection import ProjectionEntry
@@ -78,6 +78,7 @@ class Venue:
     accounts: tuple["AccountTable", ...] = ()
     session_reset: str = ""
     tls: TlsEntry | None = None
+    tokens: tuple[TokenEntry, ...] = ()
     assets: tuple["AssetTable", ...] = ()
 
     @property

@@ -47,20 +47,26 @@ class _Row(NamedTuple):
 
 
 def write_statement(
-    history: History, day: date, out: TextIO, account: str | None = None, settled: End | None = None
+    history: History,
+    day: date,
+    out: TextIO,
+    account: str | None = None,
+    settled: End | None = None,
+    submitter: str | None = None,
 ) -> bool:
     """Write the statement of one account, or of all, for a day in UTC. Return whether it is final.
 
     It is final once the log shows that the transactor has passed the day's end. For a running venue, `settled` is the
     clearing partition's settled end, taken before `history` was opened. Raises NotFoundError, before any output, if the
     account did not exist by the day's end. Raises HistoryUnavailableError, in which case no closing rows are written.
+    If `submitter` is given, the references of other submitters are left out.
     """
     end = stored_end(history) if settled is None else min(settled, stored_end(history))
     start_ns = (day - date(1970, 1, 1)).days * _DAY_NS
     end_ns = start_ns + _DAY_NS
     try:
         view, records = restore_stored_view(history, _find_position(history, start_ns, end))
-        statement = _Statement(view.state, day, out, account)
+        statement = _Statement(view.state, day, out, account, submitter)
         next_day = _find_position(history, end_ns, end)
         checkpoint = next(checkpoints_from(history, TRANSACTOR, CLEARING, next_day), None) if next_day < end else None
         is_final = checkpoint is not None
@@ -100,12 +106,13 @@ def _find_position(history: History, time_ns: int, end: End) -> End:
 class _Statement:
     """Writes the opening balances, then the entries in order of id, then the closing balances."""
 
-    def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None) -> None:
+    def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None, submitter: str | None) -> None:
         self._state = state
         self._day = day.isoformat()
         # Unquoted, a reference such as "a;=1" would become a formula where the list separator is a semicolon.
         self._writer = csv.writer(out, quoting=csv.QUOTE_ALL)
         self._account = account
+        self._submitter = submitter
         self._is_open = False
 
     def add(self, transaction: Transaction) -> None:
@@ -124,6 +131,8 @@ class _Statement:
             self._writer.writerow(self._build_row("opening", account, asset, 0, 0))
         for number, entry in entries:
             operation, reference = _describe_entry(transaction, number)
+            if transaction.reference and self._submitter not in (None, transaction.submitter):
+                reference = ""
             row = self._build_row("entry", entry.account, entry.asset, entry.total, entry.held)._replace(
                 amount=self._format_amount(entry.amount, entry.asset),
                 transaction=transaction.id,

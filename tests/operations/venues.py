@@ -23,7 +23,7 @@ def write_demo(directory: Path, *replacements: tuple[str, str], append: str = ""
     """Write the demo config and its credentials to `directory`, applying each (old, new) replacement once."""
     text, credentials = CLEARING_DEMO.read_text(), (CONFIGS / _CREDENTIALS).read_text()
     if not clearing:
-        text, credentials = text[: text.index("\n# --- Clearing")], credentials.partition("[tokens]")[0]
+        text, credentials = text[: text.index("\n# --- Clearing")], credentials.partition("[tokens.")[0]
     for old, new in replacements:
         assert old in text, f"the demo config no longer says {old!r}"
         text = text.replace(old, new, 1)

@@ -21,3 +21,17 @@ class LedgerServiceLimits:
     """The largest `limit` of a paged query."""
     ledger_read_percent: int = 20
     """Share of the time for which queries may occupy the sequencer with reads of the log. Further reads wait."""
+
+
+@dataclass(frozen=True, slots=True)
+class LedgerApiLimits:
+    """Limits on the memory and time that HTTP clients can take."""
+
+    ledger_connections: int = 256
+    """Open connections on the TCP port, and separately on the Unix socket. Further ones wait to be accepted."""
+    ledger_request_bytes: int = 2 * 1024 * 1024
+    """Size of a request body."""
+    ledger_token_bytes: int = 16 * 1024 * 1024
+    """Size of one token's unfinished requests and responses, at which its further requests are rejected."""
+    ledger_client_timeout_ms: int = 10_000
+    """Time for a client to complete a TLS handshake, send its next headers, send a body, or read a response."""

@@ -11,6 +11,7 @@ from exchange.clearing.service.reader import BackwardCursor, ReadPayloads
 from exchange.clearing.service.recovery import restore_stored_view, stored_end
 from exchange.clearing.state import Account, LedgerState
 from exchange.records.clearing.functions import FunctionChanged
+from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.streams import TRANSACTIONS
 from exchange.records.clearing.transactions import Hold, Transaction
 from exchange.records.partitions import CLEARING
@@ -63,6 +64,11 @@ class LedgerQueries:
     def scales(self) -> Mapping[str, int]:
         """The number of decimal places of each asset."""
         return self._state.assets
+
+    @property
+    def alert_counts(self) -> dict[str, int]:
+        """The number of alerts ever raised, by reason."""
+        return {reason.name.lower(): self._state.alert_counts.get(reason, 0) for reason in AlertReason}
 
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry, ordered by asset."""

@@ -1,0 +1,106 @@
+"""Connects the `ordinal ledger` commands to a running venue's service or to a stopped venue's log."""
+
+import sys
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from datetime import date
+from pathlib import Path
+from typing import TypeVar
+from urllib.parse import parse_qsl, unquote
+
+import uvloop
+
+from exchange.clearing.service.errors import LedgerError
+from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.service.queries import open_stored_queries
+from exchange.records.partitions import CLEARING
+from operations.config.loader import load_venue
+from operations.config.process_plan import default_data_dir, run_dir
+from operations.errors import CheckFailedError, UnreachableError, UsageError
+from operations.history.venue_log import DATA_DIR_HINT, read_log, sequencer_status, settled_ends
+from operations.ledger.api.dispatch import call_route, find_route
+from operations.ledger.api.errors import TEMPORARY_CODES, ApiError
+from operations.ledger.api.operations import Submission, Wait
+from operations.ledger.api.responses import Outcome
+from operations.ledger.api.routes import Context
+from operations.ledger.api.tokens import OPERATOR_TOKEN
+from operations.ledger.client import LedgerClient, Transport, connect
+from operations.ledger.statements import write_statement
+
+_Result = TypeVar("_Result")
+
+
+class LedgerTarget:
+    """The ledger of one config and data directory. Its methods raise CommandError."""
+
+    def __init__(self, config: Path, data: Path | None, port_base: int | None) -> None:
+        self._venue = load_venue(config, port_base)
+        self._data_dir = data or default_data_dir(config)
+        self._limits = self._venue.limits.select(LedgerServiceLimits)
+        if not self._venue.has_clearing:
+            raise UsageError(f"{config}: has no ledger; add [partition.clearing], as in config/ledger.toml")
+
+    def submit(self, batch: list[Submission], wait: Wait, reference: str) -> list[Outcome]:
+        """Submit a batch. If its outcome is unknown, tell the user to repeat the command with `--ref reference`."""
+        with _translate_errors():
+            try:
+                return uvloop.run(self._call_service(lambda ledger: ledger.submit_batch(batch, wait)))
+            except (ApiError, KeyboardInterrupt) as error:
+                if isinstance(error, ApiError) and error.code != "outcome_unknown":
+                    raise
+                raise UnreachableError(f"the outcome is unknown; repeat the command with --ref {reference}") from error
+
+    def query(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+        """Run a query against the service or, if the venue is stopped, against its log."""
+
+        async def run() -> _Result:
+            if await sequencer_status(self._venue, self._data_dir) is None:
+                return await request(LedgerClient(self._open_log()))
+            return await self._call_service(request)
+
+        with _translate_errors():
+            return uvloop.run(run())
+
+    def print_statement(self, day: date, account: str | None) -> None:
+        """Write a statement to stdout, and warn if it is not final."""
+        settled = uvloop.run(settled_ends(self._venue, self._data_dir)).get(CLEARING)
+        with _translate_errors():
+            if not write_statement(read_log(self._data_dir), day, sys.stdout, account, settled):
+                print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
+
+    async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+        directory = run_dir(self._data_dir)
+        timeout_s = 1.5 * self._limits.ledger_timeout_ms / 1000  # the service's own error is more precise
+        for process in self._venue.processes_in_family("ledger"):
+            try:
+                async with connect(directory / f"{process.name}.api", timeout_s=timeout_s) as ledger:
+                    return await request(ledger)
+            except ApiError as error:
+                if error.code != "unreachable":
+                    raise
+        raise UnreachableError(f"no ledger service responds in {directory}; start the venue, or {DATA_DIR_HINT}")
+
+    def _open_log(self) -> Transport:
+        context = Context(OPERATOR_TOKEN, open_stored_queries(read_log(self._data_dir), self._limits))
+
+        async def send(target: str, body: bytes | None) -> bytes:
+            path, _, query = target.partition("?")
+            route, parameters = find_route([unquote(part) for part in path.split("/")])
+            response = await call_route(route, context, [*parameters, *parse_qsl(query)], b"")
+            assert isinstance(response, bytes)
+            return response
+
+        return send
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except UnicodeEncodeError as error:
+        raise UsageError(f"{error.object!a}: not valid UTF-8") from error
+    except (ApiError, LedgerError) as error:
+        failure = error if isinstance(error, ApiError) else ApiError(error.code, str(error))
+        if failure.code in TEMPORARY_CODES:
+            raise UnreachableError(str(failure)) from error
+        raise (UsageError if failure.http_status in (400, 413) else CheckFailedError)(str(failure)) from error

@@ -1,0 +1,60 @@
+"""Finds the route of a request, decodes its input and calls its handler. It does not depend on an HTTP library."""
+
+import reprlib
+from collections.abc import Sequence
+from typing import TypeVar
+
+import msgspec
+
+from exchange.telemetry.reasons import reason_of
+from operations.ledger.api.errors import ApiError
+from operations.ledger.api.routes import ROUTES, Context, Route
+from operations.ledger.api.statement_job import CsvFile
+
+_Schema = TypeVar("_Schema")
+_MAX_MESSAGE_LENGTH = 300
+_TEMPLATES = [(route, route.path.split("/")[1:]) for route in ROUTES]
+
+
+def find_route(parts: Sequence[str]) -> tuple[Route, list[tuple[str, str]]]:
+    """Return the route and its path parameters. `parts` is the root and the decoded segments. Raises ApiError."""
+    for route, template in _TEMPLATES:
+        if len(template) == len(parts) - 1:
+            pairs = list(zip(template, parts[1:], strict=True))
+            if all(name == value or name.startswith("{") for name, value in pairs):
+                return route, [(name[1:-1], value) for name, value in pairs if name.startswith("{")]
+    raise ApiError("not_found", "no such path; GET /openapi.json lists the paths")
+
+
+async def call_route(
+    route: Route, context: Context, parameters: Sequence[tuple[str, str]], body: bytes
+) -> bytes | CsvFile:
+    """Call the handler, and return JSON or a file. Raises ApiError or LedgerError."""
+    arguments: list[object] = [_decode_parameters(parameters, route.parameters)]
+    if route.body is not None:
+        arguments.append(_decode_json(body, route.body))
+    elif body:
+        raise ApiError("invalid_request", f"{route.method} {route.path} takes no body; use query parameters")
+    result = await route.handler(context, *arguments)
+    return result if isinstance(result, CsvFile) else msgspec.json.encode(result)
+
+
+def _decode_json(body: bytes, schema: type[_Schema]) -> _Schema:
+    """Decode and validate JSON. Raise ApiError, with the place of the problem, if it does not match the schema."""
+    try:
+        return msgspec.json.decode(body, type=schema)
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        code = "invalid_request" if isinstance(error, msgspec.ValidationError) else "malformed_json"
+        raise ApiError(code, reason_of(error)[:_MAX_MESSAGE_LENGTH]) from error
+
+
+def _decode_parameters(parameters: Sequence[tuple[str, str]], schema: type[_Schema]) -> _Schema:
+    values: dict[str, str] = {}
+    for name, value in parameters:
+        if name in values:
+            raise ApiError("invalid_request", f"parameter {reprlib.repr(name)} is repeated; give it once")
+        values[name] = value
+    try:
+        return msgspec.convert(values, schema, strict=False)
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise ApiError("invalid_request", f"parameters: {reason_of(error)[:_MAX_MESSAGE_LENGTH]}") from error

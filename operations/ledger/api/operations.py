@@ -1,0 +1,176 @@
+"""The JSON form of the operations that a client submits. Docstrings appear in the OpenAPI document."""
+
+import re
+import secrets
+from collections.abc import Iterable
+from functools import cache
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from exchange.records.clearing.amounts import Scale
+from exchange.records.clearing.functions import MAX_ARGUMENTS
+from exchange.records.clearing.names import MAX_TEXT_LENGTH, NAME_PATTERN
+from exchange.records.clearing.operations import MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
+from exchange.records.codec import MAX_INT
+
+AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"
+INTEGER_PATTERN = r"0|-?[1-9][0-9]{0,38}"
+
+
+def _document_pattern(pattern: str, description: str) -> Meta:
+    # The converter checks these patterns, because its errors name the value and Python's `$` allows a final newline.
+    return Meta(description=description, extra_json_schema={"pattern": f"^(?:{pattern})$"})
+
+
+Name = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT_LENGTH)]
+NewName = Annotated[str, _document_pattern(NAME_PATTERN, "A name that is not yet in use.")]
+Amount = Annotated[str, _document_pattern(AMOUNT_PATTERN, "Positive decimal text, exact at the asset's scale.")]
+Integer = Annotated[str, _document_pattern(INTEGER_PATTERN, "A signed 128-bit integer as text. It is not scaled.")]
+TransactionId = Annotated[int, Meta(ge=1, le=MAX_INT)]
+Wait = Literal["computed", "committed", "readable"]
+
+
+@cache
+def format_type(class_name: str) -> str:
+    """Return the JSON `type` of a class: `PlaceHold` is `place_hold`."""
+    return re.sub("(?<=.)(?=[A-Z])", "_", class_name).lower()
+
+
+class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    """The base of everything that a client sends."""
+
+
+class _Tagged(Request, frozen=True, tag=format_type):
+    pass
+
+
+class DefineAsset(_Tagged, frozen=True):
+    """Defines an asset with `scale` decimal places. Needs admin permission."""
+
+    asset: NewName
+    scale: Scale
+
+
+class OpenAccount(_Tagged, frozen=True):
+    """Opens an account, which can hold any asset."""
+
+    account: NewName
+
+
+class Deposit(_Tagged, frozen=True):
+    """Moves an amount from `@external` to an account."""
+
+    account: Name
+    amount: Amount
+    asset: Name
+
+
+class Withdrawal(_Tagged, frozen=True):
+    """Moves an amount from an account to `@external`."""
+
+    account: Name
+    amount: Amount
+    asset: Name
+
+
+class Transfer(_Tagged, frozen=True):
+    """Moves an amount from `source` to `target`."""
+
+    source: Name
+    target: Name
+    amount: Amount
+    asset: Name
+
+
+class PlaceHold(_Tagged, frozen=True):
+    """Reserves an amount of `source` for `target`. The hold expires after `timeout_s` seconds, unless that is 0."""
+
+    hold: NewName
+    source: Name
+    target: Name
+    amount: Amount
+    asset: Name
+    timeout_s: Annotated[int, Meta(ge=0, le=MAX_HOLD_TIMEOUT_S)] = 0
+
+
+class PostHold(_Tagged, frozen=True):
+    """Transfers a hold. With `amount` and `asset`, transfers that part and releases the rest."""
+
+    hold: Name
+    amount: Amount | None = None
+    asset: Name | None = None
+
+
+class ReleaseHold(_Tagged, frozen=True):
+    """Closes a hold without a transfer."""
+
+    hold: Name
+
+
+class Reversal(_Tagged, frozen=True):
+    """Books the opposite of an earlier transaction, at most once."""
+
+    transaction: TransactionId
+
+
+class RegisterFunction(_Tagged, frozen=True):
+    """Registers WebAssembly, in binary or text format, as the next version of a function. Needs admin permission."""
+
+    name: NewName
+    module: bytes
+
+
+class RemoveFunction(_Tagged, frozen=True):
+    """Removes a function. Needs admin permission."""
+
+    name: Name
+
+
+class CallFunction(_Tagged, frozen=True):
+    """Calls a function, which can use only the given accounts and assets."""
+
+    name: Name
+    accounts: Annotated[tuple[Name, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
+    assets: Annotated[tuple[Name, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
+    arguments: Annotated[tuple[Integer, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
+
+
+LinkedOperation = (
+    OpenAccount | Deposit | Withdrawal | Transfer | PlaceHold | PostHold | ReleaseHold | Reversal | CallFunction
+)
+
+
+class Chain(_Tagged, frozen=True):
+    """Executes operations in order as one transaction. If one is rejected, none takes effect."""
+
+    operations: Annotated[tuple[LinkedOperation, ...], Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
+
+
+AdminOperation = DefineAsset | RegisterFunction | RemoveFunction
+Operation = LinkedOperation | Chain | AdminOperation
+
+
+class Submission(Request, frozen=True):
+    """An operation and its idempotency key. Repeating a `reference` with the same token returns the first outcome."""
+
+    operation: Operation
+    reference: Name | None = None
+
+
+Batch = Annotated[list[Submission], Meta(min_length=1)]
+
+
+def generate_reference() -> str:
+    """Return a random reference."""
+    return secrets.token_hex(12)
+
+
+def add_references(batch: Iterable[Submission | Operation], prefix: str) -> list[Submission]:
+    """Return submissions that are safe to repeat: an item without a reference gets `PREFIX/INDEX`."""
+    submissions = (item if isinstance(item, Submission) else Submission(item) for item in batch)
+    return [
+        Submission(item.operation, f"{prefix}/{index}") if item.reference is None else item
+        for index, item in enumerate(submissions)
+    ]

@@ -1,0 +1,161 @@
+"""The JSON responses of the ledger API. Amounts are decimal text. Docstrings appear in the OpenAPI document."""
+
+from datetime import datetime
+from typing import Annotated, Generic, TypeVar
+
+import msgspec
+
+_Item = TypeVar("_Item")
+Fields = dict[str, Annotated[object, msgspec.Meta(extra_json_schema={"description": "Any JSON value."})]]
+
+
+class Response(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
+    """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
+
+
+class Error(Response, frozen=True):
+    """A failed request. `transaction` is present if the ledger recorded a reject, and `code` is then its status."""
+
+    code: str
+    message: str
+    transaction: int | None = None
+
+
+class Outcome(Response, frozen=True):
+    """The result of a submission. `status` is `ok` or the reason for the reject.
+
+    If `duplicate` is true, the reference was used before, and `transaction` and `status` are those of its first use.
+    If `provisional` is true, the transaction is not yet durable, and a crash may change the outcome.
+    `failed_index` is the rejected operation of a chain, counted from 0.
+    """
+
+    transaction: int
+    status: str
+    provisional: bool = False
+    duplicate: bool = False
+    message: str | None = None
+    failed_index: int | None = None
+
+    def explain(self) -> str:
+        """Return the optional fields as text."""
+        notes = (
+            self.message,
+            self.failed_index is not None and f"at index {self.failed_index} of the chain",
+            self.duplicate and "repeated reference, not executed again",
+            self.provisional and "provisional",
+        )
+        return "; ".join(note for note in notes if note)
+
+
+class Page(Response, Generic[_Item], frozen=True):
+    """Part of a list. Pass `next` as `cursor` for the following page. Only the last page has a null `next`."""
+
+    items: list[_Item]
+    next: str | None
+
+
+class Balance(Response, frozen=True):
+    """The balance in one asset. `total` includes `held`."""
+
+    total: str
+    held: str
+
+
+class Balances(Response, frozen=True):
+    """The balances of an account, by asset."""
+
+    account: str
+    balances: dict[str, Balance]
+
+
+class Asset(Response, frozen=True):
+    """An asset and its number of decimal places."""
+
+    asset: str
+    scale: int
+
+
+class Hold(Response, frozen=True):
+    """An open hold."""
+
+    hold: str
+    source: str
+    target: str
+    amount: str
+    asset: str
+    expires_at: datetime | None
+
+
+class Function(Response, frozen=True):
+    """The latest version of a function. `digest` is the SHA-256 of its binary, or null if it was removed."""
+
+    name: str
+    version: int
+    digest: str | None
+
+
+class FunctionRun(Response, frozen=True):
+    """A binary that ran in a transaction. `code` is the status that it returned, or 0 if it did not return."""
+
+    name: str
+    version: int
+    digest: str
+    code: int
+
+
+class FunctionValue(Response, frozen=True):
+    """An item of a function's key-value state. `key` and `value` are integers as text."""
+
+    account: str | None
+    asset: str | None
+    key: str
+    value: str
+
+
+class Entry(Response, frozen=True):
+    """A change of one balance. `amount` is signed, and `total` and `held` are the resulting balance."""
+
+    account: str
+    asset: str
+    amount: str
+    total: str
+    held: str
+
+
+class Alert(Response, frozen=True):
+    """A problem with a trade."""
+
+    reason: str
+    account: str | None
+    asset: str | None
+    message: str
+
+
+class Transaction(Response, frozen=True):
+    """A committed transaction. `operation` and each of `effects` have a `type` and the fields of that type.
+
+    Only the submitter and admin tokens see `reference`. `first_transaction` is the first use of a repeated reference.
+    """
+
+    id: int
+    time: datetime
+    status: str
+    operation: Fields
+    entries: list[Entry]
+    alerts: list[Alert] = []
+    effects: list[Fields] = []
+    functions: list[FunctionRun] = []
+    submitter: str | None = None
+    reference: str | None = None
+    message: str | None = None
+    failed_index: int | None = None
+    first_transaction: int | None = None
+
+
+class Status(Response, frozen=True):
+    """The ids of the latest computed, committed and readable transactions, and the number of alerts by reason."""
+
+    compute_index: int
+    commit_index: int
+    snapshot_index: int
+    alerts: dict[str, int]

@@ -1,0 +1,200 @@
+"""The ledger's HTTP server: authenticates requests, limits their size and duration, and sends coded errors."""
+
+import asyncio
+import logging
+import socket
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from aiohttp import HttpVersion11, web
+from aiohttp.http import HttpProcessingError
+
+from exchange.clearing.service.errors import LedgerError
+from exchange.clearing.service.limits import LedgerApiLimits
+from exchange.clearing.service.service import LedgerService
+from exchange.hosting.process_config import TokenEntry
+from exchange.streams.tls import TlsEntry, server_context
+from exchange.telemetry.log import logger
+from exchange.unix_sockets import unix_address
+from operations.ledger.api.dispatch import call_route, find_route
+from operations.ledger.api.errors import ApiError
+from operations.ledger.api.listener import HttpListener
+from operations.ledger.api.openapi import build_openapi
+from operations.ledger.api.responses import Error
+from operations.ledger.api.routes import Context, Route
+from operations.ledger.api.statement_job import CsvFile, StatementBuilder
+from operations.ledger.api.tokens import OPERATOR_TOKEN, check_account, check_permission, hash_token
+
+log = logger()
+
+_BACKLOG = 1024
+_HEADER_COUNT = 32
+_HEADER_BYTES = 2048
+_CHUNK_BYTES = 64 * 1024
+_ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
+_SILENT = logging.Logger("http", logging.CRITICAL)
+"""aiohttp would log each malformed request with a traceback, which may quote a token."""
+
+
+class ApiServer:
+    """Serves the API of one ledger service. Statements are read from the log in `data_dir`."""
+
+    def __init__(self, service: LedgerService, data_dir: Path, limits: LedgerApiLimits) -> None:
+        self._service = service
+        self._statements = StatementBuilder(data_dir)
+        self._limits = limits
+        self._timeout_s = limits.ledger_client_timeout_ms / 1000
+        self._tokens: dict[str, TokenEntry] = {}
+        self._buffered_bytes: Counter[str] = Counter()
+        self._listeners: list[HttpListener] = []
+        self._openapi = b""
+
+    def set_tokens(self, tokens: Iterable[TokenEntry]) -> None:
+        """Replace the valid tokens. The change applies to the next request, also on open connections."""
+        self._tokens = {token.sha256: token for token in tokens}
+
+    def listen_tcp(self, host: str, port: int, tls: TlsEntry | None = None) -> int:
+        """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        listening = socket.create_server((host, port), family=family, backlog=_BACKLOG)
+        # Otherwise a closing connection would wait forever for a client that does not read.
+        timeout_ms = min(self._limits.ledger_client_timeout_ms, 2**31 - 1)
+        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+        self._listen(listening, None, tls)
+        return int(listening.getsockname()[1])
+
+    def listen_unix(self, path: Path) -> None:
+        """Serve the operator, without a token, on a socket with mode 0600."""
+        path.unlink(missing_ok=True)
+        listening = socket.socket(socket.AF_UNIX)
+        with unix_address(path) as address:
+            listening.bind(address)
+        path.chmod(0o600)  # before listen(), so that nobody else can connect in between
+        listening.listen(_BACKLOG)
+        self._listen(listening, OPERATOR_TOKEN, None)
+
+    async def close(self) -> None:
+        """Close all sockets."""
+        await asyncio.gather(*(listener.close() for listener in self._listeners))
+
+    def _listen(self, listening: socket.socket, identity: TokenEntry | None, tls: TlsEntry | None) -> None:
+        server = web.Server(
+            partial(self._handle, identity),
+            logger=_SILENT,
+            access_log=None,
+            keepalive_timeout=self._timeout_s,
+            lingering_time=self._timeout_s,
+            max_headers=_HEADER_COUNT,
+            max_field_size=_HEADER_BYTES,
+            read_bufsize=_CHUNK_BYTES,
+            auto_decompress=False,
+        )
+        context = None if tls is None else server_context(tls)
+        self._listeners.append(HttpListener(listening, server, self._limits, context))
+
+    async def _handle(self, token: TokenEntry | None, request: web.BaseRequest) -> web.StreamResponse:
+        try:
+            if request.path == "/openapi.json" and request.method == "GET":
+                self._openapi = self._openapi or msgspec.json.encode(build_openapi())
+                response = web.Response(body=self._openapi, content_type="application/json")
+            else:
+                route, path_values = find_route(request.rel_url.parts)
+                if request.method != route.method:
+                    response = _error_response(ApiError("method_not_allowed", f"use {route.method} for {route.path}"))
+                    response.headers["Allow"] = route.method
+                else:
+                    token = token or self._authenticate(request)
+                    return await self._serve(request, route, [*path_values, *request.query.items()], token)
+        except ApiError as error:
+            response = _error_response(error)
+        except LedgerError as error:
+            response = _error_response(ApiError(error.code, str(error)))
+        except Exception:
+            log.exception("ledger request failed", path=request.path)
+            response = _error_response(ApiError("internal_error", "the request failed; see the log of the venue"))
+        if token is None:
+            response.force_close()  # only a client with a token may keep one of the connections
+        return await self._send(request, response)
+
+    def _authenticate(self, request: web.BaseRequest) -> TokenEntry:
+        scheme, _, secret = request.headers.get("Authorization", "").partition(" ")
+        # The duration of the lookup depends only on the hash, which reveals nothing about a token.
+        token = self._tokens.get(hash_token(secret.strip())) if scheme.lower() == "bearer" else None
+        if token is None:
+            raise ApiError("unauthorized", "missing or unknown token; send the header `Authorization: Bearer TOKEN`")
+        return token
+
+    async def _serve(
+        self, request: web.BaseRequest, route: Route, parameters: list[tuple[str, str]], token: TokenEntry
+    ) -> web.StreamResponse:
+        check_permission(token, route.permission)
+        if not route.scoped:
+            check_account(token, None)
+        if "Idempotency-Key" in request.headers:
+            raise ApiError("invalid_request", "the header Idempotency-Key is not supported; use the field `reference`")
+        if self._buffered_bytes[token.name] >= self._limits.ledger_token_bytes:
+            raise ApiError("overloaded", f"token {token.name} has too many unfinished requests; retry later")
+        size = (request.content_length or self._limits.ledger_request_bytes) if request.body_exists else 0
+        self._check_size(size)
+        with self._count_bytes(token, size):
+            body = await self._read_body(request)
+            context = Context(token, self._service.queries, self._service, self._statements)
+            result = await call_route(route, context, parameters, body)
+        if isinstance(result, CsvFile):
+            with result.file:
+                response = web.StreamResponse(headers={"Content-Type": "text/csv; charset=utf-8"})
+                return await self._send(request, response, iter(partial(result.file.read, _CHUNK_BYTES), b""))
+        with self._count_bytes(token, len(result)):
+            return await self._send(request, web.Response(body=result, content_type="application/json"))
+
+    @contextmanager
+    def _count_bytes(self, token: TokenEntry, size: int) -> Iterator[None]:
+        self._buffered_bytes[token.name] += size
+        try:
+            yield
+        finally:
+            self._buffered_bytes[token.name] -= size
+
+    def _check_size(self, size: int) -> None:
+        if size > (limit := self._limits.ledger_request_bytes):
+            raise ApiError("too_large", f"the request body exceeds {limit} bytes; send smaller batches")
+
+    async def _read_body(self, request: web.BaseRequest) -> bytes:
+        body = bytearray()
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                if request.version == HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
+                    await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+                while chunk := await request.content.readany():
+                    body += chunk
+                    self._check_size(len(body))
+        except TimeoutError as error:
+            raise ApiError("request_timeout", f"the body did not arrive within {self._timeout_s:g} s") from error
+        except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+            raise ApiError("invalid_request", "the request body is incomplete or wrongly framed") from error
+        return bytes(body)
+
+    async def _send(
+        self, request: web.BaseRequest, response: web.StreamResponse, chunks: Iterable[bytes] = ()
+    ) -> web.StreamResponse:
+        """Write a response, and disconnect a client that reads it too slowly."""
+        try:
+            await response.prepare(request)
+            for chunk in chunks:
+                await asyncio.wait_for(response.write(chunk), self._timeout_s)
+            async with asyncio.timeout(self._timeout_s):
+                await response.write_eof()
+        except OSError:  # includes TimeoutError
+            if request.transport is not None:
+                request.transport.abort()
+        return response
+
+
+def _error_response(error: ApiError) -> web.Response:
+    body = msgspec.json.encode(Error(error.code, error.message, error.transaction))
+    status = error.http_status
+    return web.Response(body=body, status=status, headers=_ERROR_HEADERS.get(status), content_type="application/json")
