@@ -7,6 +7,7 @@ import msgspec
 
 from exchange.decoding.snapshot import Part
 from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.credit import BudgetChanged, SetAsideChanged
 from exchange.records.clearing.functions import FunctionChanged, ValueSet
 from exchange.records.clearing.names import SYSTEM_ACCOUNTS
 from exchange.records.clearing.transactions import (
@@ -30,6 +31,13 @@ class Account(msgspec.Struct, array_like=True, gc=False):
     last_id: int = 0
 
 
+class Credit(msgspec.Struct, array_like=True, gc=False):
+    """The holds of an account's budgets in one asset, by symbol partition, and the amount kept out of them."""
+
+    budgets: dict[str, Amount] = {}
+    set_aside: Amount = 0
+
+
 class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The state after transaction `last_id`. Only `apply` changes it. Tables are in order of insertion."""
 
@@ -47,6 +55,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
     """The number of alerts ever raised, by AlertReason."""
     last_alert: int = 0
     """The id of the latest transaction with alerts, or 0."""
+    credit: dict[str, dict[str, Credit]] = {}
+    """By account and asset, for credit-checked participants."""
+
+    def find_credit(self, account: str, asset: str) -> Credit | None:
+        """Return an account's budgets in an asset, or None if it has none."""
+        return self.credit[account].get(asset) if account in self.credit else None
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
@@ -80,6 +94,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
                     values[effect.account, effect.asset, effect.key] = effect.value
                 else:
                     values.pop((effect.account, effect.asset, effect.key), None)
+            case BudgetChanged():
+                credit = self.credit.setdefault(effect.account, {}).setdefault(effect.asset, Credit())
+                credit.budgets[effect.partition] = effect.amount
+            case SetAsideChanged():
+                self.credit[effect.account][effect.asset].set_aside = effect.amount
             case TransactionReversed():
                 pass
             case _:

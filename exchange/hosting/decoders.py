@@ -2,8 +2,10 @@
 
 from collections.abc import Mapping
 
+from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
+from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
 from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
 from exchange.records.partitions import PartitionKind
 from exchange.records.platform.projection import projected_user_stream, projection_stream
@@ -18,7 +20,7 @@ DECODERS = (
         kind=Matcher.kind,
         factory=Matcher,
         input=PartitionKind.SYMBOL,
-        outputs=(OutputStreams(trade_tape.STREAM), OutputStreams(heartbeat.STREAM)),
+        outputs=(OutputStreams(trade_tape.STREAM), OutputStreams(heartbeat.STREAM), OutputStreams(BUDGETS)),
         start_order=10,
         read_level=ReadLevel.SEQUENCED,
         snapshot_mode=SnapshotMode.FORKED,
@@ -46,6 +48,15 @@ DECODERS = (
         outputs=(OutputStreams(trades_stream("{source}"), into=PartitionKind.CLEARING),),
         start_order=20,
         batched=True,
+    ),
+    DecoderSpec(
+        kind=RiskDecoder.kind,
+        factory=RiskDecoder,
+        input=PartitionKind.CLEARING,
+        outputs=(OutputStreams(RISK), OutputStreams(CREDIT, into=PartitionKind.SYMBOL)),
+        start_order=20,
+        batched=True,
+        required=False,
     ),
 )
 """The built-in decoders."""

@@ -8,6 +8,7 @@ from typing import get_args
 
 import msgspec
 
+from exchange.records.clearing.credit import BudgetInstruction
 from exchange.records.clearing.operations import Submission
 from exchange.records.clearing.transactions import AnyOperation, Effect, Transaction
 from exchange.records.codec import Payload
@@ -32,7 +33,7 @@ _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload
-_ClearingRecord = Submission | AnyOperation | Transaction | Effect
+_ClearingRecord = Submission | AnyOperation | Transaction | Effect | BudgetInstruction
 
 AnyRecord = _PlatformRecord | Projected | _TradingRecord | RefdataRecord | OperatorCommand | _ClearingRecord
 

@@ -1,4 +1,4 @@
-"""The clearing partitioner: forwards a symbol partition's instruments, participants and trades to the ledger.
+"""The clearing partitioner: forwards a symbol partition's listings, trades and budget reports to the ledger.
 
 It converts ticks and lots to exact decimals. Rounding is left to the transactor, which knows the scale of each asset.
 """
@@ -9,6 +9,7 @@ import msgspec
 
 from exchange.decoding.snapshot import Part
 from exchange.records.clearing.amounts import pack_amount
+from exchange.records.clearing.credit import BUDGETS, decode_budget_report
 from exchange.records.clearing.streams import trades_stream
 from exchange.records.clearing.trades import (
     InstrumentListed,
@@ -17,7 +18,7 @@ from exchange.records.clearing.trades import (
     TradeExecuted,
     TradeNotCleared,
 )
-from exchange.records.codec import DECODE_ERRORS, encode
+from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.partitions import CLEARING
 from exchange.records.record import Outputs
 from exchange.records.trading import reference_data, trade_tape
@@ -28,7 +29,7 @@ from exchange.records.trading.trade_tape import Trade, decode_tape
 VERSION = 1
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
-_INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM)
+_INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM, BUDGETS)
 _STATE = "state"
 _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str, str, int]]).decode
 
@@ -56,6 +57,8 @@ class ClearingPartitioner:
             output = self._convert_tape_record(position, payload)
         elif stream == reference_data.STREAM:
             output = self._on_reference_data(payload)
+        elif stream == BUDGETS:
+            output = try_decode(decode_budget_report, payload) or TradeNotCleared(position)
         return () if output is None else ((self._destination, encode(output)),)
 
     def reject_quarantined(

@@ -159,6 +159,19 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.PRICE_OUTSIDE_BAND: RejectMapping(
         OTHER, OTHER, "Price(44) is too far from the last trade's price", "Send a price within the allowed range."
     ),
+    RejectReason.PRICE_BOUND_REQUIRED: RejectMapping(
+        11,
+        None,
+        "a credit-checked market order needs a price band in effect; send an IOC limit order",
+        "Send 40=2 and 59=3, with the worst acceptable price in Price(44).",
+    ),
+    RejectReason.INSUFFICIENT_CREDIT: RejectMapping(
+        3,
+        OTHER,
+        "the order exceeds the unused budget of the instrument's partition",
+        "If the account has the funds, send the request again shortly with a new ClOrdID. Otherwise deposit funds or "
+        "cancel orders.",
+    ),
     RejectReason.NOTHING_TO_DO: RejectMapping(
         None, None, "the command would change nothing", "No action is needed. This applies only to operator commands."
     ),

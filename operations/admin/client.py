@@ -167,13 +167,16 @@ class AdminClient:
         name = str(table["name"])
         participant = _parse_table(ParticipantTable, table, f"participant[{name}]")
         _check_names(replace(self._venue, instruments=(), participants=(participant,), sessions=()))
-        entry = ParticipantAdded(name, participant.user_partition, *self._who_and_why)
+        entry = ParticipantAdded(name, participant.user_partition, *self._who_and_why, participant.options)
         missing: dict[str, list[ReferenceData]] = {}
         for partition, entries in (await self._read_all_refdata()).items():
             existing = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
             if any(found.user_partition != participant.user_partition for found in existing):
                 text = f"is assigned to {existing[0].user_partition}; its user partition cannot change"
                 raise UsageError(f"participant[{name}]: {text}")
+            if any(found.options != entry.options for found in existing):
+                setting = "with" if existing[0].options.credit_check else "without"
+                raise UsageError(f"participant[{name}]: was added {setting} credit checks; that cannot change")
             if not existing:
                 missing[partition] = [entry]
         if not missing:

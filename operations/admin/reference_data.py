@@ -41,6 +41,7 @@ from operations.admin.ledger_reference_data import (
     read_ledger_records,
 )
 from operations.admin.operator_peer import operator_peer
+from operations.config.checks import CREDIT_NEEDS_RISK_DECODER
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.tables import percent_text, time_of_day_text
 from operations.config.venue import Venue
@@ -55,7 +56,9 @@ def configured_entries(venue: Venue, partition: str) -> list[ReferenceData]:
     limits = [LimitSet("remembered_orders", venue.limits.select(MatcherLimits).remembered_orders)]
     day_ends = [] if venue.day_end is None else [DayEndSet(venue.day_end)]
     instruments = [instrument.to_record() for instrument in venue.instruments if instrument.partition == partition]
-    participants = [ParticipantAdded(entry.name, entry.user_partition) for entry in venue.participants]
+    participants = [
+        ParticipantAdded(entry.name, entry.user_partition, options=entry.options) for entry in venue.participants
+    ]
     accounts = [AccountAdded(entry.name, entry.participant) for entry in venue.accounts]
     return [*limits, *day_ends, *instruments, *participants, *accounts]
 
@@ -115,6 +118,8 @@ def _find_conflicts(
         return [f"{key}: missing; restore it as published in {partition}: {entry_text(entry)}"]
     if isinstance(entry, ParticipantAdded) and entry.user_partition not in venue.partitions:
         return [f"partition.{entry.user_partition}: missing; restore it, because {key} is assigned to it"]
+    if isinstance(entry, ParticipantAdded) and entry.options.credit_check and not venue.supports_credit:
+        return [f"{key}.credit_check: {CREDIT_NEEDS_RISK_DECODER}"]
     return []
 
 
@@ -168,7 +173,10 @@ def _values(entry: ReferenceData) -> dict[str, str]:
             f"{key}.quote": f'"{entry.quote_asset}"',
         }
     if isinstance(entry, ParticipantAdded):
-        return {f"{key}.user_partition": f'"{entry.user_partition}"'}
+        return {
+            f"{key}.user_partition": f'"{entry.user_partition}"',
+            f"{key}.credit_check": json.dumps(entry.options.credit_check),
+        }
     if isinstance(entry, SessionAdded):
         options = {
             name: _ABSENT if value is None else json.dumps(value)

@@ -107,6 +107,7 @@ def add_participant(
     context: typer.Context,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
     user_partition: Annotated[str, typer.Option(help="Where its reports are sequenced, such as user-1.")],
+    credit_check: Annotated[bool, typer.Option("--credit-check", help="Limit its orders to its ledger funds.")] = False,
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,
@@ -116,7 +117,7 @@ def add_participant(
 
     Example: ordinal admin config/demo.toml participant add DUNE --user-partition user-2
     """
-    table = {"name": name, "user_partition": user_partition}
+    table = {"name": name, "user_partition": user_partition, "credit_check": credit_check}
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.add_participant(table))
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import typer
 
+from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
 from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
 from exchange.records.partitions import CLEARING
 from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
@@ -51,10 +52,11 @@ def _streams(venue: Venue, partition: str) -> list[str]:
             heartbeat.STREAM,
             reference_data.STREAM,
             operator_commands.STREAM,
+            *((CREDIT, BUDGETS) if venue.supports_credit else ()),
             *orders,
         ]
     if partition == CLEARING:
-        return [TRANSACTIONS, clock.STREAM, reference_data.STREAM, *map(trades_stream, venue.symbol_partitions)]
+        return [TRANSACTIONS, RISK, clock.STREAM, reference_data.STREAM, *map(trades_stream, venue.symbol_partitions)]
     members = [participant.name for participant in venue.participants if participant.user_partition == partition]
     return [user_stream(source, participant) for source in venue.symbol_partitions for participant in members]
 

@@ -26,6 +26,8 @@ from operations.config.tables import ProjectionTable, SessionTable, format_value
 from operations.config.venue import AUDITOR, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
 
+CREDIT_NEEDS_RISK_DECODER = "true requires partition.clearing and the risk decoder; add the role risk:clearing:a"
+
 
 def check_names(venue: Venue, errors: ConfigErrors) -> None:
     """Check that every referenced name exists and that every defined name is unique."""
@@ -50,6 +52,8 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
         check_one_of(f"projection.{name}.into", projection.into, targets, errors)
     for participant in venue.participants:
         check_one_of(f"participant[{participant.name}].user_partition", participant.user_partition, user, errors)
+        if participant.credit_check and not venue.supports_credit:
+            errors.add(f"participant[{participant.name}].credit_check", CREDIT_NEEDS_RISK_DECODER)
     for account in venue.accounts:
         owners = [p.name for p in venue.participants]
         check_one_of(f"account[{account.name}].participant", account.participant, owners, errors)

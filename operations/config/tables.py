@@ -15,6 +15,7 @@ from exchange.records.trading.reference_data import (
     NO_OPTIONS,
     InstrumentAdded,
     InstrumentOptions,
+    ParticipantOptions,
     SessionOptions,
     Units,
 )
@@ -162,6 +163,12 @@ class ParticipantTable(Table):
 
     name: Name
     user_partition: str = Field(description="the name of a user partition of this file")
+    credit_check: bool = Field(default=False, description="true or false")
+
+    @property
+    def options(self) -> ParticipantOptions:
+        """The optional keys, as reference data."""
+        return ParticipantOptions(self.credit_check)
 
 
 class AccountTable(Table):

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.limits import LimitTable
@@ -107,6 +108,11 @@ class Venue:
         kinds = self.decoders
         roles = (role for process in self.processes.values() for role in process.roles if role.kind in kinds)
         return tuple(dict.fromkeys((role.kind, str(role.partition)) for role in roles))
+
+    @property
+    def supports_credit(self) -> bool:
+        """Whether the venue runs the risk decoder, without which a credit-checked participant gets no budget."""
+        return (RiskDecoder.kind, CLEARING) in self.decoder_pairs
 
     @property
     def audited_partitions(self) -> tuple[str, ...]:

@@ -397,6 +397,7 @@ def test_every_reject_reason_is_tested() -> None:
     assert {code_of(it) for it in reject_texts} == {reason.name for reason in RejectReason} - {
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO",
         "LATE_ORDER",  # tests/processes/test_stalls.py
+        "PRICE_BOUND_REQUIRED", "INSUFFICIENT_CREDIT",  # tests/processes/test_credit.py
     }  # fmt: skip
     shown = {reject_reason.name for reject_reason, *_ in LOGONS} | {
         code_of(reject_text) for *_, reject_text in (*LOGOUTS, *DISCONNECTS, *REJECTS)

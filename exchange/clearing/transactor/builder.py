@@ -127,6 +127,8 @@ class TransactionBuilder:
         if not self._is_ordinary:
             for account, asset, shortfall in self.find_overdrafts(since):
                 text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
+                if self.state.find_credit(account, asset):
+                    text += "; to free funds from credit budgets, set them aside first"
                 raise RejectedError(Status.INSUFFICIENT_FUNDS, text)
             for entry in self.find_overflows(since):
                 text = f"the {entry.asset} balance of {entry.account} would leave the 128-bit range"

@@ -4,6 +4,7 @@ from dataclasses import fields
 from typing import assert_never
 
 from exchange.clearing.limits import LedgerLimits
+from exchange.clearing.transactor.budgets import reduce_set_aside, set_aside
 from exchange.clearing.transactor.builder import START, RejectedError, Savepoint, TransactionBuilder
 from exchange.clearing.transactor.functions import call_function, register_function, remove_function
 from exchange.clearing.transactor.holds import place_hold, post_hold, release_hold
@@ -14,6 +15,7 @@ from exchange.clearing.transactor.validation import (
     check_not_external,
     read_amount,
 )
+from exchange.records.clearing.credit import SetAside
 from exchange.records.clearing.functions import CallFunction, RegisterFunction, RemoveFunction
 from exchange.records.clearing.names import EXTERNAL, SYSTEM_ACCOUNTS
 from exchange.records.clearing.operations import (
@@ -66,6 +68,8 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
         case DefineAsset():
             check_name("asset", operation.asset)
             _define_asset(builder, operation)
+        case SetAside():
+            set_aside(builder, operation)
         case _:
             assert_never(operation)
     builder.check(since)
@@ -92,6 +96,8 @@ def _move_external(builder: TransactionBuilder, operation: Deposit | Withdrawal)
     check_not_external(account)
     source, target = (EXTERNAL, account) if isinstance(operation, Deposit) else (account, EXTERNAL)
     _move(builder, source, target, operation.asset, amount)
+    if isinstance(operation, Withdrawal):
+        reduce_set_aside(builder, account, operation.asset, amount)
 
 
 def _open_account(builder: TransactionBuilder, account: str) -> None:

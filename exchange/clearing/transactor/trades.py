@@ -2,9 +2,11 @@
 
 from typing import assert_never
 
+from exchange.clearing.transactor.budgets import book_budget_report, spend_budget
 from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
 from exchange.clearing.transactor.functions import charge_fees
 from exchange.records.clearing.amounts import rescale
+from exchange.records.clearing.credit import BudgetExceeded, BudgetOpened, BudgetReturned
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.trades import (
     DEFAULT_QUOTE_SCALE,
@@ -19,21 +21,23 @@ from exchange.records.decimal_text import decimal_text
 
 
 def book_market_record(builder: TransactionBuilder, partition: str, record: MarketRecord) -> None:
-    """Book a record from the symbol partition `partition`. Raises RejectedError only for TradeNotCleared."""
+    """Book a record from the symbol partition `partition`. Never raises RejectedError for a trade or a listing."""
     match record:
         case TradeExecuted():
-            _book_trade(builder, record)
+            _book_trade(builder, partition, record)
         case InstrumentListed():
             _define_missing_assets(builder, record)
         case ParticipantListed():
             _open_if_missing(builder, record.participant)
         case TradeNotCleared():
             raise RejectedError(Status.QUARANTINED, f"the operator quarantined {partition} position {record.position}")
+        case BudgetOpened() | BudgetReturned() | BudgetExceeded():
+            book_budget_report(builder, partition, record)
         case _:
             assert_never(record)
 
 
-def _book_trade(builder: TransactionBuilder, trade: TradeExecuted) -> None:
+def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
     _define_missing_assets(builder, trade)
     _open_if_missing(builder, trade.buyer)
     _open_if_missing(builder, trade.seller)
@@ -41,8 +45,10 @@ def _book_trade(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     notional = int(trade.price) * int(trade.quantity)
     cash = rescale(notional, trade.price_decimals + trade.quantity_decimals, builder.scale(trade.quote))
     builder.post(trade.buyer, trade.base, quantity)
-    builder.post(trade.seller, trade.base, -quantity)
-    builder.post(trade.buyer, trade.quote, -cash)
+    builder.post(
+        trade.seller, trade.base, -quantity, spend_budget(builder, partition, trade.seller, trade.base, quantity)
+    )
+    builder.post(trade.buyer, trade.quote, -cash, spend_budget(builder, partition, trade.buyer, trade.quote, cash))
     builder.post(trade.seller, trade.quote, cash)
     charge_fees(builder, trade, cash, quantity)
     for account, asset, shortfall in builder.find_overdrafts():

@@ -5,6 +5,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from exchange.clearing.transactor.budgets import allocate_budget
 from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
 from exchange.clearing.transactor.deduplication import FirstUse
 from exchange.clearing.transactor.holds import close_hold
@@ -13,6 +14,7 @@ from exchange.clearing.transactor.operations import execute_operation, execute_r
 from exchange.clearing.transactor.plain_transfer import build_plain_transfer
 from exchange.clearing.transactor.trades import book_market_record
 from exchange.decoding.snapshot import Part
+from exchange.records.clearing.credit import RISK, decode_allocation
 from exchange.records.clearing.operations import Transfer, decode_ledger_refdata, decode_submission
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
@@ -38,6 +40,7 @@ _Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
 
+_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM)
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
 _QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
 _TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
@@ -54,8 +57,8 @@ class Transactor:
         self._destination = (partition, TRANSACTIONS)
 
     def reads(self, stream: str) -> bool:
-        """Return whether a stream holds operations, trades, reference data or clock ticks."""
-        return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in (clock.STREAM, reference_data.STREAM)
+        """Return whether a stream holds operations, trades, allocations, reference data or clock ticks."""
+        return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
 
     def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
@@ -71,6 +74,9 @@ class Transactor:
             if stream.startswith(TRADES_PREFIX):
                 record = _decode(decode_market_record, payload)
                 book_market_record(builder, stream.removeprefix(TRADES_PREFIX), record)
+            elif stream == RISK:
+                record = _decode(decode_allocation, payload)
+                allocate_budget(builder, record)
             else:
                 record = _decode(decode_ledger_refdata, payload)
                 execute_refdata(builder, record)

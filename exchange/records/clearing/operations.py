@@ -9,6 +9,7 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from exchange.records.clearing.amounts import InputAmount, Scale
+from exchange.records.clearing.credit import SetAside
 from exchange.records.clearing.functions import CallFunction, RegisterFunction, RemoveFunction
 from exchange.records.clearing.names import Text
 from exchange.records.codec import MAX_INT, Payload
@@ -119,7 +120,7 @@ class Chain(Payload, frozen=True, tag=Kind.CHAIN.value):
     operations: Annotated[tuple[LinkedOperation, ...], msgspec.Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
-Operation = LinkedOperation | Chain | DefineAsset | RegisterFunction | RemoveFunction
+Operation = LinkedOperation | Chain | DefineAsset | RegisterFunction | RemoveFunction | SetAside
 
 
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):

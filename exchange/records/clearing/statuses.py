@@ -33,6 +33,8 @@ class Status(IntEnum):
     ACCOUNT_EXISTS = 16
     ASSET_EXISTS = 17
     """The asset is already defined with another scale."""
+    UNKNOWN_BUDGET = 18
+    """The account is not a credit-checked participant, or no instrument uses the asset."""
 
     HOLD_EXISTS = 20
     """An open or recently closed hold has this name."""

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from exchange.records.clearing.amounts import InputAmount, Scale
+from exchange.records.clearing.credit import BudgetReport
 from exchange.records.clearing.names import Text
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
@@ -56,7 +57,7 @@ class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
     position: int
 
 
-MarketRecord = InstrumentListed | ParticipantListed | TradeExecuted | TradeNotCleared
+MarketRecord = InstrumentListed | ParticipantListed | TradeExecuted | TradeNotCleared | BudgetReport
 
 decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode
 """Decode and validate a record of a trades stream. Raises one of DECODE_ERRORS if it is malformed."""

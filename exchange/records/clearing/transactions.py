@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.credit import AllocateBudget, BudgetChanged, SetAsideChanged
 from exchange.records.clearing.functions import FunctionChanged, FunctionRun, ValueSet
 from exchange.records.clearing.operations import LedgerRefdata, Leg, Operation, Reversal
 from exchange.records.clearing.statuses import AlertReason, Status
@@ -73,7 +74,17 @@ class TransactionReversed(Payload, frozen=True, tag=Kind.TRANSACTION_REVERSED.va
     transaction: int
 
 
-Effect = AssetDefined | AccountOpened | Hold | HoldClosed | TransactionReversed | FunctionChanged | ValueSet
+Effect = (
+    AssetDefined
+    | AccountOpened
+    | Hold
+    | HoldClosed
+    | TransactionReversed
+    | FunctionChanged
+    | ValueSet
+    | BudgetChanged
+    | SetAsideChanged
+)
 """A change of state other than a balance."""
 
 
@@ -115,7 +126,7 @@ class Details(Options, frozen=True):
 
 NO_DETAILS = Details()
 
-AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold
+AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget
 
 
 class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):

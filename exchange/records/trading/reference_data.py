@@ -67,7 +67,12 @@ class InstrumentAdded(Payload, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
 
 
 class ParticipantOptions(Options, frozen=True):
-    """The optional settings of a participant. None are defined yet."""
+    """The optional settings of a participant.
+
+    - `credit_check`: whether the matcher checks its orders against budgets from the ledger.
+    """
+
+    credit_check: bool = False
 
 
 class ParticipantAdded(Payload, frozen=True, tag=Kind.PARTICIPANT_ADDED.value):

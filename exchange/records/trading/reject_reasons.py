@@ -65,6 +65,10 @@ class RejectReason(IntEnum):
     """The operator has halted the instrument: nothing enters its book until it is resumed."""
     PRICE_OUTSIDE_BAND = 31
     """Price(44) is further from the last trade's price than the instrument's band allows."""
+    PRICE_BOUND_REQUIRED = 32
+    """A credit-checked participant sent a market order, and no price band is in effect to bound its price."""
+    INSUFFICIENT_CREDIT = 33
+    """The order needs more than the unused part of the participant's budget in this partition."""
     NOTHING_TO_DO = 40
     """The operator command is already in effect."""
 

@@ -2,7 +2,7 @@
 
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
-from exchange.records.trading.reference_data import Units
+from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Units
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.book.order_book import Book
 
@@ -17,6 +17,7 @@ class Instrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
+        "base_asset",
         "book",
         "highest_price",
         "last_price",
@@ -24,6 +25,7 @@ class Instrument:
         "max_order_qty",
         "phase",
         "price_band",
+        "quote_asset",
         "sides",
         "symbol",
         "units",
@@ -31,6 +33,7 @@ class Instrument:
 
     def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
         self.symbol = symbol
+        self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
         self.units = units
         self.max_order_qty = max_order_qty
         """In lots."""
@@ -62,6 +65,12 @@ class Instrument:
         self.last_price = price
         self.lowest_price = max(1, price - width)
         self.highest_price = min(MAX_INT, price + width)
+
+    def band_limit(self, side: Side) -> int | None:
+        """Return the highest price that the band allows for a buy, the lowest for a sell, or None without a band."""
+        if self.last_price is None:
+            return None
+        return self.highest_price if side is Side.BUY else self.lowest_price
 
     def lift_band(self) -> None:
         """Allow any price until the next trade."""

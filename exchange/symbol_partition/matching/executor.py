@@ -18,7 +18,7 @@ from exchange.symbol_partition.order_rules import FILL_OR_KILL, IMMEDIATE_OR_CAN
 
 
 class Executor:
-    """Makes every change to an order, and keeps the book, the participant's ClOrdIDs and the tape consistent."""
+    """Makes every change to an order, and keeps the book, ClOrdIDs, budgets and the tape consistent."""
 
     def __init__(self, market: Market, tape: TapeWriter) -> None:
         self._market = market
@@ -32,14 +32,17 @@ class Executor:
         market, attributes = self._market, order.attributes
         instrument = market.instruments[attributes.symbol]
         own, opposite = instrument.sides[attributes.side]
-        if attributes.time_in_force == FILL_OR_KILL and not opposite.can_fill(attributes.price, order.leaves):
+        limit = attributes.price
+        if limit is None and order.participant in market.budgets:
+            limit = instrument.band_limit(attributes.side)  # the price at which its credit was checked
+        if attributes.time_in_force == FILL_OR_KILL and not opposite.can_fill(limit, order.leaves):
             self._cancel_remainder(order, CancelReason.FILL_OR_KILL)
             return
         options = attributes.options
-        if options is not None and options.min_qty and not opposite.can_fill(attributes.price, options.min_qty):
+        if options is not None and options.min_qty and not opposite.can_fill(limit, options.min_qty):
             self._cancel_remainder(order, CancelReason.MIN_QTY_NOT_MET)
             return
-        fills = opposite.match(attributes.price, order.leaves)
+        fills = opposite.match(limit, order.leaves)
         if fills:
             self._apply_fills(instrument, order, fills)
             if not order.leaves:
@@ -53,6 +56,8 @@ class Executor:
             force_setattr(attributes, "symbol", instrument.symbol)
             own.add(order)
             market.participants[order.participant].add_live(order)
+            if market.budgets:
+                market.reserve(order, 0, order.leaves)
 
     def replace(self, order: Order, attributes: OrderAttributes, requester: Requester) -> None:
         """Give a resting order new attributes and the requester's ClOrdID. The quantity must cover its fills."""
@@ -60,6 +65,8 @@ class Executor:
         orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
         leaves = attributes.quantity - order.cum_qty
         ids.retire(order, None, self._market.remembered_orders)
+        if self._market.budgets:
+            self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)
         if keeps_priority and leaves:
             side.reduce(order, order.leaves - leaves)
         else:
@@ -95,6 +102,10 @@ class Executor:
             taker.leaves -= lots
             taker.notional += price * lots
             trade = self._tape.write_trade(fill, taker, instrument.units)
+            if market.budgets:
+                market.reserve(maker, maker_leaves + lots, maker_leaves)
+                market.spend(maker, price, lots)
+                market.spend(taker, price, lots)
             if not maker_leaves:
                 market.participants[maker.participant].retire(maker, trade, market.remembered_orders)
             if not taker.leaves:
@@ -108,6 +119,8 @@ class Executor:
     def _remove(self, order: Order, terminal_record: bytes) -> None:
         """Move a resting order from the book to the history."""
         order.level.side.remove(order)
+        if self._market.budgets:
+            self._market.reserve(order, order.leaves, 0)
         self._market.participants[order.participant].retire(order, terminal_record, self._market.remembered_orders)
 
     def _remember(self, order: Order, terminal_record: bytes) -> None:

@@ -18,6 +18,7 @@ from exchange.records.trading.reference_data import (
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.accounts import Accounts
+from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
 from exchange.symbol_partition.matching.rejects import Reject
@@ -43,6 +44,8 @@ class Market:
         """By symbol, in creation order."""
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
+        self.budgets: dict[str, Budgets] = {}
+        """By participant, for those with credit checks."""
         self.accounts = Accounts()
         self.day = TradingDay()
         self.connections = ConnectionTracker()
@@ -53,11 +56,13 @@ class Market:
         """Apply a `refdata` record sequenced at `now`. Ignore duplicates, gateway settings and None (malformed)."""
         match record:
             case InstrumentAdded(symbol=symbol) if symbol not in self.instruments:
-                self.instruments[symbol] = Instrument(
-                    symbol, record.units, record.max_order_qty, record.options.price_band_bps
-                )
+                instrument = Instrument(symbol, record.units, record.max_order_qty, record.options.price_band_bps)
+                instrument.base_asset, instrument.quote_asset = record.base_asset, record.quote_asset
+                self.instruments[symbol] = instrument
             case ParticipantAdded() if record.participant not in self.participants:
                 self.participants[record.participant] = ClOrdIds()
+                if record.options.credit_check:
+                    self.budgets[record.participant] = Budgets()
             case AccountAdded():
                 self.accounts.add(record.account, record.participant)
             case DayEndSet():
@@ -78,6 +83,18 @@ class Market:
         """Remember a ClOrdID that identifies no order, unless the request's reject leaves it available."""
         if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
             source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
+
+    def reserve(self, order: Order, old_lots: int, new_lots: int) -> None:
+        """Adjust the participant's budget, if any, to a change of the order's quantity in the book."""
+        if budgets := self.budgets.get(order.participant):
+            cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, order.price)
+            cost.budget.reserved += cost.at_most(new_lots) - cost.at_most(old_lots)
+
+    def spend(self, order: Order, price: int, lots: int) -> None:
+        """Deduct a fill from the participant's budget, if any. The proceeds become usable only through the ledger."""
+        if budgets := self.budgets.get(order.participant):
+            cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, price)
+            cost.budget.amount -= cost.of_fill(lots)
 
     def resting_orders(self) -> Iterator[Order]:
         """Yield all resting orders: by instrument, bids before asks, in price-time priority."""

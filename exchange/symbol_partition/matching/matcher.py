@@ -7,6 +7,7 @@ TapeWriter collects the output. All state is in the Market (docs/decisions/0046-
 from collections.abc import Iterator, Mapping
 
 from exchange.decoding.snapshot import Part
+from exchange.records.clearing.credit import BUDGETS, CREDIT
 from exchange.records.codec import encode, try_decode
 from exchange.records.platform import epochs, projection
 from exchange.records.record import Destination, Outputs
@@ -28,8 +29,10 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.order_stream import decode_order_stream
 from exchange.records.trading.reference_data import decode_reference_data
 from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.connections import ConnectionStateHandler
+from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.handlers.mass_requests import MassRequestHandler
 from exchange.symbol_partition.matching.handlers.operator_commands import OperatorHandler
 from exchange.symbol_partition.matching.handlers.orders import OrderHandler
@@ -43,7 +46,7 @@ from exchange.symbol_partition.matching.tape_writer import TapeWriter
 VERSION = 1
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
-_IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, "streams")
+_IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, "streams")
 _ORDER_STREAMS = "orders/"
 
 
@@ -58,7 +61,8 @@ class Matcher:
         self._market = market = Market()
         self._tape = tape = TapeWriter(partition, market.instruments)
         self._executor = executor = Executor(market, tape)
-        self._orders = OrderHandler(market, tape, executor)
+        self._credit = CreditHandler(market, tape)
+        self._orders = OrderHandler(market, tape, executor, self._credit)
         self._status = StatusHandler(market, tape)
         self._mass_requests = MassRequestHandler(market, tape, executor)
         self._poss_dups = PossDupHandler(market, self._orders, self._status)
@@ -72,6 +76,11 @@ class Matcher:
         """The instruments by symbol, in creation order, for inspection."""
         return self._market.instruments
 
+    @property
+    def budgets(self) -> Mapping[str, Budgets]:
+        """The budgets of credit-checked participants, for inspection."""
+        return self._market.budgets
+
     def reads(self, stream: str) -> bool:
         """Return True except for the matcher's own output, projections and stream bindings."""
         return stream not in _IGNORED_STREAMS and not stream.startswith(projection.STREAMS)
@@ -79,7 +88,7 @@ class Matcher:
     def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
     ) -> Outputs:
-        """Return all the output of one input record. Reference data and unrelated streams produce none."""
+        """Return all the output of one input record. Unrelated streams produce none."""
         outputs = self._tape.begin(position, now)
         source = self._sources.get(stream) or self._find_source(stream)
         if source is None:
@@ -144,9 +153,13 @@ class Matcher:
         self._connections.on_tick(now)
 
     def _on_venue_record(self, stream: str, payload: bytes, now: int) -> None:
-        """Dispatch reference data, operator commands, epochs and gateway heartbeats."""
+        """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
         if stream == reference_data.STREAM:
-            self._market.apply_reference_data(decode_reference_data(payload), now)
+            record = decode_reference_data(payload)
+            self._market.apply_reference_data(record, now)
+            self._credit.on_reference_data(record)
+        elif stream == CREDIT:
+            self._credit.on_instruction(payload)
         elif stream == operator_commands.STREAM:
             if command := decode_operator_command(payload):
                 self._operator.on_command(command)

@@ -7,12 +7,14 @@ import msgspec
 from msgspec import structs
 
 from exchange.decoding.snapshot import Part
+from exchange.records.clearing.amounts import Amount, pack_amount
 from exchange.records.codec import DECODE_ERRORS
 from exchange.records.trading.order_entry import OrderAttributes, Route
-from exchange.records.trading.reference_data import Units
+from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Units
 from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
+from exchange.symbol_partition.matching.budgets import Budget, Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import ClOrdIds, GenerationSnapshot
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
 from exchange.symbol_partition.matching.market import Market
@@ -44,6 +46,8 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     last_price: int | None
     phase: TradingPhase
     orders: list[OrderSnapshot]
+    assets: tuple[str, str] | None = None
+    """The base and the quote asset, unless both are the defaults."""
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -56,6 +60,8 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     connections: ConnectionTracker
     remembered_orders: int
     stall_timeout_ns: int
+    budgets: dict[str, list[tuple[str, int | None, Amount]]] = {}
+    """The asset, scale and amount of each budget, by participant. Reservations follow from the orders."""
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -82,6 +88,9 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
         ids = market.participants[participant] = ClOrdIds()
         ids.older.restore(participant, older, parts)
         ids.younger.restore(participant, younger, parts)
+    for participant, saved in state.budgets.items():
+        budgets = market.budgets[participant] = Budgets()
+        budgets.by_asset = {asset: Budget(asset, scale, int(amount)) for asset, scale, amount in saved}
     for instrument in state.instruments:
         _restore_instrument(market, instrument)
 
@@ -95,6 +104,10 @@ def _encode_state(market: Market) -> bytes:
         connections=market.connections,
         remembered_orders=market.remembered_orders,
         stall_timeout_ns=market.stall_timeout_ns,
+        budgets={
+            participant: [(each.asset, each.scale, pack_amount(each.amount)) for each in budgets.by_asset.values()]
+            for participant, budgets in market.budgets.items()
+        },
     )
     return msgspec.msgpack.encode(state)
 
@@ -107,9 +120,10 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         )
         for order in instrument.book.orders()
     ]  # fmt: skip
+    assets = instrument.base_asset, instrument.quote_asset
     return InstrumentSnapshot(
         instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
-        instrument.phase, orders,
+        instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
     )  # fmt: skip
 
 
@@ -117,6 +131,8 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
     market.instruments[state.symbol] = instrument
     instrument.phase = state.phase
+    if state.assets is not None:
+        instrument.base_asset, instrument.quote_asset = state.assets
     if state.last_price is not None:
         instrument.move_band(state.last_price)
     for saved in state.orders:
@@ -126,3 +142,4 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
         side, _ = instrument.sides[order.attributes.side]
         side.add(order)
         market.participants[order.participant].add_live(order)
+        market.reserve(order, 0, order.leaves)

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import structs
 
+from exchange.records.clearing.credit import BUDGETS, BudgetReport
 from exchange.records.codec import encode
 from exchange.records.record import Destination
 from exchange.records.trading import trade_tape
@@ -69,6 +70,7 @@ class TapeWriter:
 
     def __init__(self, partition: str, instruments: Mapping[str, Instrument]) -> None:
         self._destination = (partition, trade_tape.STREAM)
+        self._to_budgets = (partition, BUDGETS)
         self._instruments = instruments
         self._buffer = bytearray()
         self.begin(0, 0)
@@ -212,6 +214,10 @@ class TapeWriter:
     def write_input_rejected(self, stream: str, detail: str = "not a valid record for this stream") -> None:
         """Write an InputRejected."""
         self._append(InputRejected(*self._header(), stream, detail))
+
+    def write_budget_report(self, report: BudgetReport) -> None:
+        """Write to the `budgets` stream. The report takes no ordinal, because it is not on the tape."""
+        self._outputs.append((self._to_budgets, encode(report)))
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
         # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.

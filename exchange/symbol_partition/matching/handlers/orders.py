@@ -20,6 +20,7 @@ from exchange.records.trading.trade_tape import Requester
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
 from exchange.symbol_partition.matching.rejects import Reject, build_reject
@@ -39,10 +40,11 @@ class OrderHandler:
     is a resent request that is too old to execute.
     """
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, credit: CreditHandler) -> None:
         self._market = market
         self._tape = tape
         self._executor = executor
+        self._credit = credit
 
     def on_new_order(self, source: OrderSource, request: NewOrder, delay: int, stale: bool = False) -> None:
         """Accept and execute a new order, or reject it."""
@@ -90,10 +92,13 @@ class OrderHandler:
         attributes = _merge_attributes(order, request)
         reason = validate_market_state(attributes.price, instrument)
         # A replace that keeps time priority adds nothing to the book, so halts and price bands do not apply.
-        if reason is None or order.keeps_priority(attributes):
+        if reason is not None and not order.keeps_priority(attributes):
+            reject = build_reject(reason, instrument, request.quantity, request.price)
+        elif source.participant in self._market.budgets:
+            reject = self._credit.check(source.participant, attributes, order)
+        if reject is None:
             self._executor.replace(order, attributes, _accept_change(source, request, order))
         else:
-            reject = build_reject(reason, instrument, request.quantity, request.price)
             self._reject_change(source, request, target, reject)
 
     def on_invalid(self, source: OrderSource, request: InvalidOrder | InvalidRequest, stale: bool = False) -> None:
@@ -129,6 +134,8 @@ class OrderHandler:
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
         reason = reason or validate_market_state(price, instrument)
+        if reason is None and source.participant in self._market.budgets:
+            return self._credit.check(source.participant, attributes)
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
     def _validate_replace(self, request: ReplaceOrder) -> Reject | None:

@@ -1,0 +1,1 @@
+"""The risk decoder, which divides funds among the credit budgets of the symbol partitions."""
