@@ -91,13 +91,16 @@ def _submit(
     batch = (
         api.add_references(request, reference) if isinstance(request, list) else [api.Submission(request, reference)]
     )
-    outcomes = _open_target(context, data, port_base).submit(batch, wait, reference)
+    target = _open_target(context, data, port_base)
+    outcomes = target.submit(batch, wait, reference)
     if as_json:
         output.print_json(outcomes if isinstance(request, list) else outcomes[0])
     else:
         output.print_outcomes(outcomes)
     if any(outcome.status != "ok" for outcome in outcomes):
         raise typer.Exit(1)
+    if isinstance(request, api.SetAside) and wait == "readable":
+        target.await_funds(request)
 
 
 def _show(
@@ -171,6 +174,15 @@ def _deposit(account: Account, amount: Amount, asset: Asset) -> api.Operation:
 def _withdraw(account: Account, amount: Amount, asset: Asset) -> api.Operation:
     """Take funds out of an account."""
     return api.Withdrawal(account, amount, asset)
+
+
+@_command("set-aside", _submit, "DUNE 300 USD")
+def _set_aside(account: Account, amount: Amount, asset: Asset) -> api.Operation:
+    """Free funds from a credit-checked participant's budgets, for withdrawals or fees.
+
+    AMOUNT replaces the previous amount and may be 0. Each withdrawal reduces it.
+    """
+    return api.SetAside(account, amount, asset)
 
 
 @_command("transfer", _submit, "ACME BOLT 10.50 USD")
@@ -273,6 +285,12 @@ def _state(name: Name, cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[r
 def _balance(account: Account) -> _Query[responses.Balances]:
     """Show an account's balances."""
     return _Query(lambda ledger: ledger.get_balances(account), output.print_balances)
+
+
+@_command("budgets", _show, "DUNE")
+def _budgets(account: Account) -> _Query[list[responses.Budgets]]:
+    """Show a credit-checked participant's budget in each symbol partition."""
+    return _Query(lambda ledger: ledger.list_budgets(account), output.print_rows)
 
 
 @_command("transaction", _show, "42")

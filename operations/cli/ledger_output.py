@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 from operations.history.record_text import printable
 from operations.ledger.api.responses import Balances, Outcome, Page, Status, Transaction
 
-_NUMBERS = {"id", "amount", "total", "held", "scale", "version", "key", "value", "code"}
+_NUMBERS = {"id", "amount", "total", "held", "available", "set_aside", "scale", "version", "key", "value", "code"}
 
 
 def print_json(result: object) -> None:

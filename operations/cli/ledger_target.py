@@ -1,9 +1,12 @@
 """Connects the `ordinal ledger` commands to a running venue's service or to a stopped venue's log."""
 
+import asyncio
 import sys
+import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from datetime import date
+from decimal import Decimal
 from pathlib import Path
 from typing import TypeVar
 from urllib.parse import parse_qsl, unquote
@@ -20,7 +23,7 @@ from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.venue_log import DATA_DIR_HINT, read_log, sequencer_status, settled_ends
 from operations.ledger.api.dispatch import call_route, find_route
 from operations.ledger.api.errors import TEMPORARY_CODES, ApiError
-from operations.ledger.api.operations import Submission, Wait
+from operations.ledger.api.operations import SetAside, Submission, Wait
 from operations.ledger.api.responses import Outcome
 from operations.ledger.api.routes import Context
 from operations.ledger.api.tokens import OPERATOR_TOKEN
@@ -28,6 +31,8 @@ from operations.ledger.client import LedgerClient, Transport, connect
 from operations.ledger.statements import write_statement
 
 _Result = TypeVar("_Result")
+_RECALL_TIMEOUT_S = 3
+_RECALL_POLL_S = 0.05
 
 
 class LedgerTarget:
@@ -60,6 +65,23 @@ class LedgerTarget:
 
         with _translate_errors():
             return uvloop.run(run())
+
+    def await_funds(self, request: SetAside) -> None:
+        """Wait briefly for funds that were set aside, and warn if they are not all available."""
+
+        async def poll(ledger: LedgerClient) -> None:
+            deadline = time.monotonic() + _RECALL_TIMEOUT_S
+            while True:
+                [funds] = (each for each in await ledger.list_budgets(request.account) if each.asset == request.asset)
+                if Decimal(funds.available) >= Decimal(funds.set_aside):
+                    return
+                if time.monotonic() >= deadline:
+                    remedy = "if open orders need the rest, cancel them and set it aside again"
+                    print(f"only {funds.available} {funds.asset} is available so far; {remedy}", file=sys.stderr)
+                    return
+                await asyncio.sleep(_RECALL_POLL_S)
+
+        self.query(poll)
 
     def print_statement(self, day: date, account: str | None) -> None:
         """Write a statement to stdout, and warn if it is not final."""

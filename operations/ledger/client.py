@@ -27,6 +27,7 @@ from operations.ledger.api.operations import Operation, Submission, Wait, add_re
 from operations.ledger.api.responses import (
     Asset,
     Balances,
+    Budgets,
     Error,
     Function,
     FunctionValue,
@@ -99,6 +100,10 @@ class LedgerClient:
     async def list_holds(self, account: str = "", cursor: str = "", limit: int = 100) -> Page[Hold]:
         """Return a page of the open holds of one account or of all."""
         return await self._get(Page[Hold], "holds", account=account, cursor=cursor, limit=limit)
+
+    async def list_budgets(self, account: str) -> list[Budgets]:
+        """Return an account's credit budgets in each asset."""
+        return await self._get(list[Budgets], "accounts", account, "budgets")
 
     async def list_assets(self) -> list[Asset]:
         """Return the assets and their scales."""

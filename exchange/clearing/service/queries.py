@@ -9,7 +9,7 @@ from exchange.clearing.service.errors import HistoryUnavailableError, InvalidReq
 from exchange.clearing.service.limits import LedgerServiceLimits
 from exchange.clearing.service.reader import BackwardCursor, ReadPayloads
 from exchange.clearing.service.recovery import restore_stored_view, stored_end
-from exchange.clearing.state import Account, LedgerState
+from exchange.clearing.state import Account, Credit, LedgerState
 from exchange.records.clearing.functions import FunctionChanged
 from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.streams import TRANSACTIONS
@@ -74,6 +74,11 @@ class LedgerQueries:
         """Return an account's balance in each asset in which it has had an entry, ordered by asset."""
         balances = sorted(self._find_account(account).balances.items())
         return {asset: Balance(int(total), int(held)) for asset, (total, held) in balances}
+
+    def credit(self, account: str) -> dict[str, Credit]:
+        """Return an account's credit budgets, ordered by asset. Only a credit-checked participant has any."""
+        self._find_account(account)
+        return dict(sorted(self._state.credit.get(account, {}).items()))
 
     def accounts(self, after: str = "", limit: int = 100) -> Page[str, str]:
         """Return account names in ascending order."""

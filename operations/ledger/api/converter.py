@@ -11,6 +11,7 @@ from exchange.hosting.process_config import TokenEntry
 from exchange.records.clearing import functions
 from exchange.records.clearing import operations as records
 from exchange.records.clearing.amounts import MAX_AMOUNT, Amount, pack_amount
+from exchange.records.clearing.credit import SetAside
 from exchange.records.clearing.names import is_valid_name
 from exchange.records.decimal_text import decimal_text
 from operations.ledger.api import operations as api
@@ -37,6 +38,9 @@ async def convert_batch(batch: Sequence[api.Submission], token: TokenEntry, scal
                 record = await _convert_admin(operation)
             elif isinstance(operation, api.Chain):
                 record = records.Chain(tuple(_convert_linked(each, scales) for each in operation.operations))
+            elif isinstance(operation, api.SetAside):
+                units = parse_amount(operation.amount, operation.asset, scales, minimum=0)
+                record = SetAside(operation.account, operation.asset, units)
             else:
                 record = _convert_linked(operation, scales)
             converted.append(records.Submission(record, submission.reference or "", token.name))
@@ -89,8 +93,8 @@ def _convert_linked(operation: api.LinkedOperation, scales: Scales) -> records.L
             return records.Reversal(transaction)
 
 
-def parse_amount(text: str, asset: str, scales: Scales) -> Amount:
-    """Convert positive decimal text to minor units. Raise ApiError instead of rounding."""
+def parse_amount(text: str, asset: str, scales: Scales, minimum: int = 1) -> Amount:
+    """Convert decimal text to at least `minimum` minor units. Raise ApiError instead of rounding."""
     scale = scales.get(asset)
     if scale is None:
         raise ApiError("unknown_asset", f"asset {asset!r} is not defined; define it in an earlier request")
@@ -103,8 +107,8 @@ def parse_amount(text: str, asset: str, scales: Scales) -> Amount:
         if len(fraction) > scale:
             raise ApiError("invalid_amount", f"amount {text} has too many decimal places; {asset} has {scale}")
     units = int(whole + fraction)
-    if not 0 < units <= MAX_AMOUNT:
-        allowed = b" to ".join(decimal_text(bound, scale) for bound in (1, MAX_AMOUNT)).decode()
+    if not minimum <= units <= MAX_AMOUNT:
+        allowed = b" to ".join(decimal_text(bound, scale) for bound in (minimum, MAX_AMOUNT)).decode()
         raise ApiError("invalid_amount", f"amount {text} is out of range; allowed: {allowed}")
     return pack_amount(units)
 

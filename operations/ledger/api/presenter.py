@@ -9,6 +9,7 @@ import msgspec
 
 from exchange.hosting.process_config import TokenEntry
 from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.credit import BudgetChanged
 from exchange.records.clearing.functions import CallFunction, RegisterFunction, ValueSet
 from exchange.records.clearing.operations import Chain, Reversal
 from exchange.records.clearing.statuses import Status
@@ -113,6 +114,9 @@ class Presenter:
                 fields["transact_time"] = msgspec.to_builtins(_to_datetime(record.transact_time))
                 for key in ("price", "quantity"):
                     fields[key] = decimal_text(int(fields[key]), fields.pop(f"{key}_decimals")).decode()
+            case BudgetChanged():
+                del fields["scale"]
+                fields |= {key: self.format_amount(fields[key], record.asset) for key in ("amount", "change")}
             case _ if fields.get("amount") is not None:
                 fields["amount"] = self.format_amount(fields["amount"], fields["asset"])
         return {"type": format_type(type(record).__name__), **{key: _to_json(value) for key, value in fields.items()}}

@@ -68,6 +68,18 @@ class Balances(Response, frozen=True):
     balances: dict[str, Balance]
 
 
+class Budgets(Response, frozen=True):
+    """An account's credit budgets in one asset, by symbol partition. They include what open orders have reserved.
+
+    `available` can be withdrawn now. `set_aside` is the amount to be kept out of budgets.
+    """
+
+    asset: str
+    available: str
+    set_aside: str
+    partitions: dict[str, str]
+
+
 class Asset(Response, frozen=True):
     """An asset and its number of decimal places."""
 

@@ -122,6 +122,19 @@ async def get_balances(context: Context, parameters: _Account) -> responses.Bala
     return responses.Balances(parameters.account, balances)
 
 
+async def list_budgets(context: Context, parameters: _Account) -> list[responses.Budgets]:
+    """List an account's credit budgets. Only a credit-checked participant has any."""
+    check_account(context.token, parameters.account)
+    format_amount, balances = context.presenter.format_amount, context.queries.balances(parameters.account)
+    budgets = []
+    for asset, credit in context.queries.credit(parameters.account).items():
+        total, held = balances.get(asset, (0, 0))
+        available, set_aside = format_amount(total - held, asset), format_amount(credit.set_aside, asset)
+        partitions = {name: format_amount(amount, asset) for name, amount in sorted(credit.budgets.items())}
+        budgets.append(responses.Budgets(asset, available, set_aside, partitions))
+    return budgets
+
+
 async def list_history(context: Context, parameters: _History) -> Page[Transaction]:
     """List the transactions with an entry for an account, newest first."""
     check_account(context.token, parameters.account)
@@ -217,6 +230,7 @@ ROUTES = (
     Route("/v1/batches", submit_batch),
     Route("/v1/accounts", list_accounts),
     Route("/v1/accounts/{account}/balances", get_balances, scoped=True),
+    Route("/v1/accounts/{account}/budgets", list_budgets, scoped=True),
     Route("/v1/accounts/{account}/history", list_history, scoped=True),
     Route("/v1/transactions/{id}", get_transaction, scoped=True),
     Route("/v1/statements/{day}", get_statement, scoped=True),

@@ -1,0 +1,104 @@
+"""A credit-checked participant in a running venue, from its deposit to its withdrawal."""
+
+import asyncio
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from operations.ledger.client import connect
+from tests.gateway.fix_client import FixClient, utc_now, values
+from tests.operations.admin.test_admin import admin
+from tests.operations.members import logged_on
+from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
+from tests.operations.venues import write_demo
+
+CHECK_CRUX = ('name = "CRUX"\n', 'name = "CRUX"\ncredit_check = true\n')
+INSUFFICIENT = "INSUFFICIENT_CREDIT: the order exceeds the unused budget of the instrument's partition"
+SYM_3 = """
+[partition.sym-3]
+home = "sequencer"
+
+[process.market-3]
+runs = ["matcher:sym-3:a", "partitioner:sym-3:a", "clock:sym-3:a", "clearer:sym-3:a"]
+
+[[instrument]]
+symbol = "HOTL"
+partition = "sym-3"
+tick = "0.01"
+lot = "1"
+largest_order = 1000
+"""
+
+
+def run(venue: RunningVenue, command: str, words: str = "", code: int = 0) -> str:
+    done = ordinal(command, str(venue.config), *words.split(), "--data", str(venue.data))
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+async def order(member: FixClient, terms: str) -> str:
+    """Send an order and return its first report."""
+    cl_ord_id = f"C{member.number}"
+    await member.order(cl_ord_id, terms)
+    return (await member.until(f"|11={cl_ord_id}|"))[-1]
+
+
+async def order_until(member: FixClient, terms: str, expected: str = "|150=0|") -> str:
+    async with asyncio.timeout(DEADLINE_S):
+        while expected not in (report := await order(member, terms)):
+            assert "|150=8|" in report
+            await asyncio.sleep(0.1)
+    return report
+
+
+async def check_rejects(crux: FixClient) -> None:
+    report = await order_until(crux, "buy 101 ALFA 10.00", "available 500.00 USD")
+    assert values([report], 103) + values([report], 58) == [
+        "3", f"{INSUFFICIENT} (required 1010.00 USD, available 500.00 USD)",
+    ]  # fmt: skip
+    await crux.send(crux.frame("D", f"11=M|55=ALFA|54=1|60={utc_now()}|38=1|40=1|"))
+    reports = await crux.until("|11=M|")
+    assert values(reports, 103) + values(reports, 58) == [
+        "11",
+        "PRICE_BOUND_REQUIRED: a credit-checked market order needs a price band in effect; send an IOC limit order",
+    ]
+
+
+@pytest.mark.long
+async def test_participant_trades_within_its_funds_and_withdraws_the_rest(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data", write_demo(tmp_path, CHECK_CRUX, clearing=True)) as venue:
+        crux, bolt = await logged_on(venue, "CRUX-1"), await logged_on(venue, "BOLT-1")
+        assert "(required 10.00 USD, available 0.00 USD)" in await order(crux, "buy 1 ALFA 10.00")
+        run(venue, "ledger", "deposit CRUX 1000 USD")
+        await check_rejects(crux)
+
+        await order(bolt, "sell 80 ALFA 10.00")
+        assert INSUFFICIENT in await order(crux, "buy 80 ALFA 10.00")
+        for name in ("clearing-a", "clearing-b", "matcher-a"):  # while the budget moves
+            os.kill(venue.pids()[name], signal.SIGKILL)
+        await order_until(crux, "buy 80 ALFA 10.00")
+        await order(bolt, "buy 80 ALFA 11.00")
+        await order_until(crux, "sell 80 ALFA 11.00")
+
+        write_demo(tmp_path, CHECK_CRUX, append=SYM_3, clearing=True)
+        run(venue, "admin", "reload")
+        await order_until(crux, "buy 105 HOTL 10.00")  # needs the profit
+
+        assert "set them aside first" in run(venue, "ledger", "withdraw CRUX 31 USD", code=1)
+        assert "only 30.00 USD is available so far" in run(venue, "ledger", "set-aside CRUX 31 USD")
+        run(venue, "ledger", "withdraw CRUX 30 USD")
+        assert run(venue, "ledger", "budgets CRUX").splitlines()[-1].split() == [
+            "USD", "0.00", "1.00", "sym-1=0.00", "sym-2=0.00", "sym-3=1050.00",
+        ]  # fmt: skip
+
+        add = ("participant", "add", "DUNE", "--user-partition", "user-1")
+        assert admin(venue, *add, "--credit-check")[0] == 0
+        assert admin(venue, *add) == (2, "participant[DUNE]: was added with credit checks; that cannot change\n")
+        async with connect(venue.data / "run" / "ledger.api") as ledger:
+            alerts = (await ledger.list_alerts()).items
+            assert {alert.account for transaction in alerts for alert in transaction.alerts} == {"BOLT"}
+        for member in (crux, bolt):
+            await member.log_off()
+    assert "sym-3 credit: " in run(venue, "audit")
