@@ -31,11 +31,13 @@ class OutputStreams:
     """Streams that a decoder writes.
 
     In `pattern`, `{source}` is the name of the input partition and `*` matches one part of a name between slashes.
-    `into` is every partition of a kind, one partition by name, or None for the input partition.
+    `into` is every partition of a kind, one partition by name, or None for the input partition. An `optional` stream
+    is empty in most venues, so the audit lists it only once it has records.
     """
 
     pattern: str
     into: PartitionKind | str | None = None
+    optional: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -395,8 +395,9 @@ class PartitionAudit:
             and (spec.required or logged_decisions(log, spec.kind, name).version_ranges)
         ]
         for source in self._sources:
+            optional = [output.pattern for output in source.spec.outputs if output.optional]
             for pattern in source.spec.output_patterns(partition, source.name):
-                if "*" not in pattern:  # report a stream with a fixed name even if it is empty
+                if "*" not in pattern and pattern not in optional:  # report it even if it is empty
                     self._result_for(pattern, source)
         self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
         self.proved = End(self.start)

@@ -5,11 +5,13 @@ from collections.abc import Collection
 import pytest
 
 from exchange.records.clearing.credit import AllocateBudget, BudgetReturned, SetAside
+from exchange.records.clearing.functions import RegisterFunction
 from exchange.records.clearing.operations import Chain, Deposit, OpenAccount, Operation, Withdrawal
-from exchange.records.clearing.statuses import Status
+from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.codec import Payload
 from exchange.records.trading.trade_tape import OrderRejected, decode_tape
+from tests.exchange.clearing.functions.modules import load_example
 from tests.exchange.clearing.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
 from tests.exchange.symbol_partition.tape import BUY, SELL
 
@@ -115,6 +117,17 @@ def test_open_orders_keep_their_funds_and_cause_no_polling(venue: CreditVenue) -
     venue.cancel_all("DUNE", "ALFA")
     submit(venue, SetAside("DUNE", "USD", 1000))
     assert submit(venue, Withdrawal("DUNE", "USD", 1000)).status is Status.OK
+
+
+@pytest.mark.parametrize(("set_aside", "alerts"), [(0, {AlertReason.OVERDRAFT: 1}), (10, {})])
+def test_fee_is_recovered_from_unused_budgets(venue: CreditVenue, set_aside: int, alerts: dict[int, int]) -> None:
+    submit(venue, RegisterFunction("trade_fee", load_example("tiered_fee")))
+    submit(venue, Chain((Deposit("DUNE", "USD", 9000), Deposit("ACME", "BETA", 1))))
+    submit(venue, SetAside("DUNE", "USD", set_aside))
+    venue.order("ACME", "BETA", SELL, 1, 4000)
+    assert is_accepted(venue, "BETA", BUY, 4000)  # the fee is 8
+    assert sum(budgets(venue)) == 5992 - set_aside
+    assert venue.stages["transactor:clearing"].decoder.ledger.state.alert_counts == alerts
 
 
 def test_stopped_matcher_keeps_its_hold_and_blocks_no_other_partition(venue: CreditVenue) -> None:
