@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from hashlib import blake2s
 from typing import NamedTuple
+from zlib import crc32
 
 import msgspec
 
@@ -16,6 +17,8 @@ from exchange.records.codec import encode
 
 PAGE_TRANSACTIONS = 8_192
 
+_SHARDS = 64
+"""A dict whose entries turn over is regularly copied. One large dict would cause pauses and peaks of memory."""
 _OPEN_PART = "window"
 _PAGE_PART = "window/{}"
 _DIGEST_BYTES = 8
@@ -44,14 +47,14 @@ class DeduplicationWindow:
     """
 
     def __init__(self) -> None:
-        self._entries: dict[bytes, bytes] = {}
+        self._shards: list[dict[bytes, bytes]] = [{} for _ in range(_SHARDS)]
         self._pages: deque[_Page] = deque()
         self._open_keys: list[bytes] = []
         self._opened_after = 0
 
     def find_reference(self, key: bytes, operation: Operation) -> FirstUse | None:
         """Return the first use of a reference, if it is remembered. `key` is the encoded (submitter, reference)."""
-        found = self._entries.get(key)
+        found = self._shards[crc32(key) % _SHARDS].get(key)
         if found is None:
             return None
         first_id, status, digest = _OUTCOME.unpack(found)
@@ -59,18 +62,19 @@ class DeduplicationWindow:
 
     def add_reference(self, key: bytes, operation: Operation, transaction_id: int, status: Status) -> None:
         """Remember the outcome of an operation with an unused reference."""
-        self._entries[key] = _OUTCOME.pack(transaction_id, status, _digest(operation))
+        self._shards[crc32(key) % _SHARDS][key] = _OUTCOME.pack(transaction_id, status, _digest(operation))
         self._open_keys.append(key)
 
     def find_closed_hold(self, name: str) -> Status | None:
         """Return how a hold was closed, if it is remembered."""
-        found = self._entries.get(encode((name,)))
+        key = encode((name,))
+        found = self._shards[crc32(key) % _SHARDS].get(key)
         return None if found is None else Status(found[0])
 
     def add_closed_hold(self, name: str, outcome: Status) -> None:
         """Remember how a hold was closed."""
         key = encode((name,))
-        self._entries[key] = bytes((outcome,))
+        self._shards[crc32(key) % _SHARDS][key] = bytes((outcome,))
         self._open_keys.append(key)
 
     def advance(self, last_id: int, size: int) -> None:
@@ -84,7 +88,7 @@ class DeduplicationWindow:
         self._open_keys, self._opened_after = [], last_id
         while self._pages and self._pages[0].last_id <= last_id - size:
             for key in self._pages.popleft().keys:
-                del self._entries[key]
+                del self._shards[crc32(key) % _SHARDS][key]
 
     def snapshot(self) -> Iterator[Part]:
         """Yield one immutable part for each closed page, and then the open page."""
@@ -103,11 +107,12 @@ class DeduplicationWindow:
         self._open_keys = self._restore_page(open_page)
 
     def _encode_page(self, keys: list[bytes]) -> bytes:
-        return encode((keys, [self._entries[key] for key in keys]))
+        return encode((keys, [self._shards[crc32(key) % _SHARDS][key] for key in keys]))
 
     def _restore_page(self, data: bytes) -> list[bytes]:
         keys, values = msgspec.msgpack.decode(data, type=tuple[list[bytes], list[bytes]])
-        self._entries.update(zip(keys, values, strict=True))
+        for key, value in zip(keys, values, strict=True):
+            self._shards[crc32(key) % _SHARDS][key] = value
         return keys
 
 
