@@ -7,7 +7,8 @@ from exchange.records.codec import encode
 from exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.symbol_partition.matching.cl_ord_ids import PAGE
-from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, path_of, replay, save
+from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
+from tests.laws.clearing_programs import clearing_program
 from tests.laws.programs import SequencedPartition, program, user_program
 
 SEED, LENGTH = 0, 600
@@ -27,7 +28,12 @@ def generate_inputs() -> Inputs:
     orders = [
         record._replace(event_time=now, sequencing_time=now) for record in page.records if record.stream != "tape"
     ]
-    return {"sym-1": program(SEED, LENGTH), "user-1": user_program(SEED, LENGTH), "full-page": orders}
+    return {
+        "sym-1": program(SEED, LENGTH),
+        "user-1": user_program(SEED, LENGTH),
+        "full-page": orders,
+        "clearing": [record for record in clearing_program(SEED, LENGTH) if record.stream != "transactions"],
+    }
 
 
 def main() -> None:
@@ -35,12 +41,16 @@ def main() -> None:
     parser.add_argument("--new-inputs", action="store_true", help="replace the stored inputs with generated ones")
     arguments = parser.parse_args()
     for name in CASES:
-        if path_of(name).exists() and (change := find_unversioned_change(load(name), replay(name, load("inputs")))):
+        if path_of(name).exists() and (change := find_unversioned_change(load(name), replay(name, load_inputs()))):
             sys.exit(f"{name}: {change}")
+    generated, shared = generate_inputs(), load("inputs")
     if arguments.new_inputs:
-        save("inputs", generate_inputs())
+        save("inputs", {name: generated[name] for name in shared})
+    for name in generated.keys() - shared:
+        if arguments.new_inputs or not path_of(f"input-{name}").exists():
+            save(f"input-{name}", generated[name])
     for name in CASES:
-        recording = replay(name, load("inputs"))
+        recording = replay(name, load_inputs())
         if not path_of(name).exists() or recording != load(name):
             save(name, recording)
             print(f"{name}: recorded version {recording['version']}")

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgpack
 
+from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.decoder import Decoder
 from exchange.hosting.decoders import DECODERS
 from exchange.records.record import Record
@@ -31,6 +32,7 @@ def _projection(entry: ProjectionEntry) -> tuple[str, Callable[[], Decoder]]:
 CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     **{spec.kind: ("sym-1", partial(spec.factory, "sym-1")) for spec in DECODERS if spec.reads("sym-1")},
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
+    "transactor": ("clearing", partial(Transactor, "clearing")),
     "projection-scope": _projection(DESK),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))
@@ -53,6 +55,12 @@ def path_of(name: str) -> Path:
 
 def load(name: str) -> Any:
     return msgpack.unpackb(lzma.decompress(path_of(name).read_bytes()), use_list=False)
+
+
+def load_inputs() -> Inputs:
+    """Return the inputs in the file `inputs`, and those that have a file `input-NAME` of their own."""
+    files = (path.name.partition(".")[0] for path in DIRECTORY.glob("input-*.xz"))
+    return load("inputs") | {name.removeprefix("input-"): load(name) for name in files}
 
 
 def save(name: str, content: object) -> None:

@@ -4,12 +4,12 @@ import pytest
 
 from exchange.records.kinds import Kind
 from exchange.records.registry import decode_record
-from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, replay
+from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, load_inputs, replay
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_decoder_reproduces_its_golden_file(name: str) -> None:
-    recorded, replayed = load(name), replay(name, load("inputs"))
+    recorded, replayed = load(name), replay(name, load_inputs())
     assert replayed["version"] == recorded["version"], "record the new version with `make golden`"
     if change := find_unversioned_change(recorded, replayed):
         pytest.fail(change)
@@ -20,6 +20,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     payloads = [payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"]
     output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
     output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.PARTICIPANT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
+    output_kinds |= {Kind.TRANSACTION}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
 

@@ -64,7 +64,7 @@ def _operation(choice: random.Random, last_id: int) -> Operation:
     source, target = choice.choices(ACCOUNTS, k=2)
     asset = choice.choice(("USD",) * 8 + ("EUR", "GBP"))
     amount = pack_amount(choice.choice((10, 200, 3000) * 3 + (0, 2**64, MAX_AMOUNT)))
-    hold = f"h{choice.randrange(4)}"
+    hold = f"h{last_id // 16}.{choice.randrange(2)}"
     return choice.choice(
         (
             OpenAccount(source),
@@ -74,6 +74,8 @@ def _operation(choice: random.Random, last_id: int) -> Operation:
             PlaceHold(hold, source, target, asset, amount, choice.randrange(3)),
             PlaceHold(hold, "ACME", "BOLT", "USD", 200, 2),
             PostHold(hold, asset, choice.choice((None, amount))),
+            PostHold(hold, "USD", choice.choice((150, 250))),
+            Transfer("BOLT", "ACME", "USD", 10),
             ReleaseHold(hold),
             Reversal(choice.choice((3, 5, last_id - 1, last_id, last_id, last_id + 1))),
         )

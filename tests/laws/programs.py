@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from msgspec import structs
 
+from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.decoder import Decoder
 from exchange.records.codec import Payload, encode
 from exchange.records.platform.epochs import EpochBegan
@@ -52,6 +53,7 @@ from exchange.symbol_partition.matching import cl_ord_ids
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import SCOPE, Projection, ProjectionEntry, ScopeProjection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
+from tests.laws.clearing_programs import clearing_program
 
 
 class Case(NamedTuple):
@@ -274,6 +276,7 @@ DESK = ProjectionEntry(
 CASES = (
     Case("matcher", lambda: Matcher("sym-1"), program),
     Case("partitioner", lambda: UserPartitioner("sym-1"), program),
+    Case("transactor", lambda: Transactor("clearing"), clearing_program),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
     Case(
         "projection.alfa",

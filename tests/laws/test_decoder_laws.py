@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import msgpack
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from exchange.records.codec import encode, try_decode
 from exchange.records.kinds import Kind
@@ -25,7 +27,9 @@ from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.messages.execution_report import render
 from gateway.reports.mass_requests import MassRequests
 from gateway.reports.recipients import recipients
+from tests.exchange.clearing.partition import funded
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.laws.clearing_programs import clearing_program
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -136,9 +140,9 @@ requests = [record.payload for record in program(7, 150)]
 
 
 @st.composite
-def altered_payloads(draw: st.DrawFn) -> bytes:
+def altered_payloads(draw: st.DrawFn, valid: list[bytes] = requests) -> bytes:
     """Generate a valid payload with one field replaced by an arbitrary value."""
-    fields = nested = msgpack.unpackb(draw(st.sampled_from(requests).filter(decodes)))
+    fields = nested = msgpack.unpackb(draw(st.sampled_from(valid).filter(decodes)))
     while (arrays := [field for field in nested if field and isinstance(field, list)]) and draw(st.booleans()):
         nested = arrays[draw(st.integers(0, len(arrays) - 1))]
     nested[draw(st.integers(0, len(nested) - 1))] = draw(values)
@@ -207,7 +211,29 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
     """The resulting rejects must also render as FIX messages."""
     for case in CASES:
-        check_quarantine_reject(case, hostile)
+        if case.name != "transactor":  # it counts its rejects; see the next test
+            check_quarantine_reject(case, hostile)
+
+
+ledger_inputs = [record for record in clearing_program(7, 150) if record.stream not in ("transactions", "clock")]
+hostile_ledger_records = st.sampled_from(ledger_inputs).flatmap(
+    lambda record: st.tuples(
+        st.just(record.stream), st.just(record.payload) | altered_payloads([record.payload]) | st.binary(max_size=20)
+    )
+)
+
+
+@given(st.lists(hostile_ledger_records, min_size=4, max_size=12))
+@settings(max_examples=100, deadline=None)
+def test_transactor_answers_every_record_and_quarantine_changes_no_table(hostile: Hostile) -> None:
+    applying, skipping = funded(ACME=5_000, BOLT=5_000), funded(ACME=5_000, BOLT=5_000)
+    before = deepcopy(skipping.transactor.ledger.state)
+    for stream, payload in hostile:
+        assert len(applying.put(stream, payload)) == 1
+        (reject,) = skipping.put(stream, payload, quarantined=True)
+        assert reject.status
+    applying.restart()
+    assert replace(skipping.transactor.ledger.state, last_id=before.last_id, alert_counts={}, last_alert=0) == before
 
 
 def check_quarantine_reject(case: Case, hostile: Hostile) -> None:

@@ -20,7 +20,13 @@ BANNED_CALLS = ("eval", "exec", "float", "hash", "id", "input", "open", "print")
 
 
 def decoder_files() -> list[Path]:
-    return [path for name, path in modules().items() if within(name, "exchange.symbol_partition", "exchange.records")]
+    packages = (
+        "exchange.symbol_partition",
+        "exchange.records",
+        "exchange.clearing.transactor",
+        "exchange.clearing.state",
+    )
+    return [path for name, path in modules().items() if within(name, *packages)]
 
 
 def test_decoder_files_are_found() -> None:
