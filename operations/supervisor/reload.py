@@ -89,6 +89,8 @@ def _ports(current: Mapping[str, ProcessConfig]) -> set[int]:
     for config in current.values():
         if config.gateway is not None:
             ports.update(config.gateway.ports.values())
+        if config.ledger is not None:
+            ports.add(config.ledger.port)
         if config.monitor is not None:
             ports.add(config.monitor.port)
     return {port for port in ports if port is not None}

@@ -17,6 +17,7 @@ from exchange.records.trading.reference_data import (
     InstrumentOptions,
     LimitSet,
     ParticipantAdded,
+    ParticipantOptions,
     ReferenceData,
     ResetScheduleSet,
     SessionAdded,
@@ -75,6 +76,16 @@ def test_interrupted_start_publishes_the_rest() -> None:
 def test_config_additions_are_published(tmp_path: Path) -> None:
     file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
     assert missing_entries(load_venue(file), "sym-1", SYM_1) == [ParticipantAdded("DUNE", "user-2")]
+
+
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("ACME", "changed to false; must keep the published value true"), ("DUNE", "true requires partition.clearing")],
+)
+def test_credit_check_and_its_risk_decoder_cannot_be_removed(name: str, error: str) -> None:
+    published = ParticipantAdded(name, "user-1", "jane", "", ParticipantOptions(credit_check=True))
+    with pytest.raises(ConfigError, match=f"credit_check: {error}"):
+        missing_entries(demo_venue(), "sym-1", [published])
 
 
 def test_new_partition_gets_every_known_participant() -> None:

@@ -24,6 +24,13 @@ def config_errors(directory: Path, *replacements: tuple[str, str], append: str =
     return [line.replace(f"{directory}/", "") for line in caught.value.lines]
 
 
+def test_credit_check_requires_the_risk_decoder(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, ('name = "CRUX"\n', 'name = "CRUX"\ncredit_check = true\n')) == [
+        "venue.toml: participant[CRUX].credit_check: true requires partition.clearing and the risk decoder; "
+        "add the role risk:clearing:a"
+    ]
+
+
 @pytest.mark.parametrize("symbol", ["EUR/USD", "BRK.B", "BTC-USD", "BTC/USDT:USDT", "ES=F", "M&M", "BAC+A"])
 def test_common_symbol_formats_are_valid(tmp_path: Path, symbol: str) -> None:
     assert load_venue(write_demo(tmp_path, ('"ALFA"', f'"{symbol}"'))).instruments[0].symbol == symbol
