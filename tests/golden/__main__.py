@@ -9,6 +9,7 @@ from exchange.records.trading.reference_data import InstrumentAdded, Participant
 from exchange.symbol_partition.matching.cl_ord_ids import PAGE
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.laws.clearing_programs import clearing_program
+from tests.laws.credit_programs import credit_program
 from tests.laws.programs import SequencedPartition, program, user_program
 
 SEED, LENGTH = 0, 600
@@ -32,6 +33,8 @@ def generate_inputs() -> Inputs:
         "sym-1": program(SEED, LENGTH),
         "user-1": user_program(SEED, LENGTH),
         "full-page": orders,
+        "credit-sym-1": credit_program("sym-1", SEED, 160),
+        "credit-clearing": credit_program("clearing", SEED, 160),
         "clearing": [record for record in clearing_program(SEED, LENGTH) if record.stream != "transactions"],
     }
 

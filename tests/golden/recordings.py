@@ -9,10 +9,12 @@ from typing import Any
 
 import msgpack
 
+from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.decoder import Decoder
 from exchange.hosting.decoders import DECODERS
 from exchange.records.record import Record
+from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import ProjectionEntry, make_projection
 from tests.laws.programs import DESK
@@ -33,6 +35,10 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     **{spec.kind: ("sym-1", partial(spec.factory, "sym-1")) for spec in DECODERS if spec.reads("sym-1")},
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
     "transactor": ("clearing", partial(Transactor, "clearing")),
+    "matcher-credit": ("credit-sym-1", partial(Matcher, "sym-1")),
+    "clearer-credit": ("credit-sym-1", partial(ClearingPartitioner, "sym-1")),
+    "transactor-credit": ("credit-clearing", partial(Transactor, "clearing")),
+    "risk": ("credit-clearing", partial(RiskDecoder, "clearing")),
     "projection-scope": _projection(DESK),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))

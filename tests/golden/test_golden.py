@@ -13,7 +13,8 @@ def test_decoder_reproduces_its_golden_file(name: str) -> None:
     assert replayed["version"] == recorded["version"], "record the new version with `make golden`"
     if change := find_unversioned_change(recorded, replayed):
         pytest.fail(change)
-    assert {event for event, *_ in recorded["events"]} == {"output", "quarantine", "snapshot"}
+    rejects = () if name == "risk" else ("quarantine",)
+    assert {event for event, *_ in recorded["events"]} == {"output", "snapshot", *rejects}
 
 
 def test_golden_files_cover_every_output_kind() -> None:
@@ -21,6 +22,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
     output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.PARTICIPANT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
     output_kinds |= {Kind.TRANSACTION}
+    output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.ALLOCATE_BUDGET}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
 
@@ -29,7 +31,7 @@ def test_golden_files_cover_a_lasting_snapshot_part() -> None:
 
 
 def test_golden_files_stay_small() -> None:
-    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 150_000
+    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 200_000
 
 
 @pytest.mark.parametrize(("version", "is_allowed"), [("1", False), ("2", False), ("2+0f", False), ("3", True)])

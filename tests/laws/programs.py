@@ -4,11 +4,13 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 from unittest.mock import patch
 
 from msgspec import structs
 
+from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.decoder import Decoder
 from exchange.records.codec import Payload, encode
@@ -54,6 +56,7 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import SCOPE, Projection, ProjectionEntry, ScopeProjection
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.laws.clearing_programs import clearing_program
+from tests.laws.credit_programs import credit_program
 
 
 class Case(NamedTuple):
@@ -67,7 +70,7 @@ class Case(NamedTuple):
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "NOBODY-1")
 STREAMS = (
     "refdata", "clock", "epochs", "gateways/gateway-1", "tape", "operator", "streams", "elsewhere", "orders/ACME",
-    "heartbeat",
+    "heartbeat", "credit", "budgets",
     *(f"orders/{session.split('-')[0]}/{session}" for session in SESSIONS),
 )  # fmt: skip
 
@@ -277,6 +280,8 @@ CASES = (
     Case("matcher", lambda: Matcher("sym-1"), program),
     Case("partitioner", lambda: UserPartitioner("sym-1"), program),
     Case("transactor", lambda: Transactor("clearing"), clearing_program),
+    Case("matcher", lambda: Matcher("sym-1"), partial(credit_program, "sym-1")),
+    Case("risk", lambda: RiskDecoder("clearing"), partial(credit_program, "clearing")),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
     Case(
         "projection.alfa",

@@ -6,6 +6,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from copy import deepcopy
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +31,7 @@ from gateway.reports.recipients import recipients
 from tests.exchange.clearing.partition import funded
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.laws.clearing_programs import clearing_program
+from tests.laws.credit_programs import credit_program
 from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -236,6 +238,20 @@ def test_transactor_answers_every_record_and_quarantine_changes_no_table(hostile
     assert replace(skipping.transactor.ledger.state, last_id=before.last_id, alert_counts={}, last_alert=0) == before
 
 
+credit_inputs = [record for name in ("sym-1", "clearing") for record in credit_program(name, 7, 60) if record.payload]
+hostile_credit_records = st.sampled_from(credit_inputs).flatmap(
+    lambda record: st.tuples(st.just(record.stream), st.just(record.payload) | altered_payloads([record.payload]))
+)
+
+
+@given(st.lists(hostile_credit_records, min_size=4, max_size=12))
+@settings(max_examples=60, deadline=None)
+def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> None:
+    for kind, partition in (("matcher", "sym-1"), ("transactor", "clearing"), ("risk", "clearing")):
+        case = next(case for case in CASES if case.name == kind)
+        check_survives_hostile_input(case._replace(inputs=partial(credit_program, partition)), hostile)
+
+
 def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
     decoder, partitioner = case.make(), UserPartitioner("sym-1")
     history = case.inputs(8, 25)
@@ -244,7 +260,7 @@ def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
     before = encode_snapshot(decoder.snapshot())
     for position, (stream, payload) in enumerate(hostile, len(history)):
         outputs = decoder.reject_quarantined(position, stream, 0, position, position, payload)
-        assert outputs
+        assert outputs or case.name == "risk"  # its input has no sender
         if case.name.startswith("projection"):
             continue  # no member reads it
         for _, output in outputs:

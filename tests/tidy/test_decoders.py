@@ -25,6 +25,7 @@ def decoder_files() -> list[Path]:
         "exchange.records",
         "exchange.clearing.transactor",
         "exchange.clearing.state",
+        "exchange.clearing.risk",
     )
     return [path for name, path in modules().items() if within(name, *packages)]
 

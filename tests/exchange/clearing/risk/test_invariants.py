@@ -20,6 +20,7 @@ from tests.exchange.clearing.risk.credit_venue import (
     Stage,
     put_random_input,
 )
+from tests.exchange.symbol_partition.tape import BUY, IOC, SELL
 
 
 class Trial:
@@ -84,15 +85,27 @@ class Trial:
             elif isinstance(operation, BudgetReturned):
                 self.coverage["returned budget"] += operation.amount > 0
 
-    def withdraw_everything(self) -> None:
-        """Check that all spare funds were allocated, and that none are stranded in a budget."""
+    def fill_without_slack(self) -> None:
+        """Check that all spare funds were allocated. Then recall them, and fill the open orders one lot at a time."""
         venue, state = self.venue, self.venue.stages["transactor:clearing"].decoder.ledger.state
-        for account, symbol in product(CHECKED, INSTRUMENTS):
-            venue.cancel_all(account, symbol)
         for account in CHECKED:
             for asset, (total, held) in state.accounts[account].balances.items():
                 credit = state.credit[account][asset]
                 assert sum(credit.budgets.values()) == held >= total - credit.set_aside
+                venue.submit(SetAside(account, asset, 10**9))
+        venue.run()
+        for symbol, (side, price), _ in product(INSTRUMENTS, ((BUY, 103), (SELL, 97)), range(8)):
+            venue.order("ACME", symbol, side, 1, price, IOC)
+            self.check_budgets()
+        venue.run()
+
+    def withdraw_everything(self) -> None:
+        """Check that no funds are stranded in a budget."""
+        venue, state = self.venue, self.venue.stages["transactor:clearing"].decoder.ledger.state
+        for account, symbol in product(CHECKED, INSTRUMENTS):
+            venue.cancel_all(account, symbol)
+        for account in CHECKED:
+            for asset, (total, _) in state.accounts[account].balances.items():
                 venue.submit(SetAside(account, asset, total))
                 venue.run()
                 venue.submit(Withdrawal(account, asset, total))
@@ -108,6 +121,7 @@ def run_trial(seed: int) -> Counter[str]:
     trial.venue.tick(3)  # expires the submitted holds
     trial.venue.run()
     trial.check_budgets(idle=True)
+    trial.fill_without_slack()
     trial.check_transactions()
     trial.withdraw_everything()
     return trial.coverage
