@@ -15,7 +15,7 @@ COPY config config
 
 USER ordinal
 VOLUME /data
-# FIX order entry, FIX drop copy, HTTP
-EXPOSE 9001 9002 9080
+# FIX order entry, FIX drop copy, monitor, ledger API
+EXPOSE 9001 9002 9080 9070
 ENTRYPOINT ["ordinal"]
 CMD ["run", "config/demo.toml", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]

@@ -63,6 +63,13 @@ services:
     ports: ["127.0.0.1:9080:9080"]
     command: ["process", "config/demo.toml", "monitor", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
 
+  ledger:
+    <<: *connected-process
+    ports: ["127.0.0.1:9070:9070"]
+    depends_on:
+      operator: {condition: service_completed_successfully}
+    command: ["process", "config/demo.toml", "ledger", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
+
   # Publishes any reference data in the config that the venue does not have yet, then exits.
   operator:
     <<: *process

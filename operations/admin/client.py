@@ -38,7 +38,7 @@ from exchange.records.trading.trade_tape import CommandRejected, InputRejected
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
 from operations.admin.ledger_reference_data import (
-    missing_assets,
+    find_missing_assets,
     publish_ledger_records,
     read_ledger_records,
 )
@@ -156,7 +156,8 @@ class AdminClient:
                 raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
         entry = instrument.to_record(*self._who_and_why)
         ledger = await read_ledger_records(self._venue, self._peer)
-        await publish_ledger_records(self._peer, missing_assets(self._venue, ledger, [entry]))
+        assets = await find_missing_assets(self._venue, self._data_dir, ledger, [entry])
+        await publish_ledger_records(self._peer, assets)
         return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
 
     async def add_participant(self, table: Mapping[str, object]) -> str:

@@ -4,10 +4,15 @@ An instrument's assets are defined before it is listed. Otherwise the transactor
 symbol partition reached it first, and an asset's scale can never change.
 """
 
-from collections.abc import Iterable, Sequence
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
+from pathlib import Path
 
 from exchange.clearing.limits import LedgerLimits
+from exchange.clearing.service.errors import HistoryUnavailableError
+from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.service.queries import open_stored_queries
 from exchange.records.clearing.operations import DefineAsset, LedgerRefdata, decode_ledger_refdata
 from exchange.records.codec import encode, try_decode
 from exchange.records.partitions import CLEARING
@@ -16,7 +21,8 @@ from exchange.records.trading.reference_data import STREAM, InstrumentAdded, Lim
 from operations.admin.operator_peer import OperatorPeer
 from operations.config.assets import resolve_scales
 from operations.config.venue import Venue
-from operations.errors import ConfigError, ConfigErrors
+from operations.errors import CheckFailedError, ConfigError, ConfigErrors
+from operations.history.venue_log import read_log
 
 
 async def read_ledger_records(venue: Venue, peer: OperatorPeer) -> list[LedgerRefdata]:
@@ -39,28 +45,50 @@ def missing_limits(venue: Venue, published: Sequence[LedgerRefdata]) -> list[Lim
     return [LimitSet(name, value) for name, value in configured.items() if in_force.get(name) != value]
 
 
-def missing_assets(
-    venue: Venue, published: Sequence[LedgerRefdata], market: Iterable[RefdataRecord | None]
+async def find_missing_assets(
+    venue: Venue, data_dir: Path, published: Sequence[LedgerRefdata], market: Iterable[RefdataRecord | None]
 ) -> list[DefineAsset]:
-    """Return the definitions that the ledger lacks, for the config and for the instruments among the `market` records.
+    """Return the definitions that the stream lacks, for the config and for the instruments among the `market` records.
 
-    Raises ConfigError if a scale was changed, or if an instrument does not fit its assets.
+    Raises ConfigError as `resolve_assets` does, and CheckFailedError if the ledger is unreadable.
     """
     if not venue.has_clearing:
         return []
-    errors = ConfigErrors(venue.file)
+    listed = [entry for entry in market if isinstance(entry, InstrumentAdded)]
     defined = {record.asset: record.scale for record in published if isinstance(record, DefineAsset)}
+    scales = resolve_assets(venue, defined, listed)
+    missing = [name for name in scales if name not in defined]
+    if published and missing:
+        # A submitter may have defined one of the new assets. Loading the ledger is slow, so a plain restart skips it.
+        booked = await asyncio.to_thread(_read_scales, venue, data_dir)
+        scales = resolve_assets(venue, {**defined, **booked}, listed)
+    return [DefineAsset(name, scales[name]) for name in missing]
+
+
+def _read_scales(venue: Venue, data_dir: Path) -> Mapping[str, int]:
+    try:
+        return open_stored_queries(read_log(data_dir), venue.limits.select(LedgerServiceLimits)).scales
+    except HistoryUnavailableError as error:
+        raise CheckFailedError(f"{error}; nothing was published") from error
+
+
+def resolve_assets(venue: Venue, defined: Mapping[str, int], listed: Iterable[InstrumentAdded]) -> dict[str, int]:
+    """Return the scales of the `defined` assets, and of those that the config and the `listed` instruments need.
+
+    Raises ConfigError if a scale was changed, or if an instrument does not fit its assets.
+    """
+    errors = ConfigErrors(venue.file)
     declared = {asset.name: asset.scale for asset in venue.assets}
     for name, scale in declared.items():
         if defined.get(name, scale) != scale:
             errors.add(f"asset[{name}].scale", f"changed to {scale}; must keep the published value {defined[name]}")
     instruments = {table.symbol: table.to_record() for table in venue.instruments}
-    instruments |= {entry.symbol: entry for entry in market if isinstance(entry, InstrumentAdded)}
-    scales = resolve_scales(declared | defined, list(instruments.values()), errors)
+    instruments |= {entry.symbol: entry for entry in listed}
+    scales = resolve_scales({**declared, **defined}, list(instruments.values()), errors)
     if len(scales) > (limit := venue.limits.select(LedgerLimits).ledger_assets):
         errors.add("limits.ledger_assets", f"{limit} is too small; allowed: at least {len(scales)}, one per asset")
     errors.raise_if_any()
-    return [DefineAsset(name, scale) for name, scale in scales.items() if name not in defined]
+    return scales
 
 
 async def publish_ledger_records(peer: OperatorPeer, records: Sequence[LedgerRefdata]) -> list[Position]:

@@ -35,7 +35,7 @@ from exchange.records.trading.reference_data import (
 from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
 from operations.admin.ledger_reference_data import (
-    missing_assets,
+    find_missing_assets,
     missing_limits,
     publish_ledger_records,
     read_ledger_records,
@@ -229,7 +229,8 @@ async def publish_reference_data(venue: Venue, data_dir: Path) -> None:
         missing = missing_records(venue, recorded)
         ledger = await read_ledger_records(venue, peer)
         market = (decode_reference_data(payload) for payloads in recorded.values() for payload in payloads)
-        await publish_ledger_records(peer, [*missing_limits(venue, ledger), *missing_assets(venue, ledger, market)])
+        assets = await find_missing_assets(venue, data_dir, ledger, market)
+        await publish_ledger_records(peer, [*missing_limits(venue, ledger), *assets])
         await asyncio.gather(
             *(peer.publish(partition, STREAM, [*map(encode, entries)]) for partition, entries in missing.items())
         )

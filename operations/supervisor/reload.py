@@ -25,7 +25,7 @@ from exchange.streams.tls import TlsEntry
 from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
 from operations.admin.activation import activate_installed, check_input_retained
 from operations.admin.ledger_reference_data import (
-    missing_assets,
+    find_missing_assets,
     missing_limits,
     publish_ledger_records,
     read_ledger_records,
@@ -58,7 +58,7 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
     """
     current = await _load_running_configs(data_dir)
     port_base = next(iter(current.values())).port_base
-    listeners = [entry for config in current.values() if (entry := config.gateway or config.monitor)]
+    listeners = [entry for config in current.values() if (entry := config.gateway or config.ledger or config.monitor)]
     venue = load_venue(file, port_base, listeners[0].host if listeners else None)
     if not venue.is_ledger_only and not any(config.gateway for config in current.values()):
         raise UnreachableError(f"{data_dir}: no gateway is running; nothing was published")
@@ -206,7 +206,7 @@ class _Reloader:
             for partition, entries in missing_records(self._venue, published).items()
         }
         market = (decode_reference_data(payload) for payloads in published.values() for payload in payloads)
-        assets = missing_assets(self._venue, ledger, market)
+        assets = await find_missing_assets(self._venue, self._data_dir, ledger, market)
         await self._update_configs("sequencer")
         await publish_ledger_records(self._peer, missing_limits(self._venue, ledger))
         locations = [f"{CLEARING} position {position}" for position in await publish_ledger_records(self._peer, assets)]

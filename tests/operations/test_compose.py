@@ -31,11 +31,7 @@ def test_there_is_a_service_for_each_process_and_the_operator() -> None:
 
 
 def test_each_service_runs_the_process_it_is_named_after() -> None:
-    listening = [
-        process.name
-        for process in demo_venue(clearing=True).processes.values()
-        if process.ports.keys() & {"order_entry", "http"}
-    ]
+    listening = [process.name for process in demo_venue(clearing=True).processes.values() if process.ports]
     for name, command in services().items():
         host = ["--host", "0.0.0.0", "--plain-tcp"] if name in listening else []
         assert command == ["process", "config/demo.toml", name, "--data", "/data", *host]
@@ -45,7 +41,7 @@ def test_published_ports_match_the_config() -> None:
     published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', VENUE_SERVICES)
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
     ports = [port for process in demo_venue(clearing=True).processes.values() for port in process.ports.values()]
-    assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080"]
+    assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080", "9070"]
 
 
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")

@@ -17,10 +17,10 @@ Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
 """(partition, stream, replica tag, payloads), in the order in which they are to be sequenced."""
 
 
-async def write_log(data_dir: Path, writes: Writes) -> None:
+async def write_log(data_dir: Path, writes: Writes, clearing: bool = False) -> None:
     """Sequence `writes` in order, waiting for each to settle."""
-    access = [Access("author", name, ("*",), ("*",)) for name in demo_venue().partitions]
-    log, partitions = open_own_log(data_dir, StreamLimits()), tuple(demo_venue().partitions)
+    access = [Access("author", name, ("*",), ("*",)) for name in demo_venue(clearing).partitions]
+    log, partitions = open_own_log(data_dir, StreamLimits()), tuple(demo_venue(clearing).partitions)
     sequencer = Sequencer(log, partitions, AccessTable(access), StreamLimits(), None)
     path = data_dir / "s.sock"
     server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(sequencer), str(path))

@@ -4,12 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.clearing.operations import DefineAsset
+from exchange.clearing.transactor.transactor import Transactor
+from exchange.records.clearing.operations import DefineAsset, Submission
+from exchange.records.codec import encode
 from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet
-from operations.admin.ledger_reference_data import missing_assets, missing_limits
+from operations.admin.ledger_reference_data import find_missing_assets, missing_limits
 from operations.config.loader import load_venue
 from operations.errors import ConfigError
 from tests.operations.venues import CLEARING_DEMO, demo_venue, write_demo
+from tests.operations.written_log import write_log
 
 ALFA = '[[asset]]\nname = "ALFA"\nscale = 1\n'
 
@@ -59,23 +62,35 @@ def test_assets_require_a_ledger(tmp_path: Path) -> None:
         load_venue(write_demo(tmp_path, append=ALFA))
 
 
-def test_undeclared_asset_gets_the_finest_scale_that_its_instruments_need(tmp_path: Path) -> None:
+async def test_undeclared_asset_gets_the_finest_scale_that_its_instruments_need(tmp_path: Path) -> None:
     venue = load_venue(write_demo(tmp_path, ('lot = "1"', 'lot = "0.50"'), append=ALFA, clearing=True))
     added = [
         InstrumentAdded(f"{base}/{quote}", (1, 2, 1, decimals), 9, options=InstrumentOptions(base=base, quote=quote))
         for base, quote, decimals in (("BTC", "USD", 3), ("BTC", "EUR", 8), ("ETH", "BTC", 1))
     ]
-    assets = missing_assets(venue, [], added)
+    assets = await find_missing_assets(venue, tmp_path, [], added)
     assert {record.asset: record.scale for record in assets} == {
         "ALFA": 1, "BETA": 0, "GAMA": 0, "DLTA": 0, "USD": 2, "BTC": 8, "EUR": 2, "ETH": 1,
     }  # fmt: skip
-    assert missing_assets(venue, assets, added) == []
+    assert await find_missing_assets(venue, tmp_path, assets, added) == []
 
 
-def test_published_scale_cannot_change() -> None:
+async def test_published_scale_cannot_change(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as raised:
-        missing_assets(demo_venue(clearing=True), [DefineAsset("USD", 4)], [])
+        await find_missing_assets(demo_venue(clearing=True), tmp_path, [DefineAsset("USD", 4)], [])
     assert raised.value.lines == (f"{CLEARING_DEMO}: asset[USD].scale: changed to 2; must keep the published value 4",)
+
+
+async def test_asset_that_a_submitter_defined_keeps_its_scale(tmp_path: Path) -> None:
+    submission = encode(Submission(DefineAsset("GOLD", 1)))
+    ((_, transaction),) = Transactor("clearing").apply(0, "operations/ledger", 0, 0, 0, submission)
+    await write_log(tmp_path, [("clearing", "transactions", "a", [transaction])], clearing=True)
+    venue = demo_venue(clearing=True)
+    published = await find_missing_assets(venue, tmp_path, [], [])
+    whole, fine = (InstrumentAdded("GOLD", (1, 2, 1, decimals), 9) for decimals in (0, 2))
+    assert await find_missing_assets(venue, tmp_path, published, [whole]) == [DefineAsset("GOLD", 1)]
+    with pytest.raises(ConfigError, match="2 decimals are finer than asset GOLD; allowed: at most 1"):
+        await find_missing_assets(venue, tmp_path, published, [fine])
 
 
 def test_only_changed_limits_are_published_again(tmp_path: Path) -> None:
