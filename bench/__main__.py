@@ -45,6 +45,9 @@ PARTS = {
     "compiled": Part("bench.compiled", lambda orders, scratch: (orders, scratch), by_default=False),
     "memory": Part("bench.memory", lambda orders, scratch: (scratch,), by_default=False),
     "ingestion": Part("bench.ingestion", lambda orders, scratch: (scratch,), by_default=False),
+    "ledger": Part("bench.ledger.throughput", lambda orders, scratch: (scratch,), by_default=False),
+    "ledger_history": Part("bench.ledger.history", lambda orders, scratch: (scratch,), by_default=False),
+    "clearing": Part("bench.ledger.clearing", lambda orders, scratch: (scratch,), by_default=False),
 }
 DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
 

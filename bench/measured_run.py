@@ -3,7 +3,8 @@
 import asyncio
 import gc
 import os
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -84,6 +85,19 @@ async def run_rate(
     )
 
 
+@contextmanager
+def paused_collector() -> Iterator[None]:
+    """Keep this process's garbage collector out of a measurement."""
+    gc.collect()
+    gc.freeze()
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+        gc.unfreeze()
+
+
 def _deadline_s(program: OrderProgram) -> float:
     return GRACE_S + len(program) / SLOWEST_ORDERS_PER_SECOND
 
@@ -96,16 +110,10 @@ async def _measured(
     run: Coroutine[Any, Any, None],
 ) -> MeasuredRun:
     pids = dict(processes) | {"load client": os.getpid()}
-    gc.collect()
-    gc.freeze()
-    gc.disable()
-    try:
+    with paused_collector():
         before = cpu_of(pids)
         await run
         after = cpu_of(pids)
-    finally:
-        gc.enable()
-        gc.unfreeze()
     resident = resident_mib(pids)
     reports = await asyncio.to_thread(check_run, client, program, trades)
     used = {name: after[name] - before[name] for name in pids}

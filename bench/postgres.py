@@ -25,10 +25,10 @@ def free_port() -> int:
 class PostgresServer:
     """A context manager. `fsync=False` is faster, and still loses nothing when processes are killed."""
 
-    def __init__(self, fsync: bool = False) -> None:
+    def __init__(self, fsync: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="ordinal-pg-"))
         self.url = f"postgresql://postgres@/postgres?host={self.directory}"
-        self._fsync = fsync
+        self._settings = (f"--fsync={fsync}", *settings)
         self._schemas = 0
         self._process: subprocess.Popen | None = None
 
@@ -60,7 +60,7 @@ class PostgresServer:
 
     def start(self) -> None:
         """Start the server unless it is running, and wait until it accepts connections."""
-        command = [BINARIES / "postgres", "-D", "data", "-h", "", "-k", self.directory, f"--fsync={self._fsync}"]
+        command = [BINARIES / "postgres", "-D", "data", "-h", "", "-k", self.directory, *self._settings]
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             # A new server exits while backends of a killed one remain.

@@ -24,6 +24,8 @@ THROUGHPUT_LOSS_PERCENT_CEILING = 15.0
 CATCH_UP_FLOOR = 2 * ORDERS_PER_SECOND_FLOOR
 """An acknowledgement and a fill for each order: a slower replay would fall further behind."""
 CATCH_UP_GROWTH_MIB_CEILING = 50.0
+TIMES_DATABASE_FLOOR, TIMES_WASM_CEILING = 2.0, 5.0
+CLEARING_LATENCY_PERCENT_CEILING = 10.0
 
 Row = list[str | int | float]
 
@@ -52,7 +54,29 @@ def summary(parts: Mapping[str, Any]) -> Table:
     if "memory" in parts:
         growth = max(parts["memory"]["growth_percent"].values())
         rows.append(_ceiling("largest growth of a process, %", growth, MEMORY_GROWTH_PERCENT_CEILING))
-    return table("Summary", ["metric", "measured", "target", "met"], rows)
+    return table("Summary", ["metric", "measured", "target", "met"], rows + _ledger_rows(parts))
+
+
+def _ledger_rows(parts: Mapping[str, Any]) -> list[Row]:
+    rows: list[Row] = []
+    if "ledger" in parts:
+        for name, times in parts["ledger"]["times_database"].items():
+            rows.append(_floor(f"transfers/s, times {name}", times, TIMES_DATABASE_FLOOR))
+        times = parts["ledger"]["native_times_wasm"]
+        rows.append(_ceiling("transfers/s, native / WebAssembly", times, TIMES_WASM_CEILING))
+    if "ledger_history" in parts:
+        short, long = parts["ledger_history"]["samples"]
+        slower, larger = (
+            max(long[key][name] / value for name, value in short[key].items()) for key in ("restart_s", "resident_mib")
+        )
+        rows.append(_ceiling("ledger restart, long / short history", round(slower, 2), SLOWER_WITH_HISTORY_TIMES))
+        growth = round(100 * (larger - 1), 1)
+        rows.append(_ceiling("largest growth of a ledger process, %", growth, MEMORY_GROWTH_PERCENT_CEILING))
+    if "clearing" in parts:
+        for name, added in parts["clearing"]["added_percent"].items():
+            label = f"order latency added by clearing, {name}, %"
+            rows.append(_ceiling(label, added["median"], CLEARING_LATENCY_PERCENT_CEILING))
+    return rows
 
 
 def _venue_rows(venue: Mapping[str, Any], quickfix: Mapping[str, Any] | None) -> list[Row]:

@@ -1,0 +1,98 @@
+"""Starts `config/ledger.toml`, and loads it over HTTP with the public client."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
+from bench.venue_config import SHIPPED_CONFIGS, extend_config
+from bench.venue_process import VenueProcess, running_venue
+from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.service.queries import open_stored_queries
+from exchange.hosting.history import open_history
+from exchange.records.clearing.streams import TRANSACTOR
+from exchange.telemetry.status import DecoderStatus
+from operations.ledger.api.operations import CallFunction, Deposit, OpenAccount, RegisterFunction, Submission, Transfer
+from operations.ledger.client import LedgerClient, connect
+
+REPLICAS = ("clearing-a", "clearing-b")
+DEADLINE_S, POLL_S = 60.0, 0.005
+_FUNCTION = Path(__file__).with_name("transfer.wat")
+
+
+def build_transfer(payment: Payment) -> Submission:
+    """Return a payment as a native transfer."""
+    reference, source, target, cents = payment
+    return Submission(Transfer(source, target, f"{cents // 100}.{cents % 100:02}", ASSET), reference)
+
+
+def build_call(payment: Payment) -> Submission:
+    """Return a payment as a call of `transfer.wat`."""
+    reference, source, target, cents = payment
+    return Submission(CallFunction("transfer", (source, target), (ASSET,), (str(cents),)), reference)
+
+
+@dataclass(frozen=True, slots=True)
+class LedgerVenue:
+    """A running ledger and its client."""
+
+    process: VenueProcess
+    client: LedgerClient
+
+    async def register_function(self) -> None:
+        """Register the function that `build_call` needs."""
+        await self.client.submit(RegisterFunction("transfer", _FUNCTION.read_bytes()))
+
+    async def commit(
+        self,
+        batches: Iterable[Sequence[Payment]],
+        in_flight: int = 1,
+        build: Callable[[Payment], Submission] = build_transfer,
+    ) -> int:
+        """Return the number of successful transfers, once they are committed and both replicas have executed them."""
+        remaining = iter(batches)
+
+        async def submit_remaining() -> int:
+            booked = 0
+            for batch in remaining:
+                outcomes = await self.client.submit_batch(map(build, batch), "committed")
+                booked += sum(outcome.status == "ok" and not outcome.duplicate for outcome in outcomes)
+            return booked
+
+        booked = sum(await asyncio.gather(*(submit_remaining() for _ in range(in_flight))))
+        end = max(replica.position for replica in await self.fetch_transactors())
+        async with asyncio.timeout(DEADLINE_S):
+            while True:
+                if all(replica.position >= end for replica in await self.fetch_transactors()):
+                    return booked
+                await asyncio.sleep(POLL_S)
+
+    async def fetch_transactors(self) -> list[DecoderStatus]:
+        """Return the status of both replicas."""
+        statuses = [await self.process.status(name) for name in REPLICAS]
+        return [decoder for status in statuses for decoder in status.decoders if decoder.kind == TRANSACTOR]
+
+    def stop_and_read_totals(self, accounts: Iterable[str]) -> dict[str, int]:
+        """Stop the venue, and return each account's cents from its log."""
+        self.process.stop()
+        history = open_history(self.process.data)
+        queries = open_stored_queries(history, LedgerServiceLimits())
+        return {account: queries.balances(account)[ASSET].total for account in accounts}
+
+
+@asynccontextmanager
+async def funded_ledger(scratch: Path, accounts: Sequence[str], settings: str = "") -> AsyncIterator[LedgerVenue]:
+    """Start a ledger with `settings` appended to its config, and open and fund the accounts."""
+    with TemporaryDirectory(dir=scratch) as directory:
+        config = extend_config(SHIPPED_CONFIGS / "ledger.toml", Path(directory), settings)
+        with running_venue(scratch, config) as process:
+            await process.wait_until_open()
+            async with connect(process.ledger_url, "demo") as client:
+                for first in range(0, len(accounts), BATCH):
+                    names = accounts[first : first + BATCH]
+                    deposits = (Deposit(name, str(OPENING_CENTS // 100), ASSET) for name in names)
+                    await client.submit_batch([*map(OpenAccount, names), *deposits])
+                yield LedgerVenue(process, client)
