@@ -17,6 +17,7 @@ from exchange.records.clearing.trades import (
     ParticipantListed,
     TradeExecuted,
     TradeNotCleared,
+    decode_market_record,
 )
 from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.partitions import CLEARING
@@ -59,7 +60,12 @@ class ClearingPartitioner:
             output = self._on_reference_data(payload)
         elif stream == BUDGETS:
             output = try_decode(decode_budget_report, payload) or TradeNotCleared(position)
-        return () if output is None else ((self._destination, encode(output)),)
+        if output is None:
+            return ()
+        encoded = encode(output)
+        if try_decode(decode_market_record, encoded) is None:  # the ledger's schemas are stricter than the tape's
+            encoded = encode(TradeNotCleared(position))
+        return ((self._destination, encoded),)
 
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes

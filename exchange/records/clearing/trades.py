@@ -52,7 +52,7 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
 
 
 class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
-    """The clearing partitioner skipped the quarantined record at `position` of its symbol partition."""
+    """The clearing partitioner skipped a quarantined or invalid record at `position` of its symbol partition."""
 
     position: int
 

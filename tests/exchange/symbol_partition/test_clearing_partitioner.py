@@ -1,6 +1,7 @@
 """The clearing partitioner forwards each trade with its exact price and quantity, and loses none silently."""
 
 import pytest
+from msgspec.structs import replace
 
 from exchange.records.clearing.trades import (
     InstrumentListed,
@@ -73,3 +74,5 @@ def test_quarantined_malformed_and_unlisted_trades_are_reported() -> None:
     assert decode(partitioner.reject_quarantined(5, "tape", 0, 0, 0, encode(trade))) == [TradeNotCleared(5)]
     assert decode(partitioner.apply(6, "tape", 0, 0, 0, encode(trade)[:-1])) == [TradeNotCleared(6)]
     assert apply(partitioner, "tape", trade) == [TradeNotCleared(77)]
+    apply(partitioner, "refdata", PAIR)
+    assert apply(partitioner, "tape", replace(trade, units=(5, 19, 25, 4))) == [TradeNotCleared(77)]
