@@ -12,7 +12,7 @@ from backoffice.booking.entry import Entry
 from backoffice.booking.positions import update_positions
 from backoffice.booking.rules import BookingRules, Identity
 from backoffice.config.calendar import SECOND
-from backoffice.database.bulk import insert_rows, is_among, prefer_indexes
+from backoffice.database.bulk import insert_rows, is_among
 from backoffice.database.schema import fill_journal
 
 _COLUMNS = fill_journal.c
@@ -27,7 +27,6 @@ class Journal:
     """
 
     def __init__(self, connection: Connection, rules: BookingRules) -> None:
-        prefer_indexes(connection)
         self._connection, self._rules = connection, rules
         self._last_stored_id: int = connection.scalar(select(func.max(_COLUMNS.id))) or 0
         self._added: list[Entry] = []

@@ -8,7 +8,6 @@ from backoffice.booking.entry import Action, Entry
 from backoffice.booking.positions import NetPosition
 from backoffice.config.model import DropCopyConfig
 from backoffice.database.amount import format_amount
-from backoffice.database.bulk import prefer_indexes
 from backoffice.database.schema import fill_journal, net_positions
 
 
@@ -63,7 +62,6 @@ def read_fills(
     connection: Connection, account: str | None = None, symbol: str | None = None, limit: int = 100
 ) -> list[FillRow]:
     """Return the last `limit` booked entries in execution order: fills, their corrections, and placeholders."""
-    prefer_indexes(connection)
     filters = {name: value for name, value in (("account", account), ("symbol", symbol)) if value is not None}
     positions = connection.execute(select(net_positions).filter_by(**filters)).all()
     # Execution order is indexed only within an account and symbol, so merge the latest entries of each.

@@ -17,7 +17,6 @@ from backoffice.booking.positions import read_booked
 from backoffice.booking.rules import BookingRules
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
-from backoffice.database.bulk import prefer_indexes
 from backoffice.database.log import read_open_holes, resolve_hole
 from backoffice.database.schema import fill_journal, holes, net_positions
 from backoffice.database.store import Database
@@ -165,7 +164,6 @@ class _Comparison:
             else:
                 self._result.conflicts += 1
                 self._describe(conflict)
-        prefer_indexes(connection)
         for account, symbol in sorted(connection.execute(select(net_positions.c.account, net_positions.c.symbol))):
             for entry in read_booked(connection, account, symbol, encode_time(start)):
                 if entry.sort_key >= encode_time(end):

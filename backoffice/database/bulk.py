@@ -34,13 +34,3 @@ def is_among(connection: Connection, column: ColumnElement[str], values: Collect
     if connection.dialect.name == "sqlite":
         return column.in_(values)
     return column == any_(func.string_to_array("\x01".join(values), "\x01"))
-
-
-def prefer_indexes(connection: Connection) -> None:
-    """Make PostgreSQL use indexes for the rest of the transaction.
-
-    Its statistics and cached plans lag behind a fast-growing table, so it would scan or sort all of it for each page.
-    """
-    if connection.dialect.name == "postgresql":
-        settings = ("enable_seqscan", "enable_bitmapscan", "enable_sort", "jit")
-        connection.exec_driver_sql("SELECT " + ", ".join(f"set_config('{name}', 'off', true)" for name in settings))

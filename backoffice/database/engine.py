@@ -20,6 +20,8 @@ _CLIENT_DEFAULTS = {
 _SERVER_OPTIONS = (
     "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=5 -c tcp_user_timeout=20000"
     f" -c synchronous_commit=on -c lock_timeout={LOCK_TIMEOUT_S}s"
+    # Statistics and cached plans lag behind a fast-growing table, so the planner would scan or sort it for each page.
+    " -c enable_seqscan=off -c enable_bitmapscan=off -c enable_sort=off -c jit=off -c max_parallel_workers_per_gather=0"
 )
 
 

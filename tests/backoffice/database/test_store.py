@@ -100,3 +100,12 @@ def test_errors_hide_the_password():
     with pytest.raises(DatabaseUnavailableError) as raised:
         Database("postgresql://ann:secret@127.0.0.1:1/books?password=secret").verify(IDENTITY)
     assert "secret" not in str(raised.value)
+
+
+def test_postgresql_reads_a_page_by_index_without_statistics(postgres):
+    with closing(Database(postgres.create_schema())) as database:
+        database.migrate(IDENTITY)
+        with database.read() as connection:
+            page = "SELECT * FROM dropcopy_log WHERE position BETWEEN 1 AND 2000 ORDER BY position"
+            plan = connection.scalar(text(f"EXPLAIN (COSTS OFF) {page}"))
+    assert plan == "Index Scan using dropcopy_log_pkey on dropcopy_log"
