@@ -164,7 +164,7 @@ class _HttpTransport:
             except ApiError as error:
                 is_temporary = error.code in TEMPORARY_CODES and self._has_connected
                 if not is_temporary or time.monotonic() + delay_s >= deadline:
-                    if unknown is not None and error.transaction is None:
+                    if unknown is not None and error.outcome is None:
                         raise unknown from error  # this error would suggest that nothing was executed
                     raise
                 if error.code == "outcome_unknown":
@@ -187,4 +187,4 @@ class _HttpTransport:
             self._has_connected = True
             code = "unreachable" if body is None else "outcome_unknown"
             raise ApiError(code, f"no valid response: {reason_of(error)}") from error
-        raise ApiError(failure.code, failure.message, failure.transaction)
+        raise ApiError(failure.code, failure.message, failure.outcome)

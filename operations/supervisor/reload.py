@@ -224,6 +224,8 @@ class _Reloader:
             lines.append(f"{', '.join(self._added)} added")
         if names:
             lines.append(f"{', '.join(names)} added: {', '.join(locations)}")
+        if any(config.ledger and config.ledger.tokens != self._venue.tokens for config in self._current.values()):
+            lines.append(f"ledger tokens are now: {', '.join(token.name for token in self._venue.tokens) or 'none'}")
         if self._processes and not supervised:
             lines.append(f"to be started: {', '.join(self._processes)}")
         return "\n".join(lines) or "nothing to add: the venue already matches the config"

@@ -1,6 +1,9 @@
 """The error codes of the ledger API."""
 
+from operations.ledger.api.responses import Outcome
+
 HTTP_STATUSES = {
+    "malformed_http": 400,
     "malformed_json": 400,
     "invalid_request": 400,
     "invalid_amount": 400,
@@ -38,18 +41,18 @@ class ApiError(Exception):
     """A failed request. The server raises it to send an error response, and the client raises it on receiving one.
 
     `code` is a key of HTTP_STATUSES, or `unreachable` if the client could not connect. If the ledger recorded a reject,
-    `code` is its status and `transaction` is its id.
+    `code` is its status and `outcome` has the details.
     """
 
-    def __init__(self, code: str, message: str, transaction: int | None = None) -> None:
+    def __init__(self, code: str, message: str, outcome: Outcome | None = None) -> None:
         super().__init__(f"{code}: {message}")
         self.code = code
         self.message = message
-        self.transaction = transaction
+        self.outcome = outcome
 
     @property
     def http_status(self) -> int:
         """The status of the response that carries this error."""
-        if self.transaction is not None and self.code != "reference_conflict":
+        if self.outcome is not None and self.code != "reference_conflict":
             return REJECTED
         return HTTP_STATUSES.get(self.code, 500)

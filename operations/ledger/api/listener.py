@@ -4,16 +4,44 @@ The event loop's own servers accept without a limit, and report a TLS connection
 """
 
 import asyncio
+import logging
 import socket
 import ssl
 from contextlib import suppress
 
+import msgspec
 from aiohttp import web
 
 from exchange.clearing.service.limits import LedgerApiLimits
+from operations.ledger.api.errors import ApiError
+from operations.ledger.api.responses import Error
 
 _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0
+_HEADER_COUNT = 32
+_HEADER_BYTES = 2048
+_READ_BYTES = 64 * 1024
+_ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
+_SILENT = logging.Logger("http", logging.CRITICAL)
+"""aiohttp logs malformed input with a traceback, so anyone could flood the log."""
+
+
+def error_response(error: ApiError) -> web.Response:
+    """Return the JSON response for an error."""
+    body = msgspec.json.encode(Error(error.code, error.message, error.outcome))
+    status = error.http_status
+    return web.Response(body=body, status=status, headers=_ERROR_HEADERS.get(status), content_type="application/json")
+
+
+class _HttpConnection(web.RequestHandler):
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        """Replace the plain-text response to a request that cannot be parsed. The server handles all other errors."""
+        allowed = f"HTTP/1.1 with at most {_HEADER_COUNT} headers of {_HEADER_BYTES} bytes"
+        response = error_response(ApiError("malformed_http", f"the request cannot be parsed; allowed: {allowed}"))
+        response.force_close()
+        return response
 
 
 class HttpListener:
@@ -25,6 +53,7 @@ class HttpListener:
         self._listening = listening
         self._server = server
         self._limits = limits
+        self._timeout_s = limits.ledger_client_timeout_ms / 1000
         self._tls = tls
         self._handshakes: set[asyncio.Task[None]] = set()
         listening.setblocking(False)
@@ -52,8 +81,26 @@ class HttpListener:
             await asyncio.sleep(_RETRY_S)
 
     async def _connect(self, connection: socket.socket) -> None:
-        timeout_s = None if self._tls is None else self._limits.ledger_client_timeout_ms / 1000
+        timeout_s = None if self._tls is None else self._timeout_s
         with suppress(OSError):  # the loop closes the socket after a failed handshake
             await asyncio.get_running_loop().connect_accepted_socket(
-                self._server, connection, ssl=self._tls, ssl_handshake_timeout=timeout_s, ssl_shutdown_timeout=timeout_s
+                self._create_protocol,
+                connection,
+                ssl=self._tls,
+                ssl_handshake_timeout=timeout_s,
+                ssl_shutdown_timeout=timeout_s,
             )
+
+    def _create_protocol(self) -> _HttpConnection:
+        return _HttpConnection(
+            self._server,
+            loop=asyncio.get_running_loop(),
+            logger=_SILENT,
+            access_log=_SILENT,
+            keepalive_timeout=self._timeout_s,
+            lingering_time=self._timeout_s,
+            max_headers=_HEADER_COUNT,
+            max_field_size=_HEADER_BYTES,
+            read_bufsize=_READ_BYTES,
+            auto_decompress=False,
+        )

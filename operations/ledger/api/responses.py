@@ -13,14 +13,6 @@ class Response(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
 
 
-class Error(Response, frozen=True):
-    """A failed request. `transaction` is present if the ledger recorded a reject, and `code` is then its status."""
-
-    code: str
-    message: str
-    transaction: int | None = None
-
-
 class Outcome(Response, frozen=True):
     """The result of a submission. `status` is `ok` or the reason for the reject.
 
@@ -45,6 +37,14 @@ class Outcome(Response, frozen=True):
             self.provisional and "provisional",
         )
         return "; ".join(note for note in notes if note)
+
+
+class Error(Response, frozen=True):
+    """A failed request. `outcome` is present if the ledger recorded a reject, and `code` is then its status."""
+
+    code: str
+    message: str
+    outcome: Outcome | None = None
 
 
 class Page(Response, Generic[_Item], frozen=True):

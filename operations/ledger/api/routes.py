@@ -92,11 +92,11 @@ def _encode_cursor(cursor: object) -> str | None:
 async def submit(context: Context, parameters: _Submit, body: Submission) -> Outcome:
     """Execute one operation.
 
-    A reject is an error response with the id of its transaction.
+    A reject is an error response that contains the outcome.
     """
     [outcome] = await submit_batch(context, parameters, [body])
     if outcome.status != "ok":
-        raise ApiError(outcome.status, outcome.explain() or "the operation was rejected", outcome.transaction)
+        raise ApiError(outcome.status, outcome.explain() or "the operation was rejected", outcome)
     return outcome
 
 

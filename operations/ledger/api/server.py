@@ -1,7 +1,6 @@
 """The ledger's HTTP server: authenticates requests, limits their size and duration, and sends coded errors."""
 
 import asyncio
-import logging
 import socket
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -22,9 +21,8 @@ from exchange.telemetry.log import logger
 from exchange.unix_sockets import unix_address
 from operations.ledger.api.dispatch import call_route, find_route
 from operations.ledger.api.errors import ApiError
-from operations.ledger.api.listener import HttpListener
+from operations.ledger.api.listener import HttpListener, error_response
 from operations.ledger.api.openapi import build_openapi
-from operations.ledger.api.responses import Error
 from operations.ledger.api.routes import Context, Route
 from operations.ledger.api.statement_job import CsvFile, StatementBuilder
 from operations.ledger.api.tokens import OPERATOR_TOKEN, check_account, check_permission, hash_token
@@ -32,12 +30,7 @@ from operations.ledger.api.tokens import OPERATOR_TOKEN, check_account, check_pe
 log = logger()
 
 _BACKLOG = 1024
-_HEADER_COUNT = 32
-_HEADER_BYTES = 2048
 _CHUNK_BYTES = 64 * 1024
-_ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
-_SILENT = logging.Logger("http", logging.CRITICAL)
-"""aiohttp would log each malformed request with a traceback, which may quote a token."""
 
 
 class ApiServer:
@@ -82,17 +75,7 @@ class ApiServer:
         await asyncio.gather(*(listener.close() for listener in self._listeners))
 
     def _listen(self, listening: socket.socket, identity: TokenEntry | None, tls: TlsEntry | None) -> None:
-        server = web.Server(
-            partial(self._handle, identity),
-            logger=_SILENT,
-            access_log=None,
-            keepalive_timeout=self._timeout_s,
-            lingering_time=self._timeout_s,
-            max_headers=_HEADER_COUNT,
-            max_field_size=_HEADER_BYTES,
-            read_bufsize=_CHUNK_BYTES,
-            auto_decompress=False,
-        )
+        server = web.Server(partial(self._handle, identity))
         context = None if tls is None else server_context(tls)
         self._listeners.append(HttpListener(listening, server, self._limits, context))
 
@@ -104,18 +87,18 @@ class ApiServer:
             else:
                 route, path_values = find_route(request.rel_url.parts)
                 if request.method != route.method:
-                    response = _error_response(ApiError("method_not_allowed", f"use {route.method} for {route.path}"))
+                    response = error_response(ApiError("method_not_allowed", f"use {route.method} for {route.path}"))
                     response.headers["Allow"] = route.method
                 else:
                     token = token or self._authenticate(request)
                     return await self._serve(request, route, [*path_values, *request.query.items()], token)
         except ApiError as error:
-            response = _error_response(error)
+            response = error_response(error)
         except LedgerError as error:
-            response = _error_response(ApiError(error.code, str(error)))
+            response = error_response(ApiError(error.code, str(error)))
         except Exception:
             log.exception("ledger request failed", path=request.path)
-            response = _error_response(ApiError("internal_error", "the request failed; see the log of the venue"))
+            response = error_response(ApiError("internal_error", "the request failed; see the log of the venue"))
         if token is None:
             response.force_close()  # only a client with a token may keep one of the connections
         return await self._send(request, response)
@@ -144,6 +127,7 @@ class ApiServer:
             body = await self._read_body(request)
             context = Context(token, self._service.queries, self._service, self._statements)
             result = await call_route(route, context, parameters, body)
+            del body  # it is no longer counted
         if isinstance(result, CsvFile):
             with result.file:
                 response = web.StreamResponse(headers={"Content-Type": "text/csv; charset=utf-8"})
@@ -175,7 +159,7 @@ class ApiServer:
         except TimeoutError as error:
             raise ApiError("request_timeout", f"the body did not arrive within {self._timeout_s:g} s") from error
         except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
-            raise ApiError("invalid_request", "the request body is incomplete or wrongly framed") from error
+            raise ApiError("malformed_http", "the request body is incomplete or wrongly framed") from error
         return bytes(body)
 
     async def _send(
@@ -192,9 +176,3 @@ class ApiServer:
             if request.transport is not None:
                 request.transport.abort()
         return response
-
-
-def _error_response(error: ApiError) -> web.Response:
-    body = msgspec.json.encode(Error(error.code, error.message, error.transaction))
-    status = error.http_status
-    return web.Response(body=body, status=status, headers=_ERROR_HEADERS.get(status), content_type="application/json")
