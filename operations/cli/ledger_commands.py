@@ -131,6 +131,7 @@ def _command(
             run(request, **arguments)
 
         vars(command)["__signature__"] = inspect.Signature([*own.values(), *shared])
+        command.__annotations__ = {}  # typer would prefer these to the signature
         words = f"{'function ' if group is _function else ''}{name} {example}"
         command.__doc__ = f"{inspect.getdoc(build)}\n\nExample: ordinal ledger config/demo.toml {words}"
         group.command(name, rich_help_panel="Operations" if run is _submit else "Queries")(command)

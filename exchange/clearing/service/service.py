@@ -58,6 +58,7 @@ class LedgerService:
         self._clients = clients
         self._client = clients[CLEARING]
         self._limits = limits
+        self.page_size = limits.ledger_page_size
         self._clock = clock or asyncio.get_running_loop().time
         self._publication = self._client.publication(CLEARING, operations_stream(process), None, from_end=True)
         self._submitter = Submitter(self._publication, limits)

@@ -31,18 +31,19 @@ async def convert_batch(batch: Sequence[api.Submission], token: TokenEntry, scal
     try:
         for submission in batch:
             operation = submission.operation
-            if isinstance(operation, api.AdminOperation):
-                check_permission(token, "admin")
-                if isinstance(operation, api.RegisterFunction) and len(batch) > 1:  # compiling can take seconds
-                    raise ApiError("invalid_request", "register_function must be the only operation of its request")
-                record = await _convert_admin(operation)
+            record: records.Operation
+            if isinstance(operation, api.LinkedOperation):
+                record = _convert_linked(operation, scales)
             elif isinstance(operation, api.Chain):
                 record = records.Chain(tuple(_convert_linked(each, scales) for each in operation.operations))
             elif isinstance(operation, api.SetAside):
                 units = parse_amount(operation.amount, operation.asset, scales, minimum=0)
                 record = SetAside(operation.account, operation.asset, units)
             else:
-                record = _convert_linked(operation, scales)
+                check_permission(token, "admin")
+                if isinstance(operation, api.RegisterFunction) and len(batch) > 1:  # compiling can take seconds
+                    raise ApiError("invalid_request", "register_function must be the only operation of its request")
+                record = await _convert_admin(operation)
             converted.append(records.Submission(record, submission.reference or "", token.name))
     except ApiError as error:
         if len(batch) == 1:

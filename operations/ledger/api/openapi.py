@@ -13,11 +13,11 @@ from operations.ledger.api.statement_job import CsvFile
 _REFERENCE = "#/components/schemas/{name}"
 
 
-def build_openapi() -> dict[str, object]:
-    """Return the document."""
+def build_openapi(page_size: int) -> dict[str, object]:
+    """Return the document. `page_size` is the largest `limit` that this venue allows."""
     paths: dict[str, dict[str, object]] = {}
     for route in ROUTES:
-        paths.setdefault(route.path, {})[route.method.lower()] = _describe_route(route)
+        paths.setdefault(route.path, {})[route.method.lower()] = _describe_route(route, page_size)
     types = [each for route in ROUTES for each in (route.body, route.response) if each not in (None, CsvFile)]
     errors = {REJECTED: "The ledger recorded a reject. The code is the transaction's status."} | {
         status: "Codes: " + ", ".join(code for code in HTTP_STATUSES if HTTP_STATUSES[code] == status)
@@ -39,7 +39,7 @@ def build_openapi() -> dict[str, object]:
     }
 
 
-def _describe_route(route: Route) -> dict[str, object]:
+def _describe_route(route: Route, page_size: int) -> dict[str, object]:
     summary, _, description = (inspect.getdoc(route.handler) or "").partition("\n\n")
     statuses = sorted({*HTTP_STATUSES.values(), REJECTED})
     described: dict[str, object] = {
@@ -51,7 +51,9 @@ def _describe_route(route: Route) -> dict[str, object]:
                 "name": field.name,
                 "in": "path" if f"{{{field.name}}}" in route.path else "query",
                 "required": field.required,
-                "schema": _describe_type(field.type) | ({} if field.required else {"default": field.default}),
+                "schema": _describe_type(field.type)
+                | ({} if field.required else {"default": field.default})
+                | ({"maximum": page_size} if field.name == "limit" else {}),
             }
             for field in msgspec.structs.fields(route.parameters)
         ],

@@ -138,8 +138,9 @@ class CallFunction(_Tagged, frozen=True):
 
 
 LinkedOperation = (
-    OpenAccount | Deposit | Withdrawal | Transfer | PlaceHold | PostHold | ReleaseHold | Reversal | CallFunction
+    Transfer | CallFunction | Deposit | Withdrawal | OpenAccount | PlaceHold | PostHold | ReleaseHold | Reversal
 )
+"""The operations that a chain may contain. The most frequent come first, because `isinstance` tries each in turn."""
 
 
 class Chain(_Tagged, frozen=True):

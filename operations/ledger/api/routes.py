@@ -63,8 +63,8 @@ class _Statement(Request, frozen=True):
 
 
 class _Paging(Request, frozen=True, kw_only=True):
-    cursor: Annotated[str, msgspec.Meta(description="The `next` of the previous page.")] = ""
-    limit: Annotated[int, msgspec.Meta(ge=1, description="At most the venue's `ledger_page_size`.")] = 100
+    cursor: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]*$", description="The `next` of the previous page.")] = ""
+    limit: Annotated[int, msgspec.Meta(ge=1, description="The largest number of items.")] = 100
 
     def decode_cursor(self, schema: type[_Cursor]) -> _Cursor | None:
         try:

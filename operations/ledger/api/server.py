@@ -82,7 +82,7 @@ class ApiServer:
     async def _handle(self, token: TokenEntry | None, request: web.BaseRequest) -> web.StreamResponse:
         try:
             if request.path == "/openapi.json" and request.method == "GET":
-                self._openapi = self._openapi or msgspec.json.encode(build_openapi())
+                self._openapi = self._openapi or msgspec.json.encode(build_openapi(self._service.page_size))
                 response = web.Response(body=self._openapi, content_type="application/json")
             else:
                 route, path_values = find_route(request.rel_url.parts)
