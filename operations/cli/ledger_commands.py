@@ -17,6 +17,7 @@ import msgspec
 import typer
 
 from exchange.hosting.process_config import Permission
+from exchange.records.clearing.amounts import MAX_SCALE
 from exchange.telemetry.reasons import reason_of, system_reason_of
 from operations.cli import ledger_output as output
 from operations.cli.admin_commands import PortBase
@@ -160,7 +161,7 @@ def _open(account: Account) -> api.Operation:
 
 
 @_command("asset", _submit, "EUR 2")
-def _asset(asset: Asset, scale: Annotated[int, typer.Argument(metavar="SCALE", min=0)]) -> api.Operation:
+def _asset(asset: Asset, scale: Annotated[int, typer.Argument(metavar="SCALE", min=0, max=MAX_SCALE)]) -> api.Operation:
     """Define an asset with SCALE decimal places."""
     return api.DefineAsset(asset, scale)
 

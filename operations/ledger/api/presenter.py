@@ -82,8 +82,7 @@ class Presenter:
             ],
             submitter=transaction.submitter or None,
             reference=(transaction.reference or None) if sees_reference else None,
-            # The text about a repeated reference may quote it.
-            message=details.text if sees_reference or details.first_id is None else None,
+            message=details.text,
             failed_index=details.failed_index,
             first_transaction=details.first_id,
         )

@@ -26,7 +26,7 @@ class Commands:
     def __init__(self, directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.data = directory / ("d" * 110)  # longer than a socket address
         self.config = directory / "ledger.toml"
-        self.config.write_text(LEDGER.read_text() + "\n[limits]\nledger_timeout_ms = 2000\n")
+        self.config.write_text(LEDGER.read_text())
         self.credentials = directory / "ledger.credentials.toml"
         self.credentials.write_text((CONFIGS / self.credentials.name).read_text())
         self._capsys = capsys
@@ -73,17 +73,19 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
         assert "reference_conflict" in ledger.run("deposit a 1 GBP --ref r", 1)
         assert "too many decimal places" in ledger.run("deposit a 0.001 GBP", 2)
 
+        ledger.config.write_text(LEDGER.read_text() + "[limits]\nledger_timeout_ms = 300")  # only the command sees it
         os.kill(pid := venue.pids()["ledger"], signal.SIGSTOP)
         try:
             reference = ledger.run("deposit b 1000 GBP", 3).partition("repeat the command with ")[2]
         finally:
             os.kill(pid, signal.SIGCONT)
+        ledger.config.write_text(LEDGER.read_text())
         ledger.run(f"deposit b 1000 GBP {reference}")
 
         assert asyncio.run(read_total(venue.port_base + 70, "demo")) == "1200.50"
         ledger.credentials.write_text(ledger.run("token b --account b"))
-        options = "--data", str(ledger.data), "--port-base", str(venue.port_base)
-        assert ordinal("admin", str(ledger.config), "reload", *options).stdout == "ledger tokens are now: b\n"
+        reloaded = ordinal("admin", str(ledger.config), "reload", "--data", str(ledger.data))
+        assert reloaded.stdout == "ledger tokens are now: b\n", reloaded.stderr
         assert asyncio.run(read_total(venue.port_base + 70, ledger.err.split()[-1])) == "1200.50"
         with pytest.raises(ApiError, match="unauthorized"):
             asyncio.run(read_total(venue.port_base + 70, "demo"))
