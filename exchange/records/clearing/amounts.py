@@ -7,8 +7,7 @@ import msgspec
 from exchange.records.codec import MAX_INT
 
 MAX_AMOUNT = 2**127 - 1
-MIN_AMOUNT = -MAX_AMOUNT
-"""The signed 128-bit range without -2**127, so that every amount can be negated."""
+"""The largest magnitude: the signed 128-bit range without -2**127, so that every amount can be negated."""
 
 MAX_SCALE = 18
 

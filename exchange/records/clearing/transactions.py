@@ -19,7 +19,7 @@ from exchange.records.kinds import Kind
 
 MAX_ENTRIES = 256
 MAX_TRANSACTION_BYTES = 128 * 1024
-"""The size of a snapshot piece, which every venue's `record_bytes` must already allow."""
+"""A venue with clearing must have a `record_bytes` of at least this size."""
 
 
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
