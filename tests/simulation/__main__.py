@@ -15,7 +15,7 @@ from multiprocessing import get_context
 
 from tests.simulation.faults import KINDS, Hits
 from tests.simulation.mutations import MUTATIONS
-from tests.simulation.simulation import Outcome, simulate
+from tests.simulation.simulation import SeedResult, simulate
 
 _LINES_SHOWN = 60
 
@@ -29,22 +29,25 @@ def main() -> int:
     parser.add_argument("--fault", action="append", choices=KINDS, default=[], help="inject only these faults")
     arguments = parser.parse_args()
     hits: Hits = Counter()
+    accepted: Counter[str] = Counter()
     failed, steps, requests = 0, 0, 0
     for outcome in _outcomes(
         range(arguments.start, arguments.start + arguments.seeds), arguments.mutation, arguments.fault
     ):
         hits.update(outcome.hits)
+        accepted.update(outcome.accepted)
         steps += outcome.steps
         requests += outcome.requests
         if outcome.failure is not None:
             failed += 1
             _print_failure(outcome, arguments.mutation, with_log=arguments.seeds == 1)
     _print_hits(hits)
+    print("accepted by the ledger:", ", ".join(f"{count} {name}" for name, count in sorted(accepted.items())))
     print(f"{arguments.seeds} seeds from {arguments.start}: {failed} failed, {requests} requests, {steps} steps")
     return 1 if failed else 0
 
 
-def _outcomes(seeds: range, mutation: str | None, faults: Sequence[str]) -> Iterable[Outcome]:
+def _outcomes(seeds: range, mutation: str | None, faults: Sequence[str]) -> Iterable[SeedResult]:
     run = partial(simulate, mutation=mutation, faults=faults)
     if len(seeds) == 1:
         return [run(seeds[0])]
@@ -52,7 +55,7 @@ def _outcomes(seeds: range, mutation: str | None, faults: Sequence[str]) -> Iter
     return workers.map(run, seeds, chunksize=10)
 
 
-def _print_failure(outcome: Outcome, mutation: str | None, with_log: bool) -> None:
+def _print_failure(outcome: SeedResult, mutation: str | None, with_log: bool) -> None:
     if with_log:
         print("\n".join(outcome.log[-_LINES_SHOWN:]))
     suffix = "" if mutation is None else f" with {mutation}"

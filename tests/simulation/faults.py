@@ -13,7 +13,8 @@ from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess
 
 Hits = Counter[tuple[str, str]]
-DECODERS = ("matcher", "partitioner", "clock")
+DECODERS = ("matcher", "partitioner", "clock", "clearing")
+CLEARING_PROCESSES = ("clearing-a", "clearing-b", "ledger")
 GATEWAYS = ("gateway-1", "gateway-2")
 LOST_TOGETHER = ((), GATEWAYS, GATEWAYS[:1], GATEWAYS[1:])
 """Sets of processes that may be killed when the sequencer's machine crashes."""
@@ -138,6 +139,11 @@ class Faults:
             end.stalled_until = self._world.now + delay
         self._world.later(delay, self._cut_clients)
         self._crash_with_slow_disk(delay, ("partitioner-a", "partitioner-b"))
+
+    def lose_transactions(self) -> None:
+        """Lose the tail together with some of the clearing processes, which would otherwise republish it."""
+        lost = tuple(name for name in CLEARING_PROCESSES if self._rng.random() < 0.6)
+        self._crash_with_slow_disk(self._rng.randrange(20, 200) * MILLISECOND, lost)
 
     def _crash_with_slow_disk(self, delay_ns: int, others: tuple[str, ...]) -> None:
         self._storage().sync_range_ns = (2 * MILLISECOND, 30 * MILLISECOND)
@@ -324,7 +330,7 @@ KINDS: Mapping[str, Callable[[Faults], None]] = {
         Faults.kill, Faults.kill_pair, Faults.flip_bit, Faults.stop, Faults.freeze, Faults.crash, Faults.cut,
         Faults.stall, Faults.slow_network, Faults.jump, Faults.fill_disk, Faults.fail_sync, Faults.slow_disk,
         Faults.lose_disk, Faults.kill_during_disk_io, Faults.kill_during_send, Faults.lose_tail, Faults.lose_reports,
-        Faults.isolate, Faults.reset_numbers,
+        Faults.isolate, Faults.reset_numbers, Faults.lose_transactions,
     )
 }  # fmt: skip
 """All faults, by name."""

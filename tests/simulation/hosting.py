@@ -1,8 +1,8 @@
 """Runs the product's processes inside simulated processes.
 
-The simulator runs the real `run_sequencer`, `run_decoders`, `run_gateway` and operator code. During a simulation, the
-attributes listed in `_host_replacements` are patched to use the environment of the running simulated process, such as
-its clock. No product logic is reimplemented.
+The simulator runs the real `run_sequencer`, `run_decoders`, `run_gateway`, `run_ledger` and operator code. During a
+simulation, the attributes listed in `_host_replacements` are patched to use the environment of the running simulated
+process, such as its clock. No product logic is reimplemented.
 """
 
 import asyncio
@@ -20,6 +20,9 @@ import gateway.reports.dispatcher
 import gateway.run_gateway
 import gateway.sessions.credentials
 import gateway.transport.fix_connection
+from exchange.clearing.functions import sandbox
+from exchange.clearing.service.service import LedgerService
+from exchange.clearing.transactor import deduplication
 from exchange.decoding import driver
 from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
 from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
@@ -38,16 +41,20 @@ from operations.admin import operator_peer
 from operations.config.process_plan import OBSERVER, peer_config, plan_processes
 from operations.config.tables import AccountTable
 from operations.config.venue import Process, Venue
+from operations.ledger import run_ledger
 from tests.exchange.symbol_partition.matching import oracle
 from tests.operations.venues import demo_venue
 from tests.simulation.machines import Machine
 from tests.simulation.network import Listener
-from tests.simulation.world import MILLISECOND, Loop, SimulatedProcess, World
+from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, World
 
 DATA = Path("/simulated")
 PASSWORD = b"demo"
 ACCOUNT = "A1"
 """An account of ACME's."""
+CREDIT_CHECKED = "CRUX"
+QUOTE = "USD"
+"""The quote asset of every instrument."""
 SESSIONS: Mapping[str, Mapping[str, Any]] = {
     "ACME-1": {"stale_after_s": 1},
     "ACME-2": {"mass_cancel": "participant", "orders_at_logon": True},
@@ -62,6 +69,8 @@ each logon. ACME-DC covers whole participants in both user partitions, and CRUX-
 FEED_HEARTBEAT_S = 0.2
 GATEWAY_TIMEOUT_TICKS = 5
 """Clock ticks after which a silent gateway counts as dead. Low enough to occur in a short run."""
+PAGE_TRANSACTIONS = 64
+"""The page size of the deduplication window. Low enough for a short run to close pages."""
 CHILD_KILL_PROBABILITY = 0.05
 """Probability that a snapshot-encoding child process is killed."""
 
@@ -74,6 +83,26 @@ class _SocketPath(type(Path())):  # type: ignore[misc]
 
     def chmod(self, mode: int, *, follow_symlinks: bool = True) -> None:
         """Do nothing: simulated sockets have no permissions."""
+
+
+class _LedgerPort:
+    """Replaces the ledger's HTTP server, and offers the service to the simulated clients instead."""
+
+    def __init__(self, service: LedgerService, *_: object) -> None:
+        self._process = cast(Loop, asyncio.get_running_loop()).process
+        self._process.ledger = service
+
+    def _ignore(self, *_: object) -> None:
+        """There are no sockets and no tokens."""
+
+    set_tokens = listen_tcp = listen_unix = _ignore
+
+    async def close(self) -> None:
+        self._process.ledger = None
+
+
+_compile_once = cache(sandbox.Sandbox)
+"""Compiling is slow, and a sandbox keeps no state between calls."""
 
 
 def machine_of(process: SimulatedProcess) -> Machine:
@@ -102,6 +131,7 @@ ENTRY_POINTS: Mapping[str, EntryPoint] = {
     "committer": _run_committer,
     "decoders": run_decoders.run_decoders,
     "gateway": gateway.run_gateway.run_gateway,
+    "ledger": run_ledger.run_ledger,
 }
 """The entry point of each process family."""
 Replacement = tuple[Any, str, Any]
@@ -122,6 +152,9 @@ class _Time:
     def monotonic_ns(self) -> int:
         return self._world.now
 
+    def monotonic(self) -> float:
+        return self._world.now / SECOND
+
     perf_counter_ns = monotonic_ns
 
 
@@ -139,9 +172,9 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         future: asyncio.Future[list[EncodedPart]] = running().loop.create_future()
         takes_ns = world.rng.randrange(100_000, 30 * MILLISECOND)
         if world.rng.random() < CHILD_KILL_PROBABILITY:
-            world.call_at(world.now + takes_ns, running(), _resolve, future, ChildFailedError("killed"))
+            world.call_at(world.now + takes_ns, running(), resolve, future, ChildFailedError("killed"))
         else:
-            world.call_at(world.now + takes_ns, running(), _resolve, future, encoded)
+            world.call_at(world.now + takes_ns, running(), resolve, future, encoded)
         return future
 
     class Driver(DecoderDriver):
@@ -163,13 +196,16 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return password == PASSWORD
 
     timed = (
-        driver, clock_driver, gateway.clock, gateway.reports.dispatcher,
+        driver, clock_driver, gateway.clock, gateway.reports.dispatcher, run_ledger,
         gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect,
     )  # fmt: skip
     hosts = (run_sequencer, run_committer, run_decoders, gateway.run_gateway)
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
+        (deduplication, "PAGE_TRANSACTIONS", PAGE_TRANSACTIONS),
+        (sandbox, "Sandbox", _compile_once),
+        (run_ledger, "ApiServer", _LedgerPort),
         (run_committer, "Path", _SocketPath),
         (process, "LocalClient", client),
         (process, "handle_hangup", lambda _: None),
@@ -182,12 +218,13 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
             lambda venue, data_dir, peer: with_simulated_addresses(peer_config(venue, data_dir, peer)),
         ),
         *((module, "time", _Time(world)) for module in timed),
-        *((module, "serve", serve) for module in hosts),
+        *((module, "serve", serve) for module in (*hosts, run_ledger)),
         *((module, "freeze_memory", lambda: None) for module in hosts),
     ]
 
 
-def _resolve(future: asyncio.Future[Any], result: Any) -> None:
+def resolve(future: asyncio.Future[Any], result: Any) -> None:
+    """Complete a future with a value or an exception, unless it was cancelled."""
     if future.done():
         return
     if isinstance(result, Exception):
@@ -220,16 +257,19 @@ def with_simulated_addresses(config: ProcessConfig) -> ProcessConfig:
 def simulated_venue(committers: int = 0) -> Venue:
     """Return the demo venue with a second gateway, other drop-copy scopes and `committers` extra committers.
 
-    Sessions reset at midnight, which a forward clock jump can reach.
+    One participant is credit-checked. Sessions reset at midnight, which a forward clock jump can reach.
     """
-    venue = demo_venue()
+    venue = demo_venue(clearing=True)
     names = [f"committer-{number}" for number in range(2, committers + 2)]
     extra = {name: Process(name, "committer", (Role("committer"),), {}, "unix", directory=name) for name in names}
     second = replace(venue.processes["gateway-1"], name="gateway-2")
     return replace(
         venue,
         session_reset="daily 00:00 UTC",
-        processes={**extra, **venue.processes, "gateway-2": second},
+        processes={**extra, **_gather_clocks(venue.processes), "gateway-2": second},
+        participants=tuple(
+            each.model_copy(update={"credit_check": each.name == CREDIT_CHECKED}) for each in venue.participants
+        ),
         accounts=(AccountTable(name=ACCOUNT, participant="ACME"),),
         sessions=tuple(
             session.model_copy(update={"feed_heartbeat_s": FEED_HEARTBEAT_S, **SESSIONS.get(session.comp_id, {})})
@@ -237,6 +277,17 @@ def simulated_venue(committers: int = 0) -> Venue:
             if session.purpose == "order_entry" or session.comp_id in SESSIONS
         ),
     )
+
+
+def _gather_clocks(processes: Mapping[str, Process]) -> dict[str, Process]:
+    """Move the clearing partition's clocks to the clock processes, so that a run can stop all ticks."""
+    moved = dict(processes)
+    for tag in "ab":
+        clock = Role.parse(f"clock:clearing:{tag}")
+        source, target = processes[f"clearing-{tag}"], processes[f"clock-{tag}"]
+        moved[source.name] = replace(source, roles=tuple(role for role in source.roles if role != clock))
+        moved[target.name] = replace(target, roles=(*target.roles, clock))
+    return moved
 
 
 def plan_simulation(

@@ -41,6 +41,7 @@ class Member(FixClient):
         self._symbols = symbols
         self._pause_ms = rng.choice((40, 100, 300))
         self._spread = rng.choice((2, 6))
+        self._is_aggressive = rng.random() < 0.4
         self._mass_request_rate = rng.choice((2, 2, 10))
         """Mass requests per 40 requests."""
         self._accepted: set[bytes] = set()
@@ -167,8 +168,8 @@ class Member(FixClient):
         return b"11=%b\x0141=%b\x01%b60=%b\x01" % (cl_ord_id, order, _instrument(symbol, side), self._time())
 
     def _quantity_and_price(self, side: int) -> bytes:
-        """Draw a quantity and a price around 10.00, with bids mostly below asks."""
-        middle = 1000 + (-self._spread if side == 1 else self._spread) // 2
+        """Draw a quantity and a price around 10.00, with bids mostly below asks unless the member is aggressive."""
+        middle = 1000 + (-self._spread if (side == 1) != self._is_aggressive else self._spread) // 2
         price = middle + self._rng.randrange(-self._spread, self._spread + 1)
         return b"38=%d\x0140=2\x0144=%d.%02d\x01" % (self._rng.randrange(1, 20), price // 100, price % 100)
 

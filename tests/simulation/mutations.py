@@ -11,7 +11,6 @@ from exchange.decoding.checkpoints.checkpointer import Checkpointer
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import Runner
 from exchange.records.positions import End, Position
-from exchange.streams.levels import SEQUENCED
 from exchange.streams.local import appender, client
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage import log
@@ -19,6 +18,7 @@ from exchange.streams.local.storage.log_reader import LoadedLog
 from exchange.streams.local.stream_writer import StreamWriter
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.matcher import Matcher
+from tests.simulation.clearing_mutations import CLEARING_MUTATIONS, read_live_edge
 from tests.simulation.hosting import Replacement
 from tests.simulation.session_mutations import SESSION_MUTATIONS
 from tests.simulation.world import World
@@ -26,12 +26,7 @@ from tests.simulation.world import World
 
 def live_partitioner(_: World) -> Iterator[Replacement]:
     """Make the partitioner read the live edge, so that members receive reports whose cause can still be lost."""
-    original = DecoderDriver.__init__
-
-    def init(self: DecoderDriver, make: Any, partition: str, tag: str, _: int, *others: Any) -> None:
-        original(self, make, partition, tag, SEQUENCED, *others)
-
-    yield DecoderDriver, "__init__", init
+    yield from read_live_edge("partitioner")
 
 
 def no_republish(_: World) -> Iterator[Replacement]:
@@ -149,7 +144,7 @@ def _settle(sequencer: Sequencer, settled: Any) -> None:
 
 
 Mutation = Callable[[World], Iterator[Replacement]]
-MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | {
+MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | CLEARING_MUTATIONS | {
     mutation.__name__: mutation
     for mutation in (
         live_partitioner, no_republish, stale_epoch, wall_clock_in_matcher, iterated_set, unsettled_checkpoint,
@@ -159,6 +154,11 @@ MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | {
 """All mutations, by name."""
 
 EXPOSING_FAULTS = {
+    "answer_before_commit": ("lose_transactions",),
+    "references_not_restored": ("lose_transactions",),
+    "view_without_function_state": ("lose_transactions",),
+    "live_risk_decoder": ("slow_disk",),
+    "live_clearer": ("slow_disk",),
     "iterated_set": ("jump",),
     "fencing_tokens_lost": ("isolate", "cut"),
     "fenced_owner_reclaims": ("isolate", "cut"),

@@ -17,7 +17,9 @@ from exchange.streams.local.protocol.block import DamagedBlockError
 from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
 from exchange.telemetry.log import structlog
 from tests.simulation.checkers import (
+    balances,
     books,
+    budgets,
     causes,
     checkpoints,
     consequences,
@@ -28,6 +30,7 @@ from tests.simulation.checkers import (
     replicas,
     reports,
     requests,
+    submissions,
 )
 from tests.simulation.checkers.evidence import Evidence, read_evidence
 from tests.simulation.faults import Faults, Hits
@@ -49,6 +52,9 @@ RECOVERY_TIMEOUT_NS = 20 * SECOND
 CHECKERS = (
     positions,
     causes,
+    submissions,
+    balances,
+    budgets,
     derivation,
     consequences,
     requests,
@@ -70,7 +76,7 @@ class NoProgressError(AssertionError):
 
 
 @dataclass
-class Outcome:
+class SeedResult:
     """The result of a run. `failure` describes the error found by a checker or by the product itself."""
 
     seed: int
@@ -78,10 +84,12 @@ class Outcome:
     hits: Hits = field(default_factory=Counter)
     steps: int = 0
     requests: int = 0
+    accepted: Counter[str] = field(default_factory=Counter)
+    """The ledger's accepted transactions, by operation."""
     log: list[str] = field(default_factory=list)
 
 
-def simulate(seed: int, mutation: str | None = None, faults: Sequence[str] = ()) -> Outcome:
+def simulate(seed: int, mutation: str | None = None, faults: Sequence[str] = ()) -> SeedResult:
     """Run one seed to completion or to its first failure, optionally with a mutation.
 
     `faults` names the faults to inject. The default is the mutation's exposing faults, or a random selection.
@@ -90,16 +98,19 @@ def simulate(seed: int, mutation: str | None = None, faults: Sequence[str] = ())
         return _simulate(seed, mutation, faults or EXPOSING_FAULTS.get(mutation or "", ()))
 
 
-def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> Outcome:
+def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> SeedResult:
     world = World(seed)
-    outcome = Outcome(seed)
+    outcome = SeedResult(seed)
     bits = FlippedBits(world)
     patches = () if mutation is None else MUTATIONS[mutation](world)
     with hosted(world, (*bits.replacements(), *patches)), _captured_log(world, outcome.log):
         venue = SimulatedVenue(world)
         faults = Faults(venue, bits, kinds)
         try:
-            _run(venue, faults)
+            evidence = _run(venue, faults)
+            outcome.accepted.update(type(each.operation).__name__ for each in evidence.transactions if not each.status)
+            for checker in CHECKERS:
+                checker.check(evidence)
         except (AssertionError, LogError, DamagedBlockError) as error:
             outcome.failure = "\n".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
         outcome.hits, outcome.steps = faults.hits, world.steps
@@ -107,17 +118,18 @@ def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> Outcome:
     return outcome
 
 
-def _run(venue: SimulatedVenue, faults: Faults) -> None:
+def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     world = venue.world
     venue.open()
     faults.begin(venue.world.rng.choice((0, 200 * MILLISECOND)), CHAOS_NS)
     _advance(venue, CHAOS_NS)
     faults.heal()
     _advance(venue, world.now + TRADING_AFTER_NS)
-    for client in venue.clients:
+    clients = *venue.clients, *venue.ledger_users
+    for client in clients:
         client.quiet = True
     _advance(venue, CHAOS_NS + LONGEST_FAULT_NS)
-    _run_until(venue, "every member has every answer", lambda: all(client.is_idle for client in venue.clients))
+    _run_until(venue, "every client has every answer", lambda: all(client.is_idle for client in clients))
     venue.end("clock-a", "clock-b")
     _advance(venue, world.now + LAST_TICK_NS)
     _run_until(venue, "every decoder has read everything", venue.is_caught_up)
@@ -130,9 +142,7 @@ def _run(venue: SimulatedVenue, faults: Faults) -> None:
     venue.end("sequencer")
     _run_until(venue, "the sequencer has stopped", lambda: not venue.processes["sequencer"].alive)
     assert not faults.bits.undetected, f"undetected replica mismatch: {faults.bits.undetected}"
-    evidence = _evidence(venue)
-    for checker in CHECKERS:
-        checker.check(evidence)
+    return _evidence(venue)
 
 
 def _evidence(venue: SimulatedVenue) -> Evidence:
@@ -141,6 +151,8 @@ def _evidence(venue: SimulatedVenue) -> Evidence:
         log,
         settled=venue.settled,
         decoders=[(driver.partition, driver.status().position, driver.decoder) for driver in venue.drivers()],
+        ledger_users=venue.ledger_users,
+        view=venue.processes["ledger"].ledger._view.state,
         members=venue.members,
         drop_copies=venue.drop_copies,
     )

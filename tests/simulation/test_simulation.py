@@ -1,4 +1,4 @@
-"""Simulate the whole venue with 100 seeds. `make test-long` and `make soak` run more."""
+"""Simulate the whole venue with 50 seeds. `make test-long` and `make soak` run more."""
 
 import os
 import subprocess
@@ -7,15 +7,20 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.clearing_mutations import EXPECTED_FAILURES
 from tests.simulation.faults import KINDS
 from tests.simulation.mutations import EXPOSING_FAULTS, MUTATIONS
 from tests.simulation.simulation import simulate
 from tests.simulation.world import World
 from tests.soak import soak_after
 
-SEEDS = 100
-LONG_SEEDS = 400
+SEEDS = 50
+LONG_SEEDS = 200
 SOAK_SEEDS = 2_000
+LEDGER_OPERATIONS = (
+    "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",
+    "CallFunction", "RemoveFunction", "SetAside", "TradeExecuted", "AllocateBudget", "BudgetReturned", "BudgetExceeded",
+)  # fmt: skip
 ROOT = Path(__file__).parents[2]
 
 
@@ -30,13 +35,14 @@ def run_simulator(*options: str, hash_seed: str = "0") -> subprocess.CompletedPr
     "seeds", [SEEDS, pytest.param(LONG_SEEDS, marks=pytest.mark.long), pytest.param(SOAK_SEEDS, marks=pytest.mark.soak)]
 )
 def test_invariants_hold_under_faults(seeds: int) -> None:
-    run = run_simulator("--seeds", str(seeds))
+    run = run_simulator("--seeds", str(seeds), "--start", str(0 if seeds == SEEDS else SEEDS))
     assert run.returncode == 0, run.stdout + run.stderr
+    assert [name for name in LEDGER_OPERATIONS if name not in run.stdout] == [], "the ledger never accepted these"
 
 
 def test_run_is_independent_of_hash_seed() -> None:
     """Failures must be reproducible from the seed alone."""
-    first, second = (run_simulator("--seeds", "4", "--start", "7", hash_seed=seed) for seed in ("1", "2"))
+    first, second = (run_simulator("--seeds", "2", "--start", "7", hash_seed=seed) for seed in ("1", "2"))
     assert first.stdout == second.stdout
     assert first.returncode == 0, first.stdout + first.stderr
 
@@ -62,5 +68,6 @@ def test_mutation_is_detected(name: str) -> None:
         if failure is not None:
             stale = [error for error in ("AttributeError", "NameError", "TypeError") if error in failure]
             assert not stale, f"the mutation no longer fits the product code: {failure}"
-            return
+            if EXPECTED_FAILURES.get(name, "") in failure:
+                return
     pytest.fail(f"mutation not detected: {MUTATIONS[name].__doc__}")

@@ -1,4 +1,4 @@
-"""The simulated venue: the demo config's processes except the monitor, spread over machines, and the FIX clients.
+"""The simulated venue: the demo config's processes except the monitor, spread over machines, and the clients.
 
 A process that exits is restarted, as under the supervisor. Unhandled exceptions are recorded.
 """
@@ -14,7 +14,7 @@ from exchange.decoding.driver import DecoderDriver
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.codec import encode
-from exchange.records.partitions import COMMAND
+from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform import decoder_commands
 from exchange.records.positions import End
 from exchange.records.trading import operator_commands
@@ -27,6 +27,7 @@ from operations.errors import CheckFailedError, UnreachableError
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import DATA, plan_simulation, simulated_venue
+from tests.simulation.ledger_clients import LedgerUser
 from tests.simulation.machines import Machine
 from tests.simulation.members import Member
 from tests.simulation.network import Network
@@ -34,10 +35,11 @@ from tests.simulation.observer import Settled, observe
 from tests.simulation.world import MILLISECOND, SimulatedProcess, World, start
 
 PLACEMENTS = (
-    {"committer-2": 1, "committer-3": 2, "gateway-2": 1},
+    {"committer-2": 1, "committer-3": 2, "gateway-2": 1, "ledger": 1},
     {"sequencer": 1, "committer-3": 2, "gateway-2": 1},
-    {"sequencer": 1, "committer-2": 2, "matcher-b": 2, "partitioner-b": 2, "clock-b": 2, "gateway-1": 2},
-)
+    {"sequencer": 1, "committer-2": 2, "matcher-b": 2, "partitioner-b": 2, "clock-b": 2, "gateway-1": 2,
+     "clearing-b": 2, "ledger": 2},
+)  # fmt: skip
 """Alternative maps from process name to machine number. Unlisted processes run on machine 0."""
 DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
 """Alternative pairs of (extra committers, settle level)."""
@@ -78,6 +80,10 @@ class SimulatedVenue:
             if purpose == "drop_copy"
         ]
         self.clients: list[FixClient] = [*self.members, *self.drop_copies]
+        self.ledger_users = [
+            LedgerUser(outside.process(name), lambda: self.processes["ledger"], [*self.symbols])
+            for name in ("payments", "custody")
+        ]
 
     def _port(self, purpose: str) -> tuple[str, int]:
         """Return the address that the gateways share for sessions of this purpose."""
@@ -99,7 +105,7 @@ class SimulatedVenue:
         for name in self._plan:
             self.start(name)
         self._start_operator()
-        for client in self.clients:
+        for client in (*self.clients, *self.ledger_users):
             start(client.process, client.run, lambda task: task.result())
 
     def _start_operator(self) -> None:
@@ -171,7 +177,8 @@ class SimulatedVenue:
         drivers = self.drivers()
         published = [writer for driver in drivers for writer in driver._writers.values()]
         return (
-            len(drivers) == 8
+            len(drivers) == 2 * len(simulated_venue().decoder_pairs)
+            and self._is_ledger_at(ends[CLEARING])
             and all(driver.status().position == ends[driver.partition] for driver in drivers)
             and all(
                 dispatcher.position == ends[name]
@@ -181,6 +188,14 @@ class SimulatedVenue:
             and not any(writer.retained for writer in published)
             and all(any(_is_in_sync(client, gateway) for gateway in gateways) for client in self.clients)
         )
+
+    def _is_ledger_at(self, end: int) -> bool:
+        process = self.processes["ledger"]
+        if not process.alive or process.ledger is None:
+            return False
+        status = process.ledger.status()
+        is_idle = status.ready and not status.in_flight and not status.waiting_requests
+        return is_idle and status.position == end and status.indexes.compute == status.indexes.snapshot
 
     def log_disk(self) -> Disk:
         """Return the disk that holds the log, as the last sequencer left it."""
@@ -192,7 +207,8 @@ class SimulatedVenue:
         waiting = {member.name: list(member.unanswered)[:3] for member in self.members if member.unanswered}
         dead = [name for name, process in self.processes.items() if not process.alive]
         reading = {f"{d.decoder.kind}:{d.partition}": d.status().position for d in self.drivers()}
-        return f"unanswered {waiting}, dead {dead}, read {reading}"
+        ledger = self.processes["ledger"].ledger
+        return f"unanswered {waiting}, dead {dead}, read {reading}, {ledger and ledger.status()}"
 
     def kill(self, *names: str) -> None:
         """Send SIGKILL to processes and schedule their restart."""
@@ -266,5 +282,9 @@ def _limits(rng: Any) -> dict[str, int]:
         "checkpoint_records": rng.choice((10, 50, 300)),
         "checkpoint_s": rng.choice((1, 60)),
         "stall_timeout_ms": rng.choice((400, 3_000, 3_000)),
+        "delivery_interval_ms": rng.choice((1, 20, 50)),
+        "ledger_in_flight_operations": rng.choice((4, 20_000)),
+        "ledger_waiting_requests": rng.choice((2, 64)),
+        "ledger_timeout_ms": rng.choice((200, 10_000)),
         "cpus_awake_ms": 1,
     }

@@ -78,6 +78,8 @@ class SimulatedProcess:
         """The decoder drivers that the process created."""
         self.gateway: Any = None
         """The Gateway object, in a gateway process."""
+        self.ledger: Any = None
+        """The LedgerService, while a ledger process accepts requests."""
         self.salt = world.rng.getrandbits(32)
         """The equivalent of PYTHONHASHSEED."""
 

@@ -6,6 +6,7 @@ those of every running matcher.
 Malformed input is not covered: the load has none.
 """
 
+from exchange.records.clearing.credit import CREDIT
 from exchange.records.codec import encode
 from exchange.records.platform.epochs import STREAM as EPOCHS
 from exchange.records.registry import decode_record
@@ -17,14 +18,18 @@ from exchange.records.trading.reference_data import decode_reference_data
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
+from tests.simulation.checkers.reference_credit import SlowCreditMatcher
 
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError at the first difference."""
     for partition in evidence.symbol_partitions():
-        slow = SlowMatcher()
+        slow = SlowCreditMatcher()
         expected: list[bytes] = []
         for record in evidence.records[partition]:
+            if record.stream == CREDIT:
+                slow.on_instruction(decode_record(record.payload))
+                continue
             if record.stream == REFERENCE_DATA:
                 request = decode_reference_data(record.payload)
             elif record.stream in ("clock", EPOCHS):

@@ -1,32 +1,32 @@
-"""Checks that the trade tape and every user stream equal a replay of their input.
+"""Checks that the output of every decoder equals a replay of its input.
 
 A fresh decoder reads the input from position 0 and its output is compared byte for byte. This detects non-determinism
 and missing, duplicated or reordered output.
 
-The replay uses the product's decoders, so it cannot detect a wrong matching rule. The books checker does.
+The replay uses the product's decoders, so it cannot detect a wrong rule. The books and balances checkers do.
 """
 
 from collections.abc import Iterator
+from functools import partial
 
-from exchange.decoding.decoder import Decoder
 from exchange.decoding.rederive import rederive
+from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
+from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRANSACTIONS
+from exchange.records.partitions import CLEARING
 from exchange.records.trading.connection_state import GATEWAY_STREAMS
 from exchange.records.trading.heartbeat import STREAM as HEARTBEAT
 from exchange.records.trading.trade_tape import STREAM as TAPE
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.simulation.checkers.evidence import Evidence
+from tests.simulation.hosting import simulated_venue
 
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError at the first record that differs from the replay."""
     derived: dict[tuple[str, str], list[bytes]] = {}
-    for partition in evidence.symbol_partitions():
-        for make in (Matcher, UserPartitioner):
-            for output in rederive(
-                lambda make=make, name=partition: _make_decoder(make, name), evidence.records[partition]
-            ):
-                derived.setdefault((output.partition, output.stream), []).append(output.payload)
+    venue = simulated_venue()
+    for kind, partition in sorted(venue.decoder_pairs):
+        for output in rederive(partial(venue.decoders[kind].factory, partition), evidence.records[partition]):
+            derived.setdefault((output.partition, output.stream), []).append(output.payload)
     written: dict[tuple[str, str], list[bytes]] = {}
     for partition, stream, payload in _outputs(evidence):
         written.setdefault((partition, stream), []).append(payload)
@@ -37,14 +37,10 @@ def check(evidence: Evidence) -> None:
         assert len(expected) == len(found), f"{key}: {len(found)} records written, {len(expected)} derived"
 
 
-def _make_decoder(make: type[Matcher | UserPartitioner], partition: str) -> Decoder:
-    return make(partition)
-
-
 def _outputs(evidence: Evidence) -> Iterator[tuple[str, str, bytes]]:
-    for partition in (*evidence.symbol_partitions(), *evidence.user_partitions()):
+    for partition in (*evidence.symbol_partitions(), *evidence.user_partitions(), CLEARING):
         for record in evidence.records[partition]:
-            if record.stream in (TAPE, HEARTBEAT) or (
-                "/" in record.stream and not record.stream.startswith(("orders/", GATEWAY_STREAMS))
+            if record.stream in (TAPE, HEARTBEAT, BUDGETS, CREDIT, RISK, TRANSACTIONS) or (
+                "/" in record.stream and not record.stream.startswith(("orders/", GATEWAY_STREAMS, OPERATIONS_PREFIX))
             ):
                 yield partition, record.stream, record.payload

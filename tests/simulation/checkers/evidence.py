@@ -5,7 +5,11 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
+from exchange.clearing.state import LedgerState
 from exchange.decoding.decoder import Decoder
+from exchange.records.clearing.streams import TRANSACTIONS
+from exchange.records.clearing.transactions import Transaction, decode_transaction
+from exchange.records.partitions import CLEARING
 from exchange.records.record import Record
 from exchange.records.trading.trade_tape import STREAM as TAPE
 from exchange.records.trading.trade_tape import TapePayload, decode_tape
@@ -16,6 +20,7 @@ from gateway.messages.execution_report import render
 from gateway.reports.recipients import ControlReport, recipients
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import ReportBody, body_of
+from tests.simulation.ledger_clients import LedgerUser
 from tests.simulation.members import Member
 
 ObservedRecord = tuple[str, int, int, bytes]
@@ -29,6 +34,7 @@ class Evidence:
     `records` holds every partition in full. `extents` gives, for each position, the log offset at which its block ends
     and the synced offset when that block was sealed. `settled` holds the records that the observer received, by
     partition and position. `decoders` lists the replicas running at the end as (partition, position, decoder).
+    `view` is the final state of the ledger service.
     """
 
     records: Mapping[str, Sequence[Record]]
@@ -37,6 +43,8 @@ class Evidence:
     decoders: Sequence[tuple[str, int, Decoder]]
     members: Sequence[Member]
     drop_copies: Sequence[DropCopyClient]
+    ledger_users: Sequence[LedgerUser]
+    view: LedgerState
 
     def symbol_partitions(self) -> list[str]:
         """Return the names of the symbol partitions."""
@@ -46,9 +54,18 @@ class Evidence:
         """Return the names of the user partitions."""
         return [name for name in self.records if name.startswith("user-")]
 
+    def stream(self, partition: str, name: str) -> list[Record]:
+        """Return the records of one stream."""
+        return [record for record in self.records[partition] if record.stream == name]
+
+    @cached_property
+    def transactions(self) -> list[Transaction]:
+        """The ledger's transactions, in stream order."""
+        return [decode_transaction(record.payload) for record in self.stream(CLEARING, TRANSACTIONS)]
+
     def tape(self, partition: str) -> list[tuple[Record, TapePayload]]:
         """Return the trade tape's records with their decoded payloads."""
-        return [(record, decode_tape(record.payload)) for record in self.records[partition] if record.stream == TAPE]
+        return [(record, decode_tape(record.payload)) for record in self.stream(partition, TAPE)]
 
     @cached_property
     def user_records(self) -> list[tuple[str, str, UserFeedPayload]]:

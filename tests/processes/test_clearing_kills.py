@@ -1,0 +1,168 @@
+"""Clearing processes are killed during trading and ledger submissions.
+
+Afterwards the ledger must agree with the positions that a member books from its drop copy, with the fills that the
+traders received and with the answers that the submitters received.
+"""
+
+import asyncio
+import itertools
+import json
+import os
+import random
+import signal
+import time
+from collections import Counter
+from collections.abc import Collection
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+
+from exchange.telemetry.status_socket import read_status
+from operations.ledger.api import operations as op
+from operations.ledger.api.responses import Outcome
+from operations.ledger.client import LedgerClient, connect
+from tests.backoffice.rig import CONFIG
+from tests.backoffice.system.deployment import Deployment
+from tests.exchange.clearing.functions.modules import load_example
+from tests.operations.members import logged_on
+from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.operations.venues import write_demo
+from tests.processes.audits import assert_audit_passes
+
+VICTIMS = (("clearing-a",), ("clearing-b",), ("clearing-a", "clearing-b"), ("ledger",), ("sequencer",))
+LIMITS = "\n[limits]\ncheckpoint_records = 500\ncrashes_per_minute = 1000\n"
+WAIT_LEVELS = ("computed", "committed", "readable")
+SYMBOLS = ("ALFA", "GAMA")
+
+
+class Load:
+    """Trades and submits until `is_stopped`. `expected` holds the resulting total of each (account, asset)."""
+
+    def __init__(self, ledger: LedgerClient) -> None:
+        self.is_stopped = False
+        self.expected: Counter[tuple[str, str]] = Counter()
+        self.progress = dict.fromkeys(("trades", *WAIT_LEVELS), 0)
+        self.answers: list[tuple[op.Submission, Outcome]] = []
+        self._ledger = ledger
+
+    async def trade(self, venue: RunningVenue) -> None:
+        rng = random.Random(0)
+        clients = {name: await logged_on(venue, f"{name}-1") for name in ("ACME", "BOLT")}
+        for number in itertools.takewhile(lambda _: not self.is_stopped, itertools.count()):
+            symbol, quantity, price = rng.choice(SYMBOLS), rng.randint(1, 99), Decimal(rng.randint(1000, 1099)) / 100
+            buyer, seller = rng.sample([*clients], 2)
+            for name, side in rng.sample([(buyer, "buy"), (seller, "sell")], 2):
+                await clients[name].order(f"O{number}", f"{side} {quantity} {symbol} {price}")
+            for client in clients.values():
+                await client.until("|150=F|")
+            self.expected.update({(buyer, symbol): quantity, (buyer, "USD"): -quantity * price})
+            self.expected.update({(seller, symbol): -quantity, (seller, "USD"): quantity * price})
+            self.progress["trades"] += 1
+            await asyncio.sleep(0.01)
+
+    async def submit(self, wait: op.Wait) -> None:
+        """Pay the traders from an account that is named after the wait level. The client retries by reference."""
+        await self._ledger.submit(op.OpenAccount(wait))
+        while not self.is_stopped:
+            name = f"{wait}-{self.progress[wait]}"
+            operations = (
+                op.Deposit(wait, "100", "USD"),
+                op.Transfer(wait, "ACME", "0.07", "USD"),
+                op.PlaceHold(name, wait, "BOLT", "30", "USD"),
+                op.Chain((op.PostHold(name, "20", "USD"), op.Withdrawal(wait, "3", "USD"))),
+                op.CallFunction("split", (wait, "ACME", "BOLT"), ("USD",), ("1000", "250")),
+            )
+            batch = [op.Submission(operation, f"{name}-{index}") for index, operation in enumerate(operations)]
+            outcomes = await self._ledger.submit_batch(batch, wait)
+            assert [outcome.status for outcome in outcomes] == ["ok"] * 5
+            self.answers += zip(batch, outcomes, strict=True)
+            for account, change in {wait: "66.93", "ACME": "9.82", "BOLT": "20.25", "@external": "-97"}.items():
+                self.expected[account, "USD"] += Decimal(change)
+            self.progress[wait] += 1
+            await asyncio.sleep(0.01)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=pytest.mark.soak)])
+async def test_ledger_equals_drop_copy_positions_after_kills(scratch: Path, rounds: int) -> None:
+    config = write_demo(scratch, append=LIMITS, clearing=True)
+    with (
+        running_demo(scratch / "venue", config) as venue,
+        Deployment(scratch, CONFIG.read_text(), None, venue.port_base + 2) as member,
+    ):
+        member.start()
+        member.wait_until_healthy()
+        async with connect(f"http://127.0.0.1:{venue.port_base + 70}", "demo", timeout_s=DEADLINE_S) as ledger:
+            await ledger.submit(op.RegisterFunction("split", load_example("split_payment")))
+            load = Load(ledger)
+            async with asyncio.TaskGroup() as tasks:
+                for work in (load.trade(venue), *map(load.submit, WAIT_LEVELS)):
+                    tasks.create_task(work)
+                await kill_at_random(venue, load, rounds)
+                load.is_stopped = True
+            await check_answers(ledger, load)
+            totals = await wait_for_totals(ledger, load)
+        member.wait_for(lambda: len(member.fills()), load.progress["trades"])
+        positions = {(row["account"], row["symbol"]): Decimal(row["quantity"]) for row in member.positions()}
+        assert positions == {("ACME", symbol): totals["ACME", symbol] for symbol in SYMBOLS}
+        deaths = {name: process["deaths"] for name, process in venue.processes().items() if process["deaths"]}
+        assert deaths == Counter(itertools.chain(*VICTIMS * rounds))
+    assert "clearing transactions: " in assert_audit_passes(config, venue.data)
+
+
+async def kill_at_random(venue: RunningVenue, load: Load, rounds: int) -> None:
+    """Kill only processes that have started, and only once all clients have recovered from the previous kill."""
+    rng = random.Random(rounds)
+    for names in rng.sample(VICTIMS * rounds, len(VICTIMS) * rounds):
+        await wait_for_recovery(venue, load, names)
+        await asyncio.sleep(rng.uniform(0, 0.15))
+        pids = await asyncio.to_thread(venue.pids)
+        for name in names:
+            os.kill(pids[name], signal.SIGKILL)
+    await wait_for_recovery(venue, load, set(itertools.chain(*VICTIMS)))
+
+
+async def wait_for_recovery(venue: RunningVenue, load: Load, names: Collection[str]) -> None:
+    before, deadline = dict(load.progress), time.monotonic() + DEADLINE_S
+    while True:
+        waiting = [client for client, count in before.items() if load.progress[client] < count + 5]
+        waiting += [name for name in names if not await is_ready(venue, name)]
+        if not waiting:
+            return
+        assert time.monotonic() < deadline, f"not recovered: {waiting}"
+        await asyncio.sleep(0.05)
+
+
+async def is_ready(venue: RunningVenue, name: str) -> bool:
+    try:
+        return json.loads(await read_status(venue.data / "run" / f"{name}.sock"))["ready"]
+    except (OSError, ValueError):
+        return False
+
+
+async def check_answers(ledger: LedgerClient, load: Load) -> None:
+    """Repeat every submission. A kill loses no sequenced record, so even provisional answers must stand."""
+    for start in range(0, len(load.answers), 1_000):
+        batch, first = zip(*load.answers[start : start + 1_000], strict=True)
+        repeated = await ledger.submit_batch(batch)
+        assert [(each.transaction, each.status, each.duplicate) for each in repeated] == [
+            (each.transaction, "ok", True) for each in first
+        ]
+
+
+async def wait_for_totals(ledger: LedgerClient, load: Load) -> dict[tuple[str, str], Decimal]:
+    """Return the totals of all accounts once they are as expected. The last trades may not have cleared yet."""
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        balances = {
+            (account, asset): balance
+            for account in (await ledger.list_accounts()).items
+            for asset, balance in (await ledger.get_balances(account)).balances.items()
+        }
+        assert not any(Decimal(balance.held) for balance in balances.values())
+        totals = {key: Decimal(balance.total) for key, balance in balances.items()}
+        if totals == load.expected:
+            return totals
+        assert time.monotonic() < deadline, f"{totals} != {load.expected}"
+        await asyncio.sleep(0.05)

@@ -1,0 +1,71 @@
+"""Checks that no committed answer is lost or changed, and that no ledger operation is executed twice.
+
+Each input record has one transaction. A repeated reference names its first outcome. A request that failed with a
+promise that nothing was submitted has no transaction. Provisional answers promise nothing and are not checked.
+"""
+
+from collections import Counter
+
+from exchange.records.clearing.operations import Chain, Operation, Reversal, decode_submission
+from exchange.records.clearing.statuses import Status
+from exchange.records.clearing.trades import TradeExecuted
+from exchange.records.clearing.transactions import Transaction
+from exchange.records.partitions import CLEARING
+from tests.simulation.checkers.evidence import Evidence
+from tests.simulation.ledger_clients import LedgerUser
+
+
+def check(evidence: Evidence) -> None:
+    """Raise AssertionError for the first lost, changed or repeated transaction."""
+    transactions = evidence.transactions
+    for user in evidence.ledger_users:
+        for submission, answer in user.answers:
+            assert transactions[answer.id - 1 : answer.id] == [answer], f"committed answer lost or changed: {answer}"
+            assert _without_legs(answer.operation) == submission.operation, f"{submission}: answered with {answer}"
+        own = [transaction for transaction in transactions if transaction.submitter == user.name]
+        excess = Counter(transaction.reference for transaction in own) - user.attempts
+        assert not excess, f"{user.name}: more transactions than requests for {excess}"
+        _check_references(own)
+        _check_reversals(user, own, transactions)
+    _check_inputs(evidence)
+
+
+def _check_inputs(evidence: Evidence) -> None:
+    streams = ("operations/", "trades/", "refdata", "risk")
+    inputs = [record for record in evidence.records[CLEARING] if record.stream.startswith(streams)]
+    outputs = [transaction for transaction in evidence.transactions if transaction.source != "clock"]
+    assert len(inputs) == len(outputs), f"{len(inputs)} input records have {len(outputs)} transactions"
+    for record, transaction in zip(inputs, outputs, strict=True):
+        source = transaction.source, transaction.source_position, transaction.time
+        assert source == (record.stream, record.stream_position, record.sequencing_time), f"{record}: {transaction}"
+        if transaction.submitter:
+            assert transaction.operation == decode_submission(record.payload).operation, f"{record}: {transaction}"
+
+
+def _check_references(own: list[Transaction]) -> None:
+    first_uses: dict[str, Transaction] = {}
+    for transaction in own:
+        first = first_uses.setdefault(transaction.reference, transaction)
+        if first is transaction:
+            assert first.status not in (Status.DUPLICATE, Status.REFERENCE_CONFLICT), f"never executed: {first}"
+            continue
+        is_retry = _without_legs(first.operation) == _without_legs(transaction.operation)
+        expected = Status.DUPLICATE if is_retry else Status.REFERENCE_CONFLICT, first.id, first.status
+        found = transaction.status, transaction.details.first_id, transaction.details.first_status
+        assert found == expected, f"the reference of transaction {first.id} was used again by {transaction}"
+
+
+def _check_reversals(user: LedgerUser, own: list[Transaction], transactions: list[Transaction]) -> None:
+    """Check that the service found each original that the submitter knew to be committed."""
+    for transaction in own:
+        match transaction.operation:
+            case Reversal(original_id, ()) if original_id <= user.known_at_submission[transaction.reference]:
+                original = transactions[original_id - 1]
+                moved = any(entry.amount for entry in original.entries)
+                assert not moved or isinstance(original.operation, TradeExecuted), f"no legs: {transaction}"
+
+
+def _without_legs(operation: Operation) -> Operation:
+    if isinstance(operation, Chain):
+        return Chain(tuple(map(_without_legs, operation.operations)))
+    return Reversal(operation.transaction) if isinstance(operation, Reversal) else operation
