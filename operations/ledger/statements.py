@@ -5,6 +5,7 @@ depends on the number of accounts and not on the number of entries.
 """
 
 import csv
+import re
 from bisect import bisect_left
 from datetime import date
 from typing import NamedTuple, TextIO
@@ -26,8 +27,8 @@ from operations.history.record_text import printable, time_text
 _DAY_NS = 86_400 * 1_000_000_000
 _TRADE_ENTRIES = 4
 """The number of entries in a trade before its fees."""
-_FORMULA_PREFIXES = ("=", "+", "-", "@", "\uff1d", "\uff0b", "\uff0d", "\uff20")
-"""Characters that begin a spreadsheet formula, and their full-width forms (CWE-1236)."""
+_FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
+"""A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
 
 
 class _Row(NamedTuple):
@@ -109,8 +110,7 @@ class _Statement:
     def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None, submitter: str | None) -> None:
         self._state = state
         self._day = day.isoformat()
-        # Unquoted, a reference such as "a;=1" would become a formula where the list separator is a semicolon.
-        self._writer = csv.writer(out, quoting=csv.QUOTE_ALL)
+        self._writer = csv.writer(out)
         self._account = account
         self._submitter = submitter
         self._is_open = False
@@ -182,5 +182,4 @@ def _describe_entry(transaction: Transaction, number: int) -> tuple[str, str]:
 
 def _escape(text: str) -> str:
     """Make a cell inert: escape control characters, and put an apostrophe before a possible formula."""
-    text = printable(text)
-    return f"'{text}" if text.lstrip().startswith((*_FORMULA_PREFIXES, "'")) else text
+    return _FORMULA_START.sub(r"\1'", printable(text))

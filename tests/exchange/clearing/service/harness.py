@@ -26,6 +26,7 @@ from exchange.streams.local.storage.retention import Retention, retain
 from exchange.streams.local.storage.segment import list_segments
 from operations.config.loader import load_venue
 from operations.config.process_plan import access_table
+from tests.exchange.clearing.partition import START_TIME
 from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, until
 from tests.operations.venues import LEDGER
 
@@ -49,6 +50,7 @@ class LedgerVenue:
 
     def __init__(self, directory: Path, limits: StreamLimits) -> None:
         self.directory = directory
+        self.wall_time = START_TIME
         self._limits = limits
         self._disk = HeldDisk()
         self._stacks = {name: AsyncExitStack() for name in ("ledger", "clearing-a", "other", "sequencer")}
@@ -59,8 +61,15 @@ class LedgerVenue:
         return dict.fromkeys(PARTITIONS, connection)
 
     async def start_sequencer(self) -> None:
-        running = sequencer(self.directory, self._limits, self._disk, partitions=PARTITIONS, access=ACCESS)
-        self.sequencer = await self._stacks["sequencer"].enter_async_context(running)
+        running = sequencer(
+            self.directory,
+            self._limits,
+            self._disk,
+            partitions=PARTITIONS,
+            access=ACCESS,
+            wall_clock=lambda: self.wall_time,
+        )
+        await self._stacks["sequencer"].enter_async_context(running)
 
     async def stop_sequencer(self) -> None:
         """Stop the sequencer. If settling is suspended, the records since then are lost."""
@@ -112,9 +121,9 @@ class LedgerVenue:
         publication.stage([encode(record) for record in records])
         await publication.wait_settled()
 
-    def retain(self, policy: str, segments: slice) -> None:
-        """Archive or remove sealed segments."""
-        for segment in list_segments(DISK, self.directory / "log")[:-1][segments]:
+    def retain(self, policy: str) -> None:
+        """Archive or remove all sealed segments."""
+        for segment in list_segments(DISK, self.directory / "log")[:-1]:
             retain(DISK, segment, Retention(policy), {})
 
     async def close(self) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -43,6 +44,7 @@ async def sequencer(
     loss: AcceptedLoss | None = None,
     partitions: tuple[str, ...] = ("sym-1",),
     access: tuple[Access, ...] = ACCESS,
+    wall_clock: Callable[[], int] = time.time_ns,
 ) -> AsyncIterator[Sequencer]:
     """Run a sequencer, using the production start-up sequence."""
     limits = limits or StreamLimits()
@@ -53,7 +55,7 @@ async def sequencer(
         repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk)
         running = Sequencer(
             repaired, partitions, AccessTable(access), limits, None, committers=links, settle_level=settle_level,
-            loss=loss,
+            loss=loss, wall_clock=wall_clock,
         )  # fmt: skip
         async with asyncio.timeout(30):
             await running.begun
