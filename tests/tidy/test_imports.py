@@ -67,6 +67,7 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
     "operations.fix_tools.messages_page",
     "operations.fix_tools.rejects_page",
     "operations.audit.run_auditor",
+    "operations.ledger.run_ledger",
     "operations.monitoring.run_monitor",
     "operations.cli.console_script",
     "exchange.hosting.run_committer",

@@ -29,6 +29,7 @@ from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from exchange.records.partitions import CLEARING
 from exchange.streams.api import StreamClient, Subscription, retry_until_connected
 from exchange.streams.levels import SEQUENCED, SETTLED
+from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import LedgerIndexes, LedgerStatus
 
 _SHUTTING_DOWN = "the ledger service is shutting down"
@@ -221,7 +222,7 @@ def _encode_submissions(submissions: Sequence[Submission]) -> list[bytes]:
     try:
         payloads = list(map(encode, submissions))
     except (OverflowError, UnicodeEncodeError) as error:
-        raise InvalidRequestError(f"operations: a value cannot be stored: {error}") from error
+        raise InvalidRequestError(f"operations: a value cannot be stored: {reason_of(error)}") from error
     if len(largest := max(payloads, key=len)) > MAX_PAYLOAD_BYTES:
         raise TooLargeError(
             f"operations[{payloads.index(largest)}]: {len(largest)} bytes; allowed: {MAX_PAYLOAD_BYTES}"

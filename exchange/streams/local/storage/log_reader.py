@@ -228,7 +228,10 @@ class LogReader:
                 grains[grain] = first_offset, max(last_end, end)
             skipped: list[Damage] = []
             is_verified = False
+            start = index.position_offset(partition, first) or 0
             for offset, end in grains.values():
+                if end <= start:
+                    continue
                 blocks = list(self._read_range(segment_idx, offset, end, skipped))
                 if skipped and not is_verified:
                     self._verify_streams(segment_idx, partition, streams)

@@ -12,11 +12,12 @@ from exchange.records.record import Record
 from exchange.streams.api import HistoryRemovedError
 from exchange.streams.levels import COMMITTED_1
 from exchange.streams.limits import StreamLimits
-from exchange.streams.local.storage.archive import CHUNK_BYTES
+from exchange.streams.local.storage.archive import CHUNK_BYTES, write_archive
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.storage.retainer import Retainer
 from exchange.streams.local.storage.retention import ARCHIVE, REMOVE, Retention
+from exchange.streams.local.storage.segment import SegmentBytes
 from exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
@@ -146,3 +147,19 @@ async def test_nothing_is_removed_before_the_ends_of_journals_are_durable(tmp_pa
         committed += 1
         await until(lambda: retainer.status().segments == SEALED)
         running_retainer.cancel()
+
+
+async def test_a_read_of_named_streams_does_not_touch_earlier_blocks_of_the_segment(tmp_path: Path) -> None:
+    """Reading them would stall the sequencer. Here they have been removed, so it would fail."""
+    async with sequencer(tmp_path, LIMITS), client(tmp_path, "writer") as writer:
+        tape = writer.publication("sym-1", "tape", "a")
+        for _ in range(32):
+            tape.stage([bytes(CHUNK_BYTES // 10)])
+            await tape.wait_settled()
+    log = open_log(tmp_path)
+    segment, partition = log.segments[0], log.partitions["sym-1"]
+    kept = [(0, 1), (2 * CHUNK_BYTES, 4 * CHUNK_BYTES)]
+    write_archive(log.disk, SegmentBytes(log.disk, segment.path), segment.archive_path, kept)
+    segment.path.unlink()
+    streams = frozenset([partition.stream("tape").number])
+    assert len(list(log.blocks_of_streams(partition.number, streams, partition.end - 5))) == 5
