@@ -31,7 +31,7 @@ class Account(msgspec.Struct, array_like=True, gc=False):
     last_id: int = 0
 
 
-class Credit(msgspec.Struct, array_like=True, gc=False):
+class AssetCredit(msgspec.Struct, array_like=True, gc=False):
     """The holds of an account's budgets in one asset, by symbol partition, and the amount kept out of them."""
 
     budgets: dict[str, Amount] = {}
@@ -55,10 +55,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
     """The number of alerts ever raised, by AlertReason."""
     last_alert: int = 0
     """The id of the latest transaction with alerts, or 0."""
-    credit: dict[str, dict[str, Credit]] = {}
+    credit: dict[str, dict[str, AssetCredit]] = {}
     """By account and asset, for credit-checked participants."""
 
-    def find_credit(self, account: str, asset: str) -> Credit | None:
+    def find_credit(self, account: str, asset: str) -> AssetCredit | None:
         """Return an account's budgets in an asset, or None if it has none."""
         return self.credit[account].get(asset) if account in self.credit else None
 
@@ -95,7 +95,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
                 else:
                     values.pop((effect.account, effect.asset, effect.key), None)
             case BudgetChanged():
-                credit = self.credit.setdefault(effect.account, {}).setdefault(effect.asset, Credit())
+                credit = self.credit.setdefault(effect.account, {}).setdefault(effect.asset, AssetCredit())
                 credit.budgets[effect.partition] = effect.amount
             case SetAsideChanged():
                 self.credit[effect.account][effect.asset].set_aside = effect.amount

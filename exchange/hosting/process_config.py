@@ -112,7 +112,7 @@ class TokenEntry:
 
 
 @dataclass(frozen=True, slots=True)
-class LedgerEntry:
+class LedgerServiceEntry:
     """The address and tokens of a ledger service. TLS is disabled if `tls` is None."""
 
     host: str
@@ -155,7 +155,7 @@ class ProcessConfig:
     limits: LimitTable
     gateway: GatewayEntry | None = None
     monitor: MonitorEntry | None = None
-    ledger: LedgerEntry | None = None
+    ledger: LedgerServiceEntry | None = None
     committers: Mapping[str, CommitterEntry] = field(default_factory=dict)
     projections: Mapping[str, ProjectionEntry] = field(default_factory=dict)
     port_base: int = 0

@@ -231,7 +231,7 @@ def _reverse(transaction: Id) -> api.Operation:
 @_command("chain", _submit, "swap.json")
 def _chain(file: File) -> api.Operation:
     """Execute a JSON array of operations as one transaction: all or none."""
-    return api.Chain(tuple(_read_json(file, list[api.LinkedOperation])))
+    return api.Chain(tuple(_read_json(file, list[api.ChainableOperation])))
 
 
 @_command("batch", _submit, "payroll.json --ref payroll-june")

@@ -9,7 +9,7 @@ from exchange.hosting.process_config import (
     CLOCK,
     CommitterEntry,
     GatewayEntry,
-    LedgerEntry,
+    LedgerServiceEntry,
     MonitorEntry,
     PartitionHome,
     ProcessConfig,
@@ -179,7 +179,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         limits=venue.limits,
         gateway=_gateway_entry(venue, process) if process.family == "gateway" else None,
         monitor=_monitor_entry(venue, process) if process.family == "monitor" else None,
-        ledger=LedgerEntry(venue.host, process.ports["ledger"], venue.tls, venue.tokens)
+        ledger=LedgerServiceEntry(venue.host, process.ports["ledger"], venue.tls, venue.tokens)
         if process.family == "ledger"
         else None,
         committers={

@@ -11,7 +11,7 @@ from datetime import date
 from typing import NamedTuple, TextIO
 
 from exchange.clearing.service.errors import HistoryUnavailableError, NotFoundError
-from exchange.clearing.service.recovery import restore_stored_view, stored_end
+from exchange.clearing.service.recovery import clearing_end, restore_stored_view
 from exchange.clearing.state import LedgerState
 from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
 from exchange.records.clearing.amounts import Amount
@@ -62,7 +62,7 @@ def write_statement(
     account did not exist by the day's end. Raises HistoryUnavailableError, in which case no closing rows are written.
     If `submitter` is given, the references of other submitters are left out.
     """
-    end = stored_end(history) if settled is None else min(settled, stored_end(history))
+    end = clearing_end(history) if settled is None else min(settled, clearing_end(history))
     start_ns = (day - date(1970, 1, 1)).days * _DAY_NS
     end_ns = start_ns + _DAY_NS
     try:

@@ -6,7 +6,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from exchange.clearing.service import view
-from exchange.clearing.service.submitter import Submitter, WaitLevel
+from exchange.clearing.service.pipeline import Pipeline, WaitLevel
 from exchange.clearing.transactor import transactor
 from exchange.clearing.transactor.deduplication import DeduplicationWindow
 from exchange.decoding.driver import DecoderDriver
@@ -20,8 +20,8 @@ from tests.simulation.world import World
 
 def answer_before_commit(_: World) -> Iterator[Replacement]:
     """Give a computed outcome to a submitter that waits for the commit."""
-    original = Submitter.publish
-    yield Submitter, "publish", lambda self, payloads, _, now: original(self, payloads, WaitLevel.COMPUTED, now)
+    original = Pipeline.publish
+    yield Pipeline, "publish", lambda self, payloads, _, now: original(self, payloads, WaitLevel.COMPUTED, now)
 
 
 def references_not_restored(_: World) -> Iterator[Replacement]:

@@ -11,8 +11,8 @@ from functools import cache, partial
 from typing import Any, NamedTuple
 
 from exchange.clearing.service.errors import OutcomeUnknownError, OverloadedError, UnavailableError
+from exchange.clearing.service.pipeline import WaitLevel
 from exchange.clearing.service.service import LedgerService, Receipt
-from exchange.clearing.service.submitter import WaitLevel
 from exchange.records.clearing import operations as op
 from exchange.records.clearing.credit import SetAside
 from exchange.records.clearing.functions import CallFunction, RegisterFunction, RemoveFunction
@@ -110,7 +110,7 @@ class LedgerUser:
 
         async def read(service: LedgerService) -> Reading:
             queries = service.queries
-            index = queries.index
+            index = queries.last_id
             balances = queries.balances(account)
             return Reading(known, index, account, balances, (await queries.history(account, limit=HISTORY_LIMIT)).items)
 
@@ -174,7 +174,7 @@ class LedgerUser:
             return self._add_reference(op.Chain(tuple(self._draw_operation() for _ in range(rng.choice((2, 3))))))
         return self._add_reference(self._draw_operation())
 
-    def _draw_operation(self) -> op.LinkedOperation:
+    def _draw_operation(self) -> op.ChainableOperation:
         rng = self._rng
         source, target, agent = rng.sample(ACCOUNTS, 3)
         asset, amount = QUOTE, rng.randrange(1, 20_000)

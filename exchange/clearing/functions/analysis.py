@@ -48,7 +48,7 @@ class ModuleSummary(NamedTuple):
     """The facts needed to run a module. `stateless` means that no instruction writes memory or a global."""
 
     entry_point: str
-    arguments: int
+    argument_count: int
     stateless: bool
 
 

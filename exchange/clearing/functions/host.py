@@ -67,11 +67,11 @@ class HostCall:
     def debit_128(self, account: int, asset: int, low: int, high: int) -> None:
         self.debit(account, asset, _join(low, high))
 
-    def get_balance_128(self, account: int, asset: int, high: int) -> int:
-        return split(self._read_balance(account, asset))[high != 0]
+    def get_balance_128(self, account: int, asset: int, half: int) -> int:
+        return split(self._read_balance(account, asset))[half != 0]
 
-    def get_state_128(self, account: int, asset: int, key: int, high: int) -> int:
-        return split(self._read_state(account, asset, key))[high != 0]
+    def get_state_128(self, account: int, asset: int, key: int, half: int) -> int:
+        return split(self._read_state(account, asset, key))[half != 0]
 
     def set_state_128(self, account: int, asset: int, key: int, low: int, high: int) -> None:
         self.set_state(account, asset, key, _join(low, high))

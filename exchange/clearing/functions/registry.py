@@ -39,15 +39,15 @@ class FunctionRegistry:
     def snapshot(self, versions: Mapping[str, FunctionChanged]) -> Iterator[Part]:
         """Yield one immutable part per binary. Encoding it does not use wasmtime, so it is safe after a fork."""
         for name, binary in sorted(self._binaries.items()):
-            yield Part(_name_part(versions[name]), True, partial(bytes, binary))
+            yield Part(_format_part_name(versions[name]), True, partial(bytes, binary))
 
     def restore(self, versions: Mapping[str, FunctionChanged], parts: Mapping[str, bytes]) -> None:
         """Restore a new registry. Raises ValueError if a binary is missing or does not have its digest."""
         for name, version in versions.items():
             if version.digest is not None:
-                binary = parts.get(_name_part(version), b"")
+                binary = parts.get(_format_part_name(version), b"")
                 if sha256(binary).digest() != version.digest:
-                    raise ValueError(f"snapshot part {_name_part(version)} is missing or damaged")
+                    raise ValueError(f"snapshot part {_format_part_name(version)} is missing or damaged")
                 self._binaries[name] = binary
 
 
@@ -58,5 +58,5 @@ def compile_module(binary: bytes) -> "Sandbox":
     return Sandbox(binary)
 
 
-def _name_part(version: FunctionChanged) -> str:
+def _format_part_name(version: FunctionChanged) -> str:
     return f"function/{version.name}/{version.version}"

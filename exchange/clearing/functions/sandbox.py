@@ -38,7 +38,7 @@ class Sandbox:
             wasmtime.Module.validate(self._engine, binary)
         except wasmtime.WasmtimeError as error:
             raise InvalidFunctionError("the module is malformed or uses a disabled feature") from error
-        self._entry_point, self.arguments, stateless = analyse_module(binary)
+        self._entry_point, self.argument_count, stateless = analyse_module(binary)
         self._bridge = HostBridge(self._engine)
         self._linked = self._bridge.linker.instantiate_pre(wasmtime.Module(self._engine, binary))
         try:
@@ -49,8 +49,8 @@ class Sandbox:
 
     def run(self, arguments: Sequence[int], host: HostCall) -> int:
         """Call the entry point and return its status. Raise TrapError or OutOfFuelError if it does not return."""
-        if len(arguments) != self.arguments:
-            raise TrapError(f"the call passed {len(arguments)} arguments; pass {self.arguments}")
+        if len(arguments) != self.argument_count:
+            raise TrapError(f"the call passed {len(arguments)} arguments; pass {self.argument_count}")
         if self._entry_point == WIDE_ENTRY_POINT:
             parameters = [half for argument in arguments for half in split(argument)]
         else:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from exchange.clearing.service.activity import Activity
-from exchange.clearing.service.submitter import Submitter
+from exchange.clearing.service.pipeline import Pipeline
 from exchange.clearing.service.view import LedgerView
 from exchange.records.clearing.streams import TRANSACTIONS
 from exchange.records.positions import End, Position, StreamEnd
@@ -13,8 +13,8 @@ from exchange.streams.api import ReadGapError, ReadRun
 class ComputeFollower:
     """Handles the subscription to sequenced transactions. `index` is the id of the last one."""
 
-    def __init__(self, submitter: Submitter) -> None:
-        self._submitter = submitter
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline = pipeline
         self.index = 0
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
@@ -23,12 +23,12 @@ class ComputeFollower:
 
     def on_truncated(self, cut: Position) -> None:
         """Drop the provisional results, and continue at the live edge."""
-        self._submitter.on_truncated()
+        self._pipeline.on_truncated()
 
     def on_records(self, run: ReadRun) -> None:
         """Advance the index and give provisional answers."""
         self.index = max(self.index, run.first + len(run.payloads))
-        self._submitter.on_computed(run.payloads)
+        self._pipeline.on_computed(run.payloads)
 
     def on_level(self, end: End) -> None:
         """Do nothing: the index depends only on records."""
@@ -37,9 +37,9 @@ class ComputeFollower:
 class CommitFollower:
     """Handles the subscription to settled transactions. Calls `on_progress` after each delivery."""
 
-    def __init__(self, view: LedgerView, submitter: Submitter, on_progress: Callable[[], None]) -> None:
+    def __init__(self, view: LedgerView, pipeline: Pipeline, on_progress: Callable[[], None]) -> None:
         self._view = view
-        self._submitter = submitter
+        self._pipeline = pipeline
         self._on_progress = on_progress
         self.activity = Activity()
         self.initial_index = 0
@@ -59,7 +59,7 @@ class CommitFollower:
         """Apply transactions to the view, then answer their requests."""
         already_reported = max(0, self.initial_index - self._view.state.last_id)
         transactions = self._view.apply(run.first, run.payloads)
-        self._submitter.on_committed(transactions)
+        self._pipeline.on_committed(transactions)
         self.activity.observe(transactions[already_reported:])
 
     def on_level(self, end: End) -> None:

@@ -8,8 +8,8 @@ from typing import Generic, NamedTuple, TypeVar
 from exchange.clearing.service.errors import HistoryUnavailableError, InvalidRequestError, LedgerError, NotFoundError
 from exchange.clearing.service.limits import LedgerServiceLimits
 from exchange.clearing.service.reader import BackwardCursor, ReadPayloads
-from exchange.clearing.service.recovery import restore_stored_view, stored_end
-from exchange.clearing.state import Account, Credit, LedgerState
+from exchange.clearing.service.recovery import clearing_end, restore_stored_view
+from exchange.clearing.state import Account, AssetCredit, LedgerState
 from exchange.records.clearing.functions import FunctionChanged
 from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.streams import TRANSACTIONS
@@ -22,12 +22,12 @@ PAGE_BYTES = 1024 * 1024
 PAGE_S = 2.0
 """A page of transactions ends early once its records reach PAGE_BYTES, or reading them has taken this long."""
 
-StateKey = tuple[str, str, int]
+ValueKey = tuple[str, str, int]
 """The (account, asset, key) of a value in a function's state."""
 
 _Item = TypeVar("_Item")
 _Cursor = TypeVar("_Cursor")
-_Key = TypeVar("_Key", str, StateKey)
+_Key = TypeVar("_Key", str, ValueKey)
 
 
 class Balance(NamedTuple):
@@ -56,7 +56,7 @@ class LedgerQueries:
         self._limits = limits
 
     @property
-    def index(self) -> int:
+    def last_id(self) -> int:
         """The id of the last transaction that queries reflect."""
         return self._state.last_id
 
@@ -72,12 +72,12 @@ class LedgerQueries:
 
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry, ordered by asset."""
-        balances = sorted(self._find_account(account).balances.items())
+        balances = sorted(self._require_account(account).balances.items())
         return {asset: Balance(int(total), int(held)) for asset, (total, held) in balances}
 
-    def credit(self, account: str) -> dict[str, Credit]:
+    def budgets(self, account: str) -> dict[str, AssetCredit]:
         """Return an account's credit budgets, ordered by asset. Only a credit-checked participant has any."""
-        self._find_account(account)
+        self._require_account(account)
         return dict(sorted(self._state.credit.get(account, {}).items()))
 
     def accounts(self, after: str = "", limit: int = 100) -> Page[str, str]:
@@ -89,7 +89,7 @@ class LedgerQueries:
         holds = self._state.holds
         names: Iterable[str] = holds
         if account is not None:
-            self._find_account(account)
+            self._require_account(account)
             names = (hold.name for hold in holds.values() if account in (hold.source, hold.target))
         page = self._select(names, after, limit)
         return Page([holds[name] for name in page.items], page.next)
@@ -99,8 +99,8 @@ class LedgerQueries:
         return [function for _, function in sorted(self._state.functions.items())]
 
     def function_state(
-        self, name: str, after: StateKey | None = None, limit: int = 100
-    ) -> Page[tuple[StateKey, int], StateKey]:
+        self, name: str, after: ValueKey | None = None, limit: int = 100
+    ) -> Page[tuple[ValueKey, int], ValueKey]:
         """Return a function's keys and values in ascending order of key. They outlive the function's removal."""
         if name not in self._state.functions:
             raise NotFoundError("function", name)
@@ -110,7 +110,7 @@ class LedgerQueries:
 
     async def transaction(self, transaction_id: int) -> Transaction:
         """Return a committed transaction, whatever its status."""
-        if not 1 <= transaction_id <= self.index:
+        if not 1 <= transaction_id <= self.last_id:
             raise NotFoundError("transaction", transaction_id)
         return await BackwardCursor(self._read).fetch(transaction_id)
 
@@ -120,7 +120,7 @@ class LedgerQueries:
         def previous(transaction: Transaction) -> int | None:
             return next((entry.previous for entry in transaction.entries if entry.account == account), None)
 
-        return await self._follow(self._find_account(account).last_id, previous, start, limit)
+        return await self._follow(self._require_account(account).last_id, previous, start, limit)
 
     async def alerts(self, start: int | None = None, limit: int = 100) -> Page[Transaction, int]:
         """Return the transactions with alerts, newest first. A short page need not be the last."""
@@ -160,7 +160,7 @@ class LedgerQueries:
         if not 1 <= limit <= self._limits.ledger_page_size:
             raise InvalidRequestError(f"limit: {limit} is not allowed; allowed: 1 to {self._limits.ledger_page_size}")
 
-    def _find_account(self, name: str) -> Account:
+    def _require_account(self, name: str) -> Account:
         if name not in self._state.accounts:
             raise NotFoundError("account", name)
         return self._state.accounts[name]
@@ -173,7 +173,7 @@ def open_stored_queries(history: History, limits: LedgerServiceLimits) -> Ledger
         return [next(history.stream_records(CLEARING, TRANSACTIONS, first)).payload]
 
     try:
-        view, records = restore_stored_view(history, stored_end(history))
+        view, records = restore_stored_view(history, clearing_end(history))
         for record in records:
             view.apply(record.stream_position, (record.payload,))
     except LogError as error:

@@ -40,7 +40,7 @@ async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) ->
     return Position(0)
 
 
-def stored_end(history: History) -> End:
+def clearing_end(history: History) -> End:
     """Return the end of the clearing partition, or 0 if the venue has never run with one."""
     return history.partitions[CLEARING].end if CLEARING in history.partitions else End(0)
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from exchange.records.clearing.operations import Chain, Reversal, Submission
 
 
-def find_reversed_ids(submissions: Sequence[Submission]) -> set[int]:
+def find_original_ids(submissions: Sequence[Submission]) -> set[int]:
     """Return the ids of the transactions that the submissions reverse, also within chains."""
     ids = set()
     for submission in submissions:
@@ -15,7 +15,7 @@ def find_reversed_ids(submissions: Sequence[Submission]) -> set[int]:
         if type(operation) is Reversal:
             ids.add(operation.transaction)
         elif type(operation) is Chain:
-            ids.update(linked.transaction for linked in operation.operations if isinstance(linked, Reversal))
+            ids.update(chained.transaction for chained in operation.operations if isinstance(chained, Reversal))
     return ids
 
 
@@ -25,6 +25,6 @@ def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal])
         case Reversal(transaction=original):
             return replace(submission, operation=reversals[original])
         case Chain(operations=operations):
-            linked = (reversals[each.transaction] if isinstance(each, Reversal) else each for each in operations)
-            return replace(submission, operation=Chain(tuple(linked)))
+            chained = (reversals[each.transaction] if isinstance(each, Reversal) else each for each in operations)
+            return replace(submission, operation=Chain(tuple(chained)))
     return submission

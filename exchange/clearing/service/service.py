@@ -15,11 +15,11 @@ from exchange.clearing.service.errors import (
 )
 from exchange.clearing.service.follower import CommitFollower, ComputeFollower
 from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.service.pipeline import Pipeline, WaitLevel
 from exchange.clearing.service.queries import LedgerQueries
 from exchange.clearing.service.reader import BackwardCursor, PacedReader
 from exchange.clearing.service.recovery import restore_view
-from exchange.clearing.service.reversals import find_reversed_ids, replace_reversals
-from exchange.clearing.service.submitter import Submitter, WaitLevel
+from exchange.clearing.service.reversals import find_original_ids, replace_reversals
 from exchange.clearing.service.view import LedgerView
 from exchange.records.clearing.operations import Reversal, Submission
 from exchange.records.clearing.statuses import AlertReason, Status
@@ -62,12 +62,12 @@ class LedgerService:
         self.page_size = limits.ledger_page_size
         self._clock = clock or asyncio.get_running_loop().time
         self._publication = self._client.publication(CLEARING, operations_stream(process), None, from_end=True)
-        self._submitter = Submitter(self._publication, limits)
+        self._pipeline = Pipeline(self._publication, limits)
         self._reader = PacedReader(self._client, limits, self._clock)
         self._view = LedgerView()
         self._progress = asyncio.Event()
-        self._computed = ComputeFollower(self._submitter)
-        self._committed = CommitFollower(self._view, self._submitter, self._progress.set)
+        self._computed = ComputeFollower(self._pipeline)
+        self._committed = CommitFollower(self._view, self._pipeline, self._progress.set)
         self._subscription: Subscription | None = None
         self._admission = asyncio.Lock()
         self._waiting = 0
@@ -88,13 +88,13 @@ class LedgerService:
     async def drain(self) -> None:
         """Reject further requests, and wait until the operations in flight are committed."""
         self._reject_new_requests()
-        while self._submitter.in_flight:
+        while self._pipeline.in_flight:
             await self._wait_for_progress()
 
     def close(self) -> None:
         """Reject further requests, and fail those in flight with OutcomeUnknownError."""
         self._reject_new_requests()
-        self._submitter.abandon(_SHUTTING_DOWN)
+        self._pipeline.abandon(_SHUTTING_DOWN)
 
     def _reject_new_requests(self) -> None:
         self._is_closing = True
@@ -107,7 +107,7 @@ class LedgerService:
     # --- reading
 
     @property
-    def reason(self) -> str:
+    def not_ready_reason(self) -> str:
         """Why the service is not ready, or "" if it is."""
         if self._is_closing:
             return _SHUTTING_DOWN
@@ -120,7 +120,7 @@ class LedgerService:
         return "" if self._publication.is_open else f"the ledger service is opening {self._publication.name}"
 
     def _check_ready(self) -> None:
-        if reason := self.reason:
+        if reason := self.not_ready_reason:
             raise UnavailableError(f"{reason}; retry later")
 
     @property
@@ -138,13 +138,13 @@ class LedgerService:
 
     def status(self) -> LedgerStatus:
         """Return the service's status, without the fields that its process adds."""
-        state, oldest = self._view.state, self._submitter.oldest_submitted_at
+        state, oldest = self._view.state, self._pipeline.oldest_submitted_at
         return LedgerStatus(
-            ready=not self.reason,
-            reason=self.reason,
+            ready=not self.not_ready_reason,
+            reason=self.not_ready_reason,
             indexes=self.indexes,
             position=0 if self._subscription is None else self._subscription.end,
-            in_flight=self._submitter.in_flight,
+            in_flight=self._pipeline.in_flight,
             in_flight_age_ns=0 if oldest is None else int((self._clock() - oldest) * 1e9),
             waiting_requests=self._waiting,
             accounts=len(state.accounts),
@@ -174,7 +174,7 @@ class LedgerService:
         try:
             async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
                 payloads = await self._admit(submissions)
-                answer = self._submitter.publish(payloads, wait, self._clock())
+                answer = self._pipeline.publish(payloads, wait, self._clock())
                 return await answer
         except TimeoutError:
             limit = f"within {self._limits.ledger_timeout_ms} ms (ledger_timeout_ms)"
@@ -197,7 +197,7 @@ class LedgerService:
             if (size := sum(map(len, payloads))) > (allowed := self._limits.ledger_in_flight_bytes):
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
             async with self._admission:  # first come, first served, so that small batches do not starve a large one
-                while not self._is_closing and not self._submitter.has_room(len(payloads), size):
+                while not self._is_closing and not self._pipeline.has_room(len(payloads), size):
                     await self._wait_for_progress()
         finally:
             self._waiting -= 1
@@ -205,7 +205,7 @@ class LedgerService:
         return payloads
 
     async def _complete_reversals(self, submissions: Sequence[Submission]) -> Sequence[Submission]:
-        ids = find_reversed_ids(submissions)
+        ids = find_original_ids(submissions)
         if not ids:
             return submissions
         state, cursor, reversals = self._view.state, BackwardCursor(self._reader.read), {}

@@ -58,7 +58,7 @@ def set_aside(builder: TransactionBuilder, operation: SetAside) -> None:
     if not 0 <= amount <= MAX_AMOUNT:
         raise RejectedError(Status.INVALID_AMOUNT, f"amount is {amount} minor units; allowed: 0 to 2**127 - 1")
     builder.require_account(account)
-    builder.scale(asset)
+    builder.require_asset(asset)
     if builder.state.find_credit(account, asset) is None:
         text = f"account {account!a} has no credit budgets in {asset}; its funds need not be set aside"
         raise RejectedError(Status.UNKNOWN_BUDGET, text)
@@ -79,7 +79,7 @@ def _change_budget(
     builder.effects.append(BudgetChanged(account, asset, partition, *amounts, builder.scale(asset)))
     # Even without a change, the entry tells the risk decoder the balance, which may be older than the budget.
     if asset in builder.state.accounts[account].balances:
-        builder.post(account, asset, 0, change)
+        builder.add_entry(account, asset, 0, change)
 
 
 def _require_budget(builder: TransactionBuilder, record: CreditRecord, partition: str) -> int:

@@ -52,7 +52,7 @@ class TransactionBuilder:
     `functions` and `alerts` survive a rollback, because they explain it. Amounts are in minor units.
     """
 
-    __slots__ = ("_balances", "_is_ordinary", "alerts", "effects", "entries", "functions", "ledger", "state", "time")
+    __slots__ = ("_balances", "_in_bounds", "alerts", "effects", "entries", "functions", "ledger", "state", "time")
 
     def __init__(self, ledger: Ledger, time: int) -> None:
         self.ledger = ledger
@@ -64,7 +64,7 @@ class TransactionBuilder:
         self.alerts: list[Alert] = []
         self._balances: dict[tuple[str, str], tuple[int, int]] = {}
         # True while no available balance is negative and every number fits in 64 bits, which skips the slow checks.
-        self._is_ordinary = True
+        self._in_bounds = True
 
     def has_account(self, account: str) -> bool:
         """Return whether an account exists."""
@@ -74,6 +74,11 @@ class TransactionBuilder:
         """Raise RejectedError unless an account exists."""
         if not self.has_account(account):
             raise RejectedError(Status.UNKNOWN_ACCOUNT, f"account {account!a} does not exist; open it first")
+
+    def require_asset(self, asset: str) -> None:
+        """Raise RejectedError unless an asset is defined."""
+        if asset not in self.state.assets:
+            self.scale(asset)  # this transaction may define it
 
     def scale(self, asset: str) -> int:
         """Return the scale of an asset. Raises RejectedError if it is not defined."""
@@ -96,7 +101,7 @@ class TransactionBuilder:
         total, held = self.state.accounts.get(account, _NEW_ACCOUNT).balances.get(asset, (0, 0))
         return int(total), int(held)
 
-    def post(self, account: str, asset: str, amount: int, held_change: int = 0) -> None:
+    def add_entry(self, account: str, asset: str, amount: int, held_change: int = 0) -> None:
         """Add an entry with signed changes, without checking it. The account and the asset must exist."""
         key, stored = (account, asset), self.state.accounts.get(account, _NEW_ACCOUNT)
         before = self._balances.get(key) or stored.balances.get(asset, (0, 0))
@@ -104,7 +109,7 @@ class TransactionBuilder:
         if held <= total <= MAX_INT and abs(amount) <= MAX_INT:
             entry = Entry(account, asset, amount, total, held, stored.last_id)
         else:
-            self._is_ordinary = False
+            self._in_bounds = False
             entry = Entry(account, asset, pack_amount(amount), pack_amount(total), pack_amount(held), stored.last_id)
         self.entries.append(entry)
 
@@ -124,7 +129,7 @@ class TransactionBuilder:
     def check(self, since: Savepoint = START) -> None:
         """Raise RejectedError if the entries after a savepoint are unbalanced, overdraw, overflow or are too many."""
         self.check_balanced(since)
-        if not self._is_ordinary:
+        if not self._in_bounds:
             for account, asset, shortfall in self.find_overdrafts(since):
                 text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
                 if self.state.find_credit(account, asset):

@@ -23,7 +23,7 @@ _OPEN_PART = "window"
 _PAGE_PART = "window/{}"
 _DIGEST_BYTES = 8
 """Two different operations under one reference are mistaken for duplicates with a probability of 2**-64."""
-_OUTCOME = struct.Struct(f"<QB{_DIGEST_BYTES}s")
+_FIRST_USE = struct.Struct(f"<QB{_DIGEST_BYTES}s")
 
 
 class FirstUse(NamedTuple):
@@ -57,12 +57,12 @@ class DeduplicationWindow:
         found = self._shards[crc32(key) % _SHARDS].get(key)
         if found is None:
             return None
-        first_id, status, digest = _OUTCOME.unpack(found)
+        first_id, status, digest = _FIRST_USE.unpack(found)
         return FirstUse(first_id, Status(status), _digest(operation).startswith(digest))
 
     def add_reference(self, key: bytes, operation: Operation, transaction_id: int, status: Status) -> None:
         """Remember the outcome of an operation with an unused reference."""
-        self._shards[crc32(key) % _SHARDS][key] = _OUTCOME.pack(transaction_id, status, _digest(operation))
+        self._shards[crc32(key) % _SHARDS][key] = _FIRST_USE.pack(transaction_id, status, _digest(operation))
         self._open_keys.append(key)
 
     def find_closed_hold(self, name: str) -> Status | None:

@@ -25,11 +25,11 @@ def register_function(builder: TransactionBuilder, operation: RegisterFunction) 
     name, versions = operation.name, builder.state.functions
     check_name("function", name)
     try:
-        arguments = compile_module(operation.binary).arguments
+        count = compile_module(operation.binary).argument_count
     except InvalidFunctionError as error:
         raise RejectedError(Status.INVALID_FUNCTION, str(error)) from None
-    if name == TRADE_FEE and arguments != len(_FEE_ARGUMENTS):
-        text = f"{TRADE_FEE} takes {arguments} arguments; it must take {', '.join(_FEE_ARGUMENTS)}"
+    if name == TRADE_FEE and count != len(_FEE_ARGUMENTS):
+        text = f"{TRADE_FEE} takes {count} arguments; it must take {', '.join(_FEE_ARGUMENTS)}"
         raise RejectedError(Status.INVALID_FUNCTION, text)
     if name not in versions:
         check_capacity(len(versions), builder.ledger.limits.ledger_functions, "ledger_functions")
@@ -39,7 +39,7 @@ def register_function(builder: TransactionBuilder, operation: RegisterFunction) 
 
 def remove_function(builder: TransactionBuilder, name: str) -> None:
     """Remove a function under its next version. Its key-value state remains."""
-    version, _ = _find_function(builder, name)
+    version, _ = _require_function(builder, name)
     builder.effects.append(FunctionChanged(name, version + 1, None))
 
 
@@ -51,7 +51,7 @@ def call_function(builder: TransactionBuilder, call: CallFunction) -> None:
     for account in call.accounts:
         builder.require_account(account)
     for asset in call.assets:
-        builder.scale(asset)
+        builder.require_asset(asset)
     _run(builder, call.name, call.accounts, call.assets, list(map(int, call.arguments)))
 
 
@@ -75,7 +75,7 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted, cash: int, qu
         builder.alerts.append(Alert(AlertReason.FEE_FAILED, "", "", f"{reject.status.name}: {reject.text}"))
 
 
-def _find_function(builder: TransactionBuilder, name: str) -> tuple[int, bytes]:
+def _require_function(builder: TransactionBuilder, name: str) -> tuple[int, bytes]:
     current = builder.state.functions.get(name)
     if current is None or current.digest is None:
         raise RejectedError(Status.UNKNOWN_FUNCTION, f"function {name!a} is not registered")
@@ -85,7 +85,7 @@ def _find_function(builder: TransactionBuilder, name: str) -> tuple[int, bytes]:
 def _run(
     builder: TransactionBuilder, name: str, accounts: Sequence[str], assets: Sequence[str], arguments: Sequence[int]
 ) -> None:
-    version, digest = _find_function(builder, name)
+    version, digest = _require_function(builder, name)
     pending = _PendingLedger(builder)
     host = HostCall(name, accounts, assets, pending)
     code = 0
@@ -101,7 +101,7 @@ def _run(
         raise RejectedError(Status.FUNCTION_REJECTED, f"{name} returned status {code}")
     for (account, asset), amount in host.changes.items():
         if amount:
-            builder.post(account, asset, amount)
+            builder.add_entry(account, asset, amount)
     if host.writes:
         pending.write(host.writes)
 

@@ -35,7 +35,7 @@ def place_hold(builder: TransactionBuilder, operation: PlaceHold) -> None:
     check_capacity(len(builder.state.holds) + pending, builder.ledger.limits.open_holds, "open_holds")
     expires_at = builder.time + operation.timeout_s * _SECOND_NS if operation.timeout_s else 0
     builder.effects.append(Hold(name, source, target, asset, pack_amount(amount), expires_at))
-    builder.post(source, asset, 0, amount)
+    builder.add_entry(source, asset, 0, amount)
 
 
 def post_hold(builder: TransactionBuilder, operation: PostHold) -> None:
@@ -58,9 +58,9 @@ def release_hold(builder: TransactionBuilder, operation: ReleaseHold) -> None:
 def close_hold(builder: TransactionBuilder, hold: Hold, outcome: Status, posted: int = 0) -> None:
     """Close an open hold, and transfer the amount `posted` to its target."""
     builder.effects.append(HoldClosed(hold.name, outcome))
-    builder.post(hold.source, hold.asset, -posted, -int(hold.amount))
+    builder.add_entry(hold.source, hold.asset, -posted, -int(hold.amount))
     if posted:
-        builder.post(hold.target, hold.asset, posted)
+        builder.add_entry(hold.target, hold.asset, posted)
 
 
 def _require_open(builder: TransactionBuilder, name: str) -> Hold:

@@ -30,12 +30,12 @@ class Ledger:
         self.registry = FunctionRegistry()
         self.expiries = ExpiryQueue(self.state.holds)
         # Snapshots store only the limits that were set, so that adding a limit does not change their bytes.
-        self._set_limits: dict[str, int] = {}
+        self._overrides: dict[str, int] = {}
 
     def set_limit(self, name: str, value: int) -> None:
         """Set a field of LedgerLimits."""
-        self._set_limits[name] = value
-        self.limits = replace(self.limits, **self._set_limits)
+        self._overrides[name] = value
+        self.limits = replace(self.limits, **self._overrides)
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
@@ -56,17 +56,17 @@ class Ledger:
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
-        yield Part(_RULES_PART, False, lambda: encode((self._set_limits, self.reversed)))
+        yield Part(_RULES_PART, False, lambda: encode((self._overrides, self.reversed)))
         yield from self.window.snapshot()
         yield from self.registry.snapshot(self.state.functions)
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
         self.state = restore_state(parts)
-        self._set_limits, self.reversed = msgspec.msgpack.decode(
+        self._overrides, self.reversed = msgspec.msgpack.decode(
             parts.get(_RULES_PART, b""), type=tuple[dict[str, int], ReversedIds]
         )
-        self.limits = msgspec.convert(self._set_limits, LedgerLimits)
+        self.limits = msgspec.convert(self._overrides, LedgerLimits)
         self.window.restore(parts)
         self.registry.restore(self.state.functions, parts)
         self.expiries = ExpiryQueue(self.state.holds)

@@ -87,8 +87,8 @@ def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
 
 def _move(builder: TransactionBuilder, source: str, target: str, asset: str, amount: int) -> None:
     check_movement(builder, source, target, asset)
-    builder.post(source, asset, -amount)
-    builder.post(target, asset, amount)
+    builder.add_entry(source, asset, -amount)
+    builder.add_entry(target, asset, amount)
 
 
 def _move_external(builder: TransactionBuilder, operation: Deposit | Withdrawal) -> None:
@@ -123,7 +123,7 @@ def _reverse(builder: TransactionBuilder, operation: Reversal) -> None:
     original, reversed_ids = operation.transaction, builder.ledger.reversed
     for leg in operation.legs:
         builder.require_account(leg.account)
-        builder.scale(leg.asset)
+        builder.require_asset(leg.asset)
     if original > builder.state.last_id:
         raise RejectedError(Status.UNKNOWN_TRANSACTION, f"transaction {original} does not exist")
     if not operation.legs:
@@ -135,7 +135,7 @@ def _reverse(builder: TransactionBuilder, operation: Reversal) -> None:
         raise RejectedError(Status.ALREADY_REVERSED, f"transaction {original} is already reversed")
     builder.effects.append(effect)
     for leg in reversed(operation.legs):
-        builder.post(leg.account, leg.asset, -int(leg.amount))
+        builder.add_entry(leg.account, leg.asset, -int(leg.amount))
 
 
 def _execute_chain(builder: TransactionBuilder, chain: Chain) -> None:

@@ -44,12 +44,12 @@ def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecute
     quantity = _round_quantity(builder, trade)
     notional = int(trade.price) * int(trade.quantity)
     cash = rescale(notional, trade.price_decimals + trade.quantity_decimals, builder.scale(trade.quote))
-    builder.post(trade.buyer, trade.base, quantity)
-    builder.post(
+    builder.add_entry(trade.buyer, trade.base, quantity)
+    builder.add_entry(
         trade.seller, trade.base, -quantity, spend_budget(builder, partition, trade.seller, trade.base, quantity)
     )
-    builder.post(trade.buyer, trade.quote, -cash, spend_budget(builder, partition, trade.buyer, trade.quote, cash))
-    builder.post(trade.seller, trade.quote, cash)
+    builder.add_entry(trade.buyer, trade.quote, -cash, spend_budget(builder, partition, trade.buyer, trade.quote, cash))
+    builder.add_entry(trade.seller, trade.quote, cash)
     charge_fees(builder, trade, cash, quantity)
     for account, asset, shortfall in builder.find_overdrafts():
         text = f"the available balance is {builder.format_amount(-shortfall, asset)}"

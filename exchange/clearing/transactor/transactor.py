@@ -65,7 +65,7 @@ class Transactor:
     ) -> Outputs:
         """Execute a record and return its transaction, or the expiries that a clock tick causes."""
         if stream.startswith(OPERATIONS_PREFIX):
-            return self._submit(stream, stream_position, sequencing_time, payload)
+            return self._on_submission(stream, stream_position, sequencing_time, payload)
         if stream == clock.STREAM:
             return list(self._expire_holds(stream_position, sequencing_time))
         builder = TransactionBuilder(self.ledger, sequencing_time)
@@ -93,8 +93,10 @@ class Transactor:
         Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
         """
         if stream.startswith(OPERATIONS_PREFIX):
-            return self._submit(stream, stream_position, sequencing_time, payload, is_quarantined=True)
-        return () if stream == clock.STREAM else self._skip(stream, stream_position, sequencing_time, _QUARANTINED)
+            return self._on_submission(stream, stream_position, sequencing_time, payload, is_quarantined=True)
+        if stream == clock.STREAM:
+            return ()
+        return self._reject_unread(stream, stream_position, sequencing_time, _QUARANTINED)
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
@@ -104,16 +106,16 @@ class Transactor:
         """Restore a new transactor from a snapshot. Raises ValueError if it has another format."""
         self.ledger.restore(parts)
 
-    def _submit(
+    def _on_submission(
         self, stream: str, stream_position: int, now: int, payload: bytes, is_quarantined: bool = False
     ) -> Outputs:
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
-            return self._skip(stream, stream_position, now, _MALFORMED)
+            return self._reject_unread(stream, stream_position, now, _MALFORMED)
         operation, key = submission.operation, encode((submission.submitter, submission.reference))
         entries: tuple[Entry, ...] = ()
         if first := ledger.window.find_reference(key, operation):
-            status, details = _answer_repeat(first)
+            status, details = _report_repeat(first)
         elif is_quarantined:
             status, details = _reject(TransactionBuilder(ledger, now), stream, RejectedError(*_QUARANTINED))
         elif type(operation) is Transfer and (entries := build_plain_transfer(ledger.state, operation)):
@@ -139,7 +141,7 @@ class Transactor:
         ledger.apply(transaction)
         return ((self._destination, output),)
 
-    def _skip(self, stream: str, stream_position: int, now: int, reason: tuple[Status, str]) -> Outputs:
+    def _reject_unread(self, stream: str, stream_position: int, now: int, reason: tuple[Status, str]) -> Outputs:
         """Reject a record that was not decoded."""
         builder = TransactionBuilder(self.ledger, now)
         return (self._emit(builder, stream, stream_position, None, _reject(builder, stream, RejectedError(*reason))),)
@@ -186,7 +188,7 @@ def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> 
     return reject.status, replace(builder.details(), text=reject.text, failed_index=reject.failed_index)
 
 
-def _answer_repeat(first: FirstUse) -> _Outcome:
+def _report_repeat(first: FirstUse) -> _Outcome:
     if first.is_same_operation:
         return Status.DUPLICATE, Details(first_id=first.id, first_status=first.status)
     text = f"transaction {first.id} used this reference for a different operation; choose a new reference"

@@ -34,7 +34,7 @@ def check_movement(builder: TransactionBuilder, source: str, target: str, asset:
     if source not in state.accounts or target not in state.accounts or asset not in state.assets:
         builder.require_account(source)
         builder.require_account(target)
-        builder.scale(asset)
+        builder.require_asset(asset)
 
 
 def check_capacity(count: int, limit: int, key: str) -> None:

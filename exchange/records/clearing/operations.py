@@ -108,7 +108,7 @@ class Reversal(Payload, frozen=True, tag=Kind.REVERSAL.value):
     legs: tuple[Leg, ...] = ()
 
 
-LinkedOperation = (
+ChainableOperation = (
     OpenAccount | Deposit | Withdrawal | Transfer | PlaceHold | PostHold | ReleaseHold | Reversal | CallFunction
 )
 """The operations that a chain may contain."""
@@ -117,10 +117,10 @@ LinkedOperation = (
 class Chain(Payload, frozen=True, tag=Kind.CHAIN.value):
     """Executes operations in order as one transaction. If one is rejected, none takes effect."""
 
-    operations: Annotated[tuple[LinkedOperation, ...], msgspec.Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
+    operations: Annotated[tuple[ChainableOperation, ...], msgspec.Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
-Operation = LinkedOperation | Chain | DefineAsset | RegisterFunction | RemoveFunction | SetAside
+Operation = ChainableOperation | Chain | DefineAsset | RegisterFunction | RemoveFunction | SetAside
 
 
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):

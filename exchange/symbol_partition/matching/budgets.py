@@ -31,11 +31,11 @@ class LotCost(msgspec.Struct, frozen=True, gc=False):
         """The scale of the amounts below. They are exact while the asset's scale is unknown."""
         return self.decimals if self.budget.scale is None else self.budget.scale
 
-    def of_fill(self, lots: int) -> int:
+    def fill_amount(self, lots: int) -> int:
         """Return the amount that the ledger books for one fill."""
         return rescale(self.value * lots, self.decimals, self.scale)
 
-    def at_most(self, lots: int) -> int:
+    def reservation(self, lots: int) -> int:
         """Return an upper bound on the cost of `lots`, in any number of fills at this price or a lower one.
 
         Each fill is rounded separately. That costs no more than rounding up every lot, and at most doubles a value. The

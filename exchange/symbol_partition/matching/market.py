@@ -88,13 +88,13 @@ class Market:
         """Adjust the participant's budget, if any, to a change of the order's quantity in the book."""
         if budgets := self.budgets.get(order.participant):
             cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, order.price)
-            cost.budget.reserved += cost.at_most(new_lots) - cost.at_most(old_lots)
+            cost.budget.reserved += cost.reservation(new_lots) - cost.reservation(old_lots)
 
     def spend(self, order: Order, price: int, lots: int) -> None:
         """Deduct a fill from the participant's budget, if any. The proceeds become usable only through the ledger."""
         if budgets := self.budgets.get(order.participant):
             cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, price)
-            cost.budget.amount -= cost.of_fill(lots)
+            cost.budget.amount -= cost.fill_amount(lots)
 
     def resting_orders(self) -> Iterator[Order]:
         """Yield all resting orders: by instrument, bids before asks, in price-time priority."""

@@ -32,10 +32,10 @@ async def convert_batch(batch: Sequence[api.Submission], token: TokenEntry, scal
         for submission in batch:
             operation = submission.operation
             record: records.Operation
-            if isinstance(operation, api.LinkedOperation):
-                record = _convert_linked(operation, scales)
+            if isinstance(operation, api.ChainableOperation):
+                record = _convert_chainable(operation, scales)
             elif isinstance(operation, api.Chain):
-                record = records.Chain(tuple(_convert_linked(each, scales) for each in operation.operations))
+                record = records.Chain(tuple(_convert_chainable(each, scales) for each in operation.operations))
             elif isinstance(operation, api.SetAside):
                 units = parse_amount(operation.amount, operation.asset, scales, minimum=0)
                 record = SetAside(operation.account, operation.asset, units)
@@ -66,7 +66,7 @@ async def _convert_admin(operation: api.AdminOperation) -> records.Operation:
             return functions.RegisterFunction(_check_name("name", name), binary)
 
 
-def _convert_linked(operation: api.LinkedOperation, scales: Scales) -> records.LinkedOperation:
+def _convert_chainable(operation: api.ChainableOperation, scales: Scales) -> records.ChainableOperation:
     if isinstance(operation, api.Transfer):  # the common case; a class pattern is several times slower
         units = parse_amount(operation.amount, operation.asset, scales)
         return records.Transfer(operation.source, operation.target, operation.asset, units)
@@ -82,12 +82,12 @@ def _convert_linked(operation: api.LinkedOperation, scales: Scales) -> records.L
         case api.PlaceHold(hold, source, target, amount, asset, timeout_s):
             units = parse_amount(amount, asset, scales)
             return records.PlaceHold(_check_name("hold", hold), source, target, asset, units, timeout_s)
-        case api.PostHold(hold, part, unit):
+        case api.PostHold(hold, part, part_asset):
             if part is None:
-                return records.PostHold(hold, unit)
-            if unit is None:
+                return records.PostHold(hold, part_asset)
+            if part_asset is None:
                 raise ApiError("invalid_request", "asset: missing; give the hold's asset with the amount")
-            return records.PostHold(hold, unit, parse_amount(part, unit, scales))
+            return records.PostHold(hold, part_asset, parse_amount(part, part_asset, scales))
         case api.ReleaseHold(hold):
             return records.ReleaseHold(hold)
         case api.Reversal(transaction):

@@ -137,7 +137,7 @@ class CallFunction(_Tagged, frozen=True):
     arguments: Annotated[tuple[Integer, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
 
 
-LinkedOperation = (
+ChainableOperation = (
     Transfer | CallFunction | Deposit | Withdrawal | OpenAccount | PlaceHold | PostHold | ReleaseHold | Reversal
 )
 """The operations that a chain may contain. The most frequent come first, because `isinstance` tries each in turn."""
@@ -146,7 +146,7 @@ LinkedOperation = (
 class Chain(_Tagged, frozen=True):
     """Executes operations in order as one transaction. If one is rejected, none takes effect."""
 
-    operations: Annotated[tuple[LinkedOperation, ...], Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
+    operations: Annotated[tuple[ChainableOperation, ...], Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
 class SetAside(_Tagged, frozen=True):
@@ -162,7 +162,7 @@ class SetAside(_Tagged, frozen=True):
 
 
 AdminOperation = DefineAsset | RegisterFunction | RemoveFunction
-Operation = LinkedOperation | Chain | SetAside | AdminOperation
+Operation = ChainableOperation | Chain | SetAside | AdminOperation
 
 
 class Submission(Request, frozen=True):

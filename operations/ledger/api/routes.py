@@ -11,9 +11,9 @@ from typing import Annotated, NamedTuple, TypeVar
 import msgspec
 
 from exchange.clearing.service.errors import NotFoundError
+from exchange.clearing.service.pipeline import WaitLevel
 from exchange.clearing.service.queries import LedgerQueries
 from exchange.clearing.service.service import LedgerService
-from exchange.clearing.service.submitter import WaitLevel
 from exchange.hosting.process_config import Permission, TokenEntry
 from exchange.records.codec import DECODE_ERRORS
 from exchange.records.positions import End
@@ -127,7 +127,7 @@ async def list_budgets(context: Context, parameters: _Account) -> list[responses
     check_account(context.token, parameters.account)
     format_amount, balances = context.presenter.format_amount, context.queries.balances(parameters.account)
     budgets = []
-    for asset, credit in context.queries.credit(parameters.account).items():
+    for asset, credit in context.queries.budgets(parameters.account).items():
         total, held = balances.get(asset, (0, 0))
         available, set_aside = format_amount(total - held, asset), format_amount(credit.set_aside, asset)
         partitions = {name: format_amount(amount, asset) for name, amount in sorted(credit.budgets.items())}
@@ -201,7 +201,7 @@ async def list_function_state(context: Context, parameters: _State) -> Page[resp
 
 async def get_status(context: Context, parameters: Request) -> responses.Status:
     """Return the pipeline's indexes and the alert counts."""
-    index, alerts = context.queries.index, context.queries.alert_counts
+    index, alerts = context.queries.last_id, context.queries.alert_counts
     if context.service is None:
         return responses.Status(index, index, index, alerts)
     indexes = context.service.indexes

@@ -72,8 +72,8 @@ class CreditHandler:
         budget, lots, reserved = cost.budget, attributes.quantity, cost.budget.reserved
         if replaced is not None:
             lots -= replaced.cum_qty
-            reserved -= budgets.lot_cost(instrument, attributes.side, replaced.price).at_most(replaced.leaves)
-        required, available = cost.at_most(lots), budget.amount - reserved
+            reserved -= budgets.lot_cost(instrument, attributes.side, replaced.price).reservation(replaced.leaves)
+        required, available = cost.reservation(lots), budget.amount - reserved
         if required <= available:
             return None
         if budget.scale is not None and reserved + required <= MAX_AMOUNT:

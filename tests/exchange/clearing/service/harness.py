@@ -108,7 +108,7 @@ class LedgerVenue:
 
     async def start_service(self, **limits: int) -> LedgerService:
         await (await self.create_service(**limits)).start()
-        await until(lambda: not self.service.reason)
+        await until(lambda: not self.service.not_ready_reason)
         return self.service
 
     async def submit(self, *operations: Operation) -> list[Transaction]:

@@ -14,9 +14,9 @@ from exchange.clearing.service.errors import (
     UnavailableError,
 )
 from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.service.pipeline import WaitLevel
 from exchange.clearing.service.queries import LedgerQueries, Page, open_stored_queries
 from exchange.clearing.service.reader import PacedReader
-from exchange.clearing.service.submitter import WaitLevel
 from exchange.clearing.service.view import LedgerView
 from exchange.clearing.state import LedgerState
 from exchange.decoding.snapshot import Part
@@ -55,7 +55,7 @@ async def test_queries_combine_the_checkpoint_and_later_transactions(venue: Ledg
     await venue.publish("trades/sym-1", TRADE)
     await venue.submit(ReleaseHold("b"), Deposit("bob", "USD", str(2**100)), Deposit("nobody", "USD", 1))
     queries = await open_queries(venue, mode)
-    assert (queries.index, queries.scales) == (12, {"USD": 2, "ALFA": 0})
+    assert (queries.last_id, queries.scales) == (12, {"USD": 2, "ALFA": 0})
     assert [queries.balances(name) for name in ("alice", "bob", "ACME")] == [
         {"USD": (10_000, 20)}, {"USD": (2**100, 0)}, {"ALFA": (6, 0), "USD": (-6_300, 0)},
     ]  # fmt: skip
@@ -101,7 +101,7 @@ async def test_a_restarted_service_answers_only_once_it_has_caught_up(venue: Led
     with pytest.raises(UnavailableError, match="catching up: transaction 5 of 6"):
         service.queries.balances("bob")
     venue.resume_settling()
-    await until(lambda: not service.reason)
+    await until(lambda: not service.not_ready_reason)
     assert (service.queries.balances("bob"), service.status().transactions["ok"]) == ({"USD": (3, 0)}, 1)
 
 
@@ -113,7 +113,7 @@ async def test_an_unreadable_checkpoint_is_skipped(venue: LedgerVenue, monkeypat
     service = await venue.create_service()
     await service.start()
     assert service.indexes.snapshot == 4
-    await until(lambda: not service.reason)
+    await until(lambda: not service.not_ready_reason)
     assert service.queries.balances("bob") == {"USD": (1, 0)}
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from exchange.clearing.service.errors import LedgerError, OutcomeUnknownError, OverloadedError, UnavailableError
+from exchange.clearing.service.pipeline import WaitLevel
 from exchange.clearing.service.service import Receipt
-from exchange.clearing.service.submitter import WaitLevel
 from exchange.records.clearing.operations import Chain, Deposit, Leg, OpenAccount, Reversal, Submission
 from exchange.records.clearing.statuses import Status
 from exchange.telemetry.status import LedgerIndexes
@@ -55,11 +55,11 @@ async def test_operations_lost_with_an_epoch_are_executed_once(venue: LedgerVenu
     await until(lambda: service.indexes.compute == 6)
     await venue.stop_transactor()
     await venue.stop_sequencer()
-    await until(lambda: service.reason)
+    await until(lambda: service.not_ready_reason)
     with pytest.raises(UnavailableError, match="not connected"):
         await service.submit(transfers(4))
     await venue.start_sequencer()
-    await until(lambda: not service.reason)
+    await until(lambda: not service.not_ready_reason)
     assert (service.indexes, pending.done()) == (LedgerIndexes(4, 4, 4), False)
     await venue.start_transactor()
     assert outcomes(await pending) == [(6, "2", "OK")]

@@ -180,10 +180,10 @@ def test_full_tables_reject_submitters_but_not_trades() -> None:
 
 def test_rollback_to_a_savepoint_keeps_earlier_changes() -> None:
     builder = TransactionBuilder(funded(A=100).transactor.ledger, 0)
-    builder.post("A", "USD", 0, 10)
+    builder.add_entry("A", "USD", 0, 10)
     savepoint = builder.savepoint()
     builder.effects.append(AccountOpened("B"))
-    builder.post("A", "USD", -5)
+    builder.add_entry("A", "USD", -5)
     builder.rollback(savepoint)
     assert (builder.balance("A", "USD"), builder.has_account("B"), len(builder.entries)) == ((100, 10), False, 1)
 

@@ -201,10 +201,10 @@ def test_reservation_covers_fills_that_all_round_up() -> None:
 
 
 def test_tiny_lots_reserve_twice_their_value() -> None:
-    assert LotCost(Budget("USD", 2), 5, 4).at_most(100_000) == 10_000  # 100,000 lots at 0.0005 are 50.00
+    assert LotCost(Budget("USD", 2), 5, 4).reservation(100_000) == 10_000  # 100,000 lots at 0.0005 are 50.00
 
 
 @given(st.integers(1, 300), st.integers(0, 300), st.integers(0, 5), st.integers(1, 200), st.integers(0, 200))
 def test_fill_never_costs_more_than_it_frees(price: int, improvement: int, decimals: int, lots: int, rest: int) -> None:
     fill, order = (LotCost(Budget("USD", 2), value, decimals) for value in (price, price + improvement))
-    assert fill.of_fill(lots) <= order.at_most(lots + rest) - order.at_most(rest)
+    assert fill.fill_amount(lots) <= order.reservation(lots + rest) - order.reservation(rest)

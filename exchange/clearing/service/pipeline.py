@@ -41,7 +41,7 @@ class _Batch:
     computed: list[Transaction] = field(default_factory=list)
 
 
-class Submitter:
+class Pipeline:
     """Tracks batches from publication to commit.
 
     A batch is in flight until then even if its caller has a provisional answer or has gone. Otherwise such callers
