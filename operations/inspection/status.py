@@ -141,7 +141,7 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
             for role in roles
             if role.kind != "clock"
         ],
-        installed_versions={kind: spec.factory("").version for kind, spec in venue.decoders.items()},
+        installed_versions={kind: venue.decoders[kind].factory(name).version for kind, name in venue.decoder_pairs},
         clocks=[ClockRow(role.tag, role.partition, role.position) for role in roles if role.kind == "clock"],
         sessions=[
             SessionRow(row.gateway, row.name, row.participant, row.connected, row.next_in, row.next_out, row.in_flight)
