@@ -10,6 +10,7 @@ from exchange.symbol_partition.matching.cl_ord_ids import PAGE
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
+from tests.laws.function_programs import function_program
 from tests.laws.programs import SequencedPartition, program, user_program
 
 SEED, LENGTH = 0, 600
@@ -32,6 +33,7 @@ def generate_inputs() -> Inputs:
     return {
         "sym-1": program(SEED, LENGTH),
         "user-1": user_program(SEED, LENGTH),
+        "functions": [record for record in function_program(SEED, 160) if record.stream != "transactions"],
         "full-page": orders,
         "credit-sym-1": credit_program("sym-1", SEED, 160),
         "credit-clearing": credit_program("clearing", SEED, 160),

@@ -39,6 +39,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "clearer-credit": ("credit-sym-1", partial(ClearingPartitioner, "sym-1")),
     "transactor-credit": ("credit-clearing", partial(Transactor, "clearing")),
     "risk": ("credit-clearing", partial(RiskDecoder, "clearing")),
+    "transactor-functions": ("functions", partial(Transactor, "clearing")),
     "projection-scope": _projection(DESK),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))

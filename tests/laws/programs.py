@@ -57,6 +57,7 @@ from exchange.symbol_partition.projection import SCOPE, Projection, ProjectionEn
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
+from tests.laws.function_programs import function_program
 
 
 class Case(NamedTuple):
@@ -282,6 +283,7 @@ CASES = (
     Case("transactor", lambda: Transactor("clearing"), clearing_program),
     Case("matcher", lambda: Matcher("sym-1"), partial(credit_program, "sym-1")),
     Case("risk", lambda: RiskDecoder("clearing"), partial(credit_program, "clearing")),
+    Case("transactor", lambda: Transactor("clearing"), function_program),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
     Case(
         "projection.alfa",

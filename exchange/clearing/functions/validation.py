@@ -25,6 +25,6 @@ def validate_function(source: bytes) -> bytes:
         if error.__cause__ is None:
             raise
         # wasmtime's diagnostic depends on the environment, so only this copy of the message includes it.
-        diagnostic = str(error.__cause__).partition("Stack backtrace:")[0].strip()
+        diagnostic = " ".join(str(error.__cause__).partition("Stack backtrace:")[0].split())
         raise InvalidFunctionError(f"{error}: {diagnostic[:_DIAGNOSTIC_CHARACTERS]}") from None
     return binary
