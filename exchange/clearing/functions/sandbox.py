@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import wasmtime
 
-from exchange.clearing.functions.analysis import WIDE_ENTRY_POINT, analyse_module
+from exchange.clearing.functions.analysis import WIDE_ENTRY_POINT, ModuleSummary, analyse_module
 from exchange.clearing.functions.errors import InvalidFunctionError, OutOfFuelError, TrapError
 from exchange.clearing.functions.host import HostCall, narrow, split
 from exchange.clearing.functions.limits import FUEL
@@ -31,16 +31,10 @@ class Sandbox:
     """
 
     def __init__(self, binary: bytes) -> None:
-        if len(binary) > MAX_BINARY_BYTES:
-            raise InvalidFunctionError(f"the module has {len(binary)} bytes; use at most {MAX_BINARY_BYTES}")
+        (self._entry_point, self.argument_count, stateless), module = _compile(binary)
         self._engine = _create_engine()
-        try:
-            wasmtime.Module.validate(self._engine, binary)
-        except wasmtime.WasmtimeError as error:
-            raise InvalidFunctionError("the module is malformed or uses a disabled feature") from error
-        self._entry_point, self.argument_count, stateless = analyse_module(binary)
         self._bridge = HostBridge(self._engine)
-        self._linked = self._bridge.linker.instantiate_pre(wasmtime.Module(self._engine, binary))
+        self._linked = self._bridge.linker.instantiate_pre(module)
         try:
             instance = self._instantiate()
         except wasmtime.Trap:
@@ -81,6 +75,19 @@ def assemble(text: bytes) -> bytes:
         return bytes(wasmtime.wat2wasm(text))
     except wasmtime.WasmtimeError as error:
         raise InvalidFunctionError("the source is neither a binary module nor valid WAT") from error
+
+
+@functools.lru_cache(maxsize=8)
+def _compile(binary: bytes) -> tuple[ModuleSummary, wasmtime.Module]:
+    """Validate and compile a binary. The cache lets a first call reuse the work of its registration."""
+    if len(binary) > MAX_BINARY_BYTES:
+        raise InvalidFunctionError(f"the module has {len(binary)} bytes; use at most {MAX_BINARY_BYTES}")
+    engine = _create_engine()
+    try:
+        wasmtime.Module.validate(engine, binary)
+    except wasmtime.WasmtimeError as error:
+        raise InvalidFunctionError("the module is malformed or uses a disabled feature") from error
+    return analyse_module(binary), wasmtime.Module(engine, binary)
 
 
 @functools.cache
