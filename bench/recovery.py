@@ -20,6 +20,7 @@ from bench.report_check import RunReports
 from bench.tables import table
 from bench.venue_config import COMP_IDS, WINDOW
 from bench.venue_process import VenueError, VenueProcess, running_venue
+from exchange.hosting.process_config import CLOCK
 
 RATE = 2_000.0
 SPACING_S = 3.0
@@ -123,7 +124,8 @@ async def restart_seconds(venue: VenueProcess, name: str) -> float:
             status = await venue.status(name)
         except (OSError, TimeoutError, ValueError):
             continue
-        if status.pid != killed and all(replica.position >= edges[replica.partition] for replica in status.decoders):
+        replicas = [replica for replica in status.decoders if replica.kind != CLOCK]
+        if status.pid != killed and all(replica.position >= edges[replica.partition] for replica in replicas):
             return round(time.monotonic() - start, 3)
     raise VenueError(f"{name} is still behind {RESTART_DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
 

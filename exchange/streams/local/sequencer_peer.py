@@ -389,7 +389,9 @@ class Peer(asyncio.Protocol):
         """Serve a subscription with a delivery interval. Only this timer does, so appends and commits never see it."""
         if self._subscriptions.get(subscription.number) is not subscription:
             return
-        asyncio.get_running_loop().call_later(subscription.interval_ms / 1000, self._deliver_batch, subscription)
+        # Subscriptions are served at multiples of the interval, so a process with several wakes and publishes once.
+        loop, interval_s = asyncio.get_running_loop(), subscription.interval_ms / 1000
+        loop.call_at((round(loop.time() / interval_s) + 1) * interval_s, self._deliver_batch, subscription)
         self.deliver(subscription)
         # A failed delivery ends all subscriptions and closes the connection.
         if self._subscriptions and not self._paused and (levels := self._collect_levels([subscription])):
