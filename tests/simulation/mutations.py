@@ -159,6 +159,8 @@ EXPOSING_FAULTS = {
     "view_without_function_state": ("lose_transactions",),
     "live_risk_decoder": ("slow_disk",),
     "live_clearer": ("slow_disk",),
+    "live_partitioner": ("lose_tail",),
+    "failed_sync_trusted": ("fail_sync", "crash"),
     "iterated_set": ("jump",),
     "fencing_tokens_lost": ("isolate", "cut"),
     "fenced_owner_reclaims": ("isolate", "cut"),

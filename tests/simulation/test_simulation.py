@@ -17,6 +17,8 @@ from tests.soak import soak_after
 SEEDS = 50
 LONG_SEEDS = 200
 SOAK_SEEDS = 2_000
+CI_MUTATIONS = ("fencing_tokens_lost", "answer_before_commit", "maker_fee_for_buyer")
+"""Each is detected within a few seeds. The others run in `make soak`."""
 LEDGER_OPERATIONS = (
     "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",
     "CallFunction", "RemoveFunction", "SetAside", "TradeExecuted", "AllocateBudget", "BudgetReturned", "BudgetExceeded",
@@ -61,7 +63,7 @@ def test_exposing_faults_name_existing_mutations_and_faults() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", soak_after(2, MUTATIONS))
+@pytest.mark.parametrize("name", soak_after(len(CI_MUTATIONS), dict.fromkeys((*CI_MUTATIONS, *MUTATIONS))))
 def test_mutation_is_detected(name: str) -> None:
     for seed in range(1_000):  # the hardest to detect fails about one seed in 100
         failure = simulate(seed, name).failure
