@@ -1,4 +1,4 @@
-"""The ledger's tables, which the transactor and the read side both maintain by applying transactions. Sans-I/O."""
+"""The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
 
 from collections.abc import Mapping
 from typing import assert_never
@@ -10,6 +10,7 @@ from exchange.records.clearing.amounts import Amount
 from exchange.records.clearing.credit import BudgetChanged, SetAsideChanged
 from exchange.records.clearing.functions import FunctionChanged, ValueSet
 from exchange.records.clearing.names import SYSTEM_ACCOUNTS
+from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.transactions import (
     AccountOpened,
     AssetDefined,
@@ -21,7 +22,7 @@ from exchange.records.clearing.transactions import (
 )
 
 STATE_PART = "state"
-"""The only part of the transactor's snapshot that the read side needs."""
+"""The only part of the transactor's snapshot that the view needs."""
 
 
 class Account(msgspec.Struct, array_like=True, gc=False):
@@ -32,7 +33,7 @@ class Account(msgspec.Struct, array_like=True, gc=False):
 
 
 class AssetCredit(msgspec.Struct, array_like=True, gc=False):
-    """The holds of an account's budgets in one asset, by symbol partition, and the amount kept out of them."""
+    """One asset of a credit-checked account: the amount held for each symbol partition, and the amount set aside."""
 
     budgets: dict[str, Amount] = {}
     set_aside: Amount = 0
@@ -46,7 +47,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
     """The scale of each asset."""
     accounts: dict[str, Account] = msgspec.field(default_factory=lambda: {name: Account() for name in SYSTEM_ACCOUNTS})
     holds: dict[str, Hold] = {}
-    """The open holds."""
+    """The open holds that submitters placed. Those of budgets are in `credit`."""
     functions: dict[str, FunctionChanged] = {}
     """The latest version of each function, including removed ones."""
     values: dict[str, dict[tuple[str, str, int], Amount]] = {}
@@ -61,6 +62,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
     def find_credit(self, account: str, asset: str) -> AssetCredit | None:
         """Return an account's budgets in an asset, or None if it has none."""
         return self.credit[account].get(asset) if account in self.credit else None
+
+    def count_alerts(self) -> dict[str, int]:
+        """Return the number of alerts ever raised, by the lowercase name of every reason."""
+        return {reason.name.lower(): self.alert_counts.get(reason, 0) for reason in AlertReason}
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""

@@ -13,7 +13,7 @@ from exchange.records.codec import DECODE_ERRORS
 
 
 class BookkeepingError(Exception):
-    """A transaction breaks a rule of the ledger. The message gives the expected and the recorded value."""
+    """A transaction breaks a rule of the ledger. The message says what was expected: "id 7, not 8"."""
 
 
 class BookkeepingAudit:

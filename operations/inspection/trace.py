@@ -56,6 +56,7 @@ from operations.audit.replay import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
+from operations.history.time_search import find_by_time
 from operations.history.venue_log import listings, parse_order_id, read_log
 
 _HEADINGS = (
@@ -178,7 +179,7 @@ class _Search:
         pending = {(fill.cause, fill.trade_number) for fill in fills}
         if not pending:
             return
-        first = _find_by_time(self._log, CLEARING, self._order.sequencing_time)
+        first = find_by_time(self._log, CLEARING, self._order.sequencing_time, self._log.partitions[CLEARING].end)
         for record in self._log.search(CLEARING, first, end, {_needle(fill.transact_time) for fill in fills}):
             if record.stream != TRANSACTIONS:
                 continue
@@ -322,18 +323,6 @@ def _text(name: str, value: object, units: Units | None) -> str:
     if units is not None and isinstance(value, int) and name in _QUANTITIES:
         return quantity_text(value, units)
     return value_text(name, value)
-
-
-def _find_by_time(log: History, partition: str, time: int) -> Position:
-    """Return the first position of a partition that was sequenced at or after `time`."""
-
-    def sequencing_time(position: int) -> int:
-        try:
-            return next(log.records(partition, Position(position))).sequencing_time
-        except HistoryRemovedError:
-            return -1  # retention removes the oldest records
-
-    return Position(bisect_left(range(log.partitions[partition].end), time, key=sequencing_time))
 
 
 def _find_by_cause(log: History, partition: str, user_stream: str, position: int) -> int:

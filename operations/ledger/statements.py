@@ -6,7 +6,6 @@ depends on the number of accounts and not on the number of entries.
 
 import csv
 import re
-from bisect import bisect_left
 from datetime import date
 from typing import NamedTuple, TextIO
 
@@ -23,6 +22,7 @@ from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position
 from exchange.streams.api import History, HistoryRemovedError, LogError
 from operations.history.record_text import printable, time_text
+from operations.history.time_search import find_by_time
 
 _DAY_NS = 86_400 * 1_000_000_000
 _TRADE_ENTRIES = 4
@@ -66,9 +66,9 @@ def write_statement(
     start_ns = (day - date(1970, 1, 1)).days * _DAY_NS
     end_ns = start_ns + _DAY_NS
     try:
-        view, records = restore_stored_view(history, _find_position(history, start_ns, end))
+        view, records = restore_stored_view(history, _count_records_before(history, start_ns, end))
         statement = _Statement(view.state, day, out, account, submitter)
-        next_day = _find_position(history, end_ns, end)
+        next_day = _count_records_before(history, end_ns, end)
         checkpoint = next(checkpoints_from(history, TRANSACTOR, CLEARING, next_day), None) if next_day < end else None
         is_final = checkpoint is not None
         for record in records:
@@ -86,21 +86,11 @@ def write_statement(
     return is_final
 
 
-def _find_position(history: History, time_ns: int, end: End) -> End:
+def _count_records_before(history: History, time_ns: int, end: End) -> End:
     """Return the number of clearing records that were sequenced before a time. Raises LogError."""
-
-    def read_time(position: int) -> int:
-        return next(history.records(CLEARING, Position(position))).sequencing_time
-
-    def is_reached(position: int) -> bool:
-        try:
-            return read_time(position) >= time_ns
-        except HistoryRemovedError:
-            return False
-
-    found = bisect_left(range(end), True, key=is_reached)
+    found = find_by_time(history, CLEARING, time_ns, end)
     if found:
-        read_time(found - 1)  # raises if the time lies within removed history
+        next(history.records(CLEARING, Position(found - 1)))  # raises if the time lies within removed history
     return End(found)
 
 

@@ -1,4 +1,4 @@
-"""The host functions that a module can import, and the effects that one call collects through them.
+"""The host functions that a module can import, and the changes that one call collects through them.
 
 Only integers cross the boundary: the host never reads or writes guest memory.
 """
@@ -28,7 +28,7 @@ class LedgerReader(Protocol):
 
 
 class HostCall:
-    """The environment of one call. It buffers all effects, so a failed call has nothing to undo.
+    """The environment of one call. It buffers all changes, so a failed call has nothing to undo.
 
     `changes` holds the net amount per (account, asset) and `writes` the last value per key, both in order of first
     use. The public methods are the imports. They take indexes into `accounts` and `assets`, and raise TrapError.

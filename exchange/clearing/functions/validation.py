@@ -3,8 +3,6 @@
 from exchange.clearing.functions.errors import InvalidFunctionError
 from exchange.clearing.functions.limits import MAX_SOURCE_BYTES
 
-__all__ = ["InvalidFunctionError", "validate_function"]
-
 _MAGIC = b"\0asm"
 _DIAGNOSTIC_CHARACTERS = 300
 

@@ -20,7 +20,7 @@ class Funds(msgspec.Struct, gc=False, forbid_unknown_fields=True):
     available: Amount = 0
     set_aside: Amount = 0
     budgets: dict[str, Amount] = {}
-    """The hold of each partition that trades the asset."""
+    """The amount held for each partition that trades the asset."""
     demands: dict[str, Amount] = {}
     """The budget that each partition's latest rejected order needs, until a round considers it."""
     recipient: str | None = None

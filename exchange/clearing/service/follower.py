@@ -45,7 +45,7 @@ class CommitFollower:
         self.initial_index = 0
         """The commit index when the process started. Transactions up to it are not reported as activity again."""
         self.required_index = 0
-        """The last id at the latest connect. Until the view has it, a caller may know of a later state."""
+        """The stream's last id at the latest connect. Queries could be stale until the view reaches it."""
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Note how far the view must catch up."""

@@ -11,7 +11,6 @@ from exchange.clearing.service.reader import BackwardCursor, ReadPayloads
 from exchange.clearing.service.recovery import clearing_end, restore_stored_view
 from exchange.clearing.state import Account, AssetCredit, LedgerState
 from exchange.records.clearing.functions import FunctionChanged
-from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.streams import TRANSACTIONS
 from exchange.records.clearing.transactions import Hold, Transaction
 from exchange.records.partitions import CLEARING
@@ -45,8 +44,9 @@ class Page(NamedTuple, Generic[_Item, _Cursor]):
 
 
 class LedgerQueries:
-    """Each query raises NotFoundError if its subject does not exist, and InvalidRequestError for a bad page argument.
+    """Answers queries from the view's state and the log.
 
+    Each query raises NotFoundError if its subject does not exist, and InvalidRequestError for a bad page argument.
     The asynchronous ones read the log, and can also raise HistoryUnavailableError and the errors of `read`.
     """
 
@@ -68,7 +68,7 @@ class LedgerQueries:
     @property
     def alert_counts(self) -> dict[str, int]:
         """The number of alerts ever raised, by reason."""
-        return {reason.name.lower(): self._state.alert_counts.get(reason, 0) for reason in AlertReason}
+        return self._state.count_alerts()
 
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry, ordered by asset."""

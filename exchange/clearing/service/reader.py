@@ -13,7 +13,7 @@ from exchange.records.positions import StreamPosition
 from exchange.streams.api import HistoryRemovedError, LogError, ReadGapError, StreamClient
 
 _MAX_CHARGED_S = 0.02
-"""A read that takes longer has mostly waited, so the excess does not lengthen the pause after it."""
+"""The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""
 _MIN_PAUSE_S = 0.001
 """The resolution of the event loop's timers. Shorter pauses accumulate."""
 

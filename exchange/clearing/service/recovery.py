@@ -22,7 +22,7 @@ log = logger()
 async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) -> Position:
     """Load the latest usable checkpoint of either replica, and return the position from which to subscribe.
 
-    A transaction follows its input in the partition, so none that the checkpoint lacks precedes its input end.
+    That position is the checkpoint's input end. It misses no transaction, because each follows its input.
     Raises ConnectionError if a sequencer is unreachable.
     """
     checkpoints: list[Checkpoint] = []

@@ -20,7 +20,7 @@ def find_original_ids(submissions: Sequence[Submission]) -> set[int]:
 
 
 def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal]) -> Submission:
-    """Replace each reversal with the one for its id. The transactor trusts the legs, so a caller's are never kept."""
+    """Take each reversal from `reversals`. Legs from a caller are discarded, because the transactor trusts them."""
     match submission.operation:
         case Reversal(transaction=original):
             return replace(submission, operation=reversals[original])

@@ -22,7 +22,7 @@ from exchange.clearing.service.recovery import restore_view
 from exchange.clearing.service.reversals import find_original_ids, replace_reversals
 from exchange.clearing.service.view import LedgerView
 from exchange.records.clearing.operations import Reversal, Submission
-from exchange.records.clearing.statuses import AlertReason, Status
+from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.streams import TRANSACTIONS, operations_stream
 from exchange.records.clearing.transactions import Transaction
 from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
@@ -150,7 +150,7 @@ class LedgerService:
             accounts=len(state.accounts),
             holds=len(state.holds),
             transactions={status.name.lower(): self._committed.activity.statuses[status] for status in Status},
-            alerts={reason.name.lower(): state.alert_counts.get(reason, 0) for reason in AlertReason},
+            alerts=state.count_alerts(),
             failed_submissions=dict(self._failures),
             log_reads=self._reader.reads,
         )
@@ -210,7 +210,7 @@ class LedgerService:
             return submissions
         state, cursor, reversals = self._view.state, BackwardCursor(self._reader.read), {}
         for original in sorted(ids, reverse=True):
-            # A reject is final for its reference, so an original that is about to commit must not cause one.
+            # Wait for a computed original to commit. Otherwise the reversal is rejected, and so is every retry.
             while not self._is_closing and state.last_id < original <= self._computed.index:
                 await self._wait_for_progress()
             exists = 1 <= original <= state.last_id

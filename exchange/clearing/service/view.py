@@ -1,4 +1,4 @@
-"""The read side's state: a transactor's checkpoint plus the committed transactions after it. Sans-I/O."""
+"""The state that queries read: a transactor's checkpoint plus the committed transactions after it. Sans-I/O."""
 
 from collections.abc import Mapping, Sequence
 

@@ -19,7 +19,7 @@ from exchange.records.clearing.statuses import Status
 
 
 def allocate_budget(builder: TransactionBuilder, operation: AllocateBudget) -> None:
-    """Hold as much of the amount as the account can spare. The risk decoder decided on an older balance."""
+    """Hold as much of the amount as the account can spare, which may be less than when the risk decoder asked."""
     account, asset = operation.account, operation.asset
     budget = _require_budget(builder, operation, operation.partition)
     total, held = builder.balance(account, asset)
@@ -77,7 +77,7 @@ def _change_budget(
     account, asset = record.account, record.asset
     amounts = pack_amount(budget + change), pack_amount(change)
     builder.effects.append(BudgetChanged(account, asset, partition, *amounts, builder.scale(asset)))
-    # Even without a change, the entry tells the risk decoder the balance, which may be older than the budget.
+    # The risk decoder learns balances only from entries. It needs one to see funds deposited before the budget opened.
     if asset in builder.state.accounts[account].balances:
         builder.add_entry(account, asset, 0, change)
 

@@ -48,7 +48,7 @@ START = Savepoint(0, 0)
 class TransactionBuilder:
     """The pending entries and effects of the next transaction.
 
-    The builder never changes the ledger, so a rollback only discards pending changes. Its queries include them.
+    The builder never changes the ledger. Its queries include the pending changes, and a rollback discards them.
     `functions` and `alerts` survive a rollback, because they explain it. Amounts are in minor units.
     """
 

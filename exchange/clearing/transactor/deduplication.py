@@ -18,7 +18,7 @@ from exchange.records.codec import encode
 PAGE_TRANSACTIONS = 8_192
 
 _SHARDS = 64
-"""A dict whose entries turn over is regularly copied. One large dict would cause pauses and peaks of memory."""
+"""Python rebuilds a dict as keys are added and deleted. One large dict would cause pauses and memory peaks."""
 _OPEN_PART = "window"
 _PAGE_PART = "window/{}"
 _DIGEST_BYTES = 8
@@ -40,9 +40,9 @@ class _Page(NamedTuple):
 
 
 class DeduplicationWindow:
-    """Remembers each entry for at least N and at most 2N later transactions.
+    """Remembers each reference and closed hold for N to 2N later transactions, where N is `deduplication_window`.
 
-    Entries are grouped into pages of consecutive transactions. A closed page never changes, so it is written to one
+    Keys are grouped into pages of consecutive transactions. A closed page never changes, so it is written to one
     snapshot only, and it is dropped as a whole. Keys and values are packed, because there may be millions.
     """
 
@@ -80,7 +80,7 @@ class DeduplicationWindow:
     def advance(self, last_id: int, size: int) -> None:
         """Move the window past transaction `last_id`. `size` is N."""
         length = last_id - self._opened_after
-        # An entry outlives N by up to two pages, so a page may span only half of N.
+        # A key outlives N by up to two pages, so a page may span only half of N.
         if length < PAGE_TRANSACTIONS and 2 * length < size:
             return
         if self._open_keys:

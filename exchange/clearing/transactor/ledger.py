@@ -1,4 +1,4 @@
-"""The transactor's whole state: the tables that it shares with the read side, and those that only it needs."""
+"""The transactor's whole state: the tables that it shares with the view, and those that only it needs."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -44,11 +44,11 @@ def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecute
     quantity = _round_quantity(builder, trade)
     notional = int(trade.price) * int(trade.quantity)
     cash = rescale(notional, trade.price_decimals + trade.quantity_decimals, builder.scale(trade.quote))
+    base_held_change = spend_budget(builder, partition, trade.seller, trade.base, quantity)
+    quote_held_change = spend_budget(builder, partition, trade.buyer, trade.quote, cash)
     builder.add_entry(trade.buyer, trade.base, quantity)
-    builder.add_entry(
-        trade.seller, trade.base, -quantity, spend_budget(builder, partition, trade.seller, trade.base, quantity)
-    )
-    builder.add_entry(trade.buyer, trade.quote, -cash, spend_budget(builder, partition, trade.buyer, trade.quote, cash))
+    builder.add_entry(trade.seller, trade.base, -quantity, base_held_change)
+    builder.add_entry(trade.buyer, trade.quote, -cash, quote_held_change)
     builder.add_entry(trade.seller, trade.quote, cash)
     charge_fees(builder, trade, cash, quantity)
     for account, asset, shortfall in builder.find_overdrafts():

@@ -40,7 +40,7 @@ class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
 
 
 class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
-    """Asks the matcher for up to `amount` of its unused budget and, if `share` is set, for half of the unused rest."""
+    """Asks the matcher to return up to `amount` of its unused budget and, with `share`, half of what remains."""
 
     amount: _Unsigned
     share: bool
@@ -76,7 +76,7 @@ class SetAside(CreditRecord, frozen=True, tag=Kind.SET_ASIDE.value):
 
 
 class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):
-    """An effect: the hold of a partition's budget changed by `change`, which may be 0, to `amount`."""
+    """An effect: `amount` is now held for a partition's budget. `change` is the difference, which may be 0."""
 
     partition: str
     amount: _Unsigned

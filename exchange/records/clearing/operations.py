@@ -28,7 +28,7 @@ class DefineAsset(Payload, frozen=True, tag=Kind.DEFINE_ASSET.value):
 
 
 class OpenAccount(Payload, frozen=True, tag=Kind.OPEN_ACCOUNT.value):
-    """Opens an account, which can hold any asset."""
+    """Opens an account, which can have a balance in any asset."""
 
     account: Text
 
@@ -90,7 +90,7 @@ class ReleaseHold(Payload, frozen=True, tag=Kind.RELEASE_HOLD.value):
 
 
 class Leg(NamedTuple):
-    """A signed change of an account's total."""
+    """An entry of a transaction to be reversed, without its resulting balance."""
 
     account: Text
     asset: Text

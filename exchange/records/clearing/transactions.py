@@ -104,7 +104,7 @@ class Alert(NamedTuple):
 
 
 class Details(Options, frozen=True):
-    """The parts of a transaction that a successful transfer does not have.
+    """The optional parts of a transaction. A successful transfer has none.
 
     - `effects`: applied in order, before the entries.
     - `functions`: the binaries that ran, even if the transaction was rejected.
@@ -127,6 +127,7 @@ class Details(Options, frozen=True):
 NO_DETAILS = Details()
 
 AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget
+"""Everything that can cause a transaction. Submitters can send only an Operation."""
 
 
 class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
@@ -151,7 +152,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     details: Details = NO_DETAILS
 
     def reversal(self) -> Reversal:
-        """Return the operation that reverses this transaction. A trade gives no legs: it must agree with the tape."""
+        """Return the operation that reverses this transaction. It has no legs for a trade, which is irreversible."""
         entries = () if isinstance(self.operation, TradeExecuted) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
 

@@ -6,7 +6,8 @@ import reprlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from exchange.clearing.functions.validation import InvalidFunctionError, validate_function
+from exchange.clearing.functions.errors import InvalidFunctionError
+from exchange.clearing.functions.validation import validate_function
 from exchange.hosting.process_config import TokenEntry
 from exchange.records.clearing import functions
 from exchange.records.clearing import operations as records

@@ -54,7 +54,7 @@ class DefineAsset(_Tagged, frozen=True):
 
 
 class OpenAccount(_Tagged, frozen=True):
-    """Opens an account, which can hold any asset."""
+    """Opens an account, which can have a balance in any asset."""
 
     account: NewName
 

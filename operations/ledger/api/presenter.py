@@ -21,7 +21,7 @@ from operations.ledger.api.operations import format_type
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _PUBLIC_FIELDS = ("type", "symbol", "price", "quantity")
-"""The fields of an operation that a token limited to some accounts sees. Others could identify a counterparty."""
+"""A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""
 
 
 def present_outcome(transaction: Transaction, provisional: bool) -> responses.Outcome:

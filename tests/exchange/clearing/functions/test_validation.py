@@ -7,7 +7,8 @@ import sys
 
 import pytest
 
-from exchange.clearing.functions.validation import InvalidFunctionError, validate_function
+from exchange.clearing.functions.errors import InvalidFunctionError
+from exchange.clearing.functions.validation import validate_function
 from tests.exchange.clearing.functions.modules import EXAMPLES, OK, build_module, load_example
 
 DISABLED = "malformed or uses a disabled feature"
