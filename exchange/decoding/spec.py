@@ -54,7 +54,7 @@ class DecoderSpec:
     """Decoders start in ascending order and stop in descending order. Clocks have the order 0."""
     read_level: ReadLevel = ReadLevel.SETTLED
     batched: bool = False
-    """Whether input arrives once per `delivery_interval_ms`. Set it for a decoder that no order waits for."""
+    """Whether input arrives once per `delivery_interval_ms`. Set it unless a client waits for the output."""
     snapshot_mode: SnapshotMode = SnapshotMode.IN_PROCESS
     required: bool = True
     """Whether a venue with its input and output partitions must run it.
