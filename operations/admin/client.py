@@ -177,7 +177,8 @@ class AdminClient:
                 raise UsageError(f"participant[{name}]: {text}")
             if any(found.options != entry.options for found in existing):
                 setting = "with" if existing[0].options.credit_check else "without"
-                raise UsageError(f"participant[{name}]: was added {setting} credit checks; that cannot change")
+                text = f"was added {setting} credit checks; that cannot change, so add a participant with a new name"
+                raise UsageError(f"participant[{name}]: {text}")
             if not existing:
                 missing[partition] = [entry]
         if not missing:

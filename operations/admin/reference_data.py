@@ -148,6 +148,7 @@ def _differences(configured: ReferenceData, published: ReferenceData) -> list[st
     now, before = _values(configured), _values(published)
     return [
         f"{path}: changed to {now[path]}; must keep the published value {before[path]}"
+        + (", so add a participant with a new name" if path.endswith(".credit_check") else "")
         for path in now
         if now[path] != before[path]
     ]

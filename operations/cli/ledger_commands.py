@@ -18,7 +18,7 @@ import typer
 
 from exchange.hosting.process_config import Permission
 from exchange.records.clearing.amounts import MAX_SCALE
-from exchange.telemetry.reasons import reason_of, system_reason_of
+from exchange.telemetry.reasons import system_reason_of
 from operations.cli import ledger_output as output
 from operations.cli.admin_commands import PortBase
 from operations.cli.parameters import Config, Data, Json
@@ -151,7 +151,7 @@ def _read_json(file: Path, schema: type[_Result]) -> _Result:
     try:
         return msgspec.json.decode(_read_file(file), type=schema)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise UsageError(f"{file}: {reason_of(error)}") from error
+        raise UsageError(f"{file}: {api.explain_decode_error(error)}") from error
 
 
 @_command("open", _submit, "alice")
@@ -292,7 +292,8 @@ def _balance(account: Account) -> _Query[responses.Balances]:
 @_command("budgets", _show, "DUNE")
 def _budgets(account: Account) -> _Query[list[responses.Budgets]]:
     """Show a credit-checked participant's budget in each symbol partition."""
-    return _Query(lambda ledger: ledger.list_budgets(account), output.print_rows)
+    empty = "no budgets; only a participant with credit_check has them"
+    return _Query(lambda ledger: ledger.list_budgets(account), partial(output.print_rows, empty=empty))
 
 
 @_command("transaction", _show, "42")
@@ -324,7 +325,7 @@ def _assets() -> _Query[list[responses.Asset]]:
 
 @_command("holds", _show, "ACME")
 def _holds(account: AnyAccount = "", cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.Hold]]:
-    """List the open holds."""
+    """List the open holds. Credit budgets also hold funds; see the command budgets."""
     return _Query(lambda ledger: ledger.list_holds(account, cursor, limit), lambda page: output.print_rows(page.items))
 
 

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from operations.history.record_text import printable
-from operations.ledger.api.responses import Balances, Outcome, Page, Status, Transaction
+from operations.ledger.api.responses import Balances, Entry, Outcome, Page, Status, Transaction
 
 _NUMBERS = {"id", "amount", "total", "held", "available", "set_aside", "scale", "version", "key", "value", "code"}
 
@@ -18,11 +18,11 @@ def print_json(result: object) -> None:
     print(msgspec.json.format(msgspec.json.encode(result), indent=0).decode())
 
 
-def print_rows(items: Iterable[Mapping[str, object] | msgspec.Struct]) -> None:
+def print_rows(items: Iterable[Mapping[str, object] | msgspec.Struct], empty: str = "none") -> None:
     """Print a table whose columns are the fields of the items. Nothing is truncated to fit the terminal."""
     rows = [asdict(item) if isinstance(item, msgspec.Struct) else item for item in items]
     if not rows:
-        print("none")
+        print(empty)
         return
     columns = []
     for name in rows[0]:
@@ -43,14 +43,16 @@ def print_outcomes(outcomes: Sequence[Outcome]) -> None:
 
 def print_balances(balances: Balances) -> None:
     """Print one row per asset."""
-    print_rows({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
+    rows = ({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
+    print_rows(rows, empty="all balances are zero")
 
 
 def print_transaction(transaction: Transaction) -> None:
     """Print the fields of a transaction, and then its lists."""
     fields = {name: value for name, value in asdict(transaction).items() if not isinstance(value, list | None)}
     _print_fields([*fields.items(), *(("effect", effect) for effect in transaction.effects)])
-    for rows in (transaction.entries, transaction.functions, transaction.alerts):
+    entries = [_to_row(entry) | {"": "fee" if entry.fee else ""} for entry in transaction.entries]
+    for rows in (entries, transaction.functions, transaction.alerts):
         if rows:
             print()
             print_rows(rows)
@@ -59,8 +61,8 @@ def print_transaction(transaction: Transaction) -> None:
 def print_history(account: str, page: Page[Transaction]) -> None:
     """Print one row per entry of the account, newest first."""
     print_rows(
-        {"id": item.id, "time": item.time, "operation": item.operation["type"]}
-        | {name: value for name, value in asdict(entry).items() if name != "account"}
+        {"id": item.id, "time": item.time, "operation": "fee" if entry.fee else item.operation["type"]}
+        | {name: value for name, value in _to_row(entry).items() if name != "account"}
         for item in page.items
         for entry in reversed(item.entries)
         if entry.account == account
@@ -75,6 +77,10 @@ def print_alerts(page: Page[Transaction]) -> None:
 def print_status(status: Status) -> None:
     """Print the indexes and the alert counts."""
     _print_fields(list(asdict(status).items()))
+
+
+def _to_row(entry: Entry) -> dict[str, object]:
+    return {name: value for name, value in asdict(entry).items() if name != "fee"}
 
 
 def _print_fields(fields: Sequence[tuple[str, object]]) -> None:

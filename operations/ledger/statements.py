@@ -14,8 +14,7 @@ from exchange.clearing.service.recovery import clearing_end, restore_stored_view
 from exchange.clearing.state import LedgerState
 from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
 from exchange.records.clearing.amounts import Amount
-from exchange.records.clearing.streams import TRADES_PREFIX, TRANSACTOR
-from exchange.records.clearing.trades import TradeExecuted
+from exchange.records.clearing.streams import TRANSACTOR
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.decimal_text import decimal_text
 from exchange.records.partitions import CLEARING
@@ -25,8 +24,6 @@ from operations.history.record_text import printable, time_text
 from operations.history.time_search import find_by_time
 
 _DAY_NS = 86_400 * 1_000_000_000
-_TRADE_ENTRIES = 4
-"""The number of entries in a trade before its fees."""
 _FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
 """A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
 
@@ -163,11 +160,9 @@ def _describe_entry(transaction: Transaction, number: int) -> tuple[str, str]:
     """Return the operation and the reference of an entry. The reference of a trade is its SecondaryExecID(527)."""
     operation = transaction.operation
     assert operation is not None, "a transaction with entries has an operation"
-    if not isinstance(operation, TradeExecuted):
+    if (trade_id := transaction.trade_id) is None:
         return operation.kind.name.lower(), transaction.reference
-    is_fee = number >= _TRADE_ENTRIES and transaction.entries[number].amount != 0
-    partition = transaction.source.removeprefix(TRADES_PREFIX)
-    return "fee" if is_fee else "trade", f"{partition}-{operation.cause}-T{operation.number}"
+    return "fee" if transaction.is_fee(number) else "trade", trade_id
 
 
 def _escape(text: str) -> str:

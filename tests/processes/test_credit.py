@@ -95,7 +95,8 @@ async def test_participant_trades_within_its_funds_and_withdraws_the_rest(tmp_pa
 
         add = ("participant", "add", "DUNE", "--user-partition", "user-1")
         assert admin(venue, *add, "--credit-check")[0] == 0
-        assert admin(venue, *add) == (2, "participant[DUNE]: was added with credit checks; that cannot change\n")
+        error = "was added with credit checks; that cannot change, so add a participant with a new name"
+        assert admin(venue, *add) == (2, f"participant[DUNE]: {error}\n")
         async with connect(venue.data / "run" / "ledger.api") as ledger:
             alerts = (await ledger.list_alerts()).items
             assert {alert.account for transaction in alerts for alert in transaction.alerts} == {"BOLT"}

@@ -124,7 +124,8 @@ class _ModuleReader:
     def _read_import(self) -> None:
         module, name = self._read_bytes().decode(), self._read_bytes().decode()
         if module != IMPORT_MODULE or name not in IMPORTS or self._read_byte() != _FUNCTION_KIND:
-            raise InvalidFunctionError(f"import {module!a:.40} {name!a:.40} is not a ledger function; remove it")
+            remedy = f"import it as a function from {IMPORT_MODULE!a}" if name in IMPORTS else "remove it"
+            raise InvalidFunctionError(f"import {module!a:.40} {name!a:.40} is not a ledger function; {remedy}")
         self._read_function()
         if self._signatures[-1] != IMPORTS[name]:
             raise InvalidFunctionError(f"import {name} must have the type {IMPORTS[name]}")

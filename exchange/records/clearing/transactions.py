@@ -13,10 +13,12 @@ from exchange.records.clearing.credit import AllocateBudget, BudgetChanged, SetA
 from exchange.records.clearing.functions import FunctionChanged, FunctionRun, ValueSet
 from exchange.records.clearing.operations import LedgerRefdata, Leg, Operation, Reversal
 from exchange.records.clearing.statuses import AlertReason, Status
+from exchange.records.clearing.streams import TRADES_PREFIX
 from exchange.records.clearing.trades import MarketRecord, TradeExecuted
 from exchange.records.codec import Options, Payload
 from exchange.records.kinds import Kind
 
+_ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
 MAX_TRANSACTION_BYTES = 128 * 1024
 """A venue with clearing must have a `record_bytes` of at least this size."""
@@ -150,6 +152,18 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     status: Status
     entries: tuple[Entry, ...] = ()
     details: Details = NO_DETAILS
+
+    @property
+    def trade_id(self) -> str | None:
+        """The SecondaryExecID(527) of a trade, or None for any other operation."""
+        if not isinstance(self.operation, TradeExecuted):
+            return None
+        return f"{self.source.removeprefix(TRADES_PREFIX)}-{self.operation.cause}-T{self.operation.number}"
+
+    def is_fee(self, index: int) -> bool:
+        """Return whether `entries[index]` is a trade fee."""
+        is_trade = isinstance(self.operation, TradeExecuted)
+        return is_trade and index >= _ENTRIES_BEFORE_FEES and self.entries[index].amount != 0
 
     def reversal(self) -> Reversal:
         """Return the operation that reverses this transaction. It has no legs for a trade, which is irreversible."""

@@ -99,7 +99,9 @@ def parse_amount(text: str, asset: str, scales: Scales, minimum: int = 1) -> Amo
     """Convert decimal text to at least `minimum` minor units. Raise ApiError instead of rounding."""
     scale = scales.get(asset)
     if scale is None:
-        raise ApiError("unknown_asset", f"asset {asset!r} is not defined; define it in an earlier request")
+        similar = next((name for name in scales if name.lower() == asset.lower()), None)
+        remedy = f"did you mean {similar!r}?" if similar else "define it first, in a separate request"
+        raise ApiError("unknown_asset", f"asset {asset!r} is not defined; {remedy}")
     match = _AMOUNT.fullmatch(text)
     if match is None:
         raise ApiError("invalid_amount", f"amount {reprlib.repr(text)} is not positive decimal text such as 10.50")

@@ -6,13 +6,12 @@ from typing import TypeVar
 
 import msgspec
 
-from exchange.telemetry.reasons import reason_of
 from operations.ledger.api.errors import ApiError
+from operations.ledger.api.operations import explain_decode_error
 from operations.ledger.api.routes import ROUTES, Context, Route
 from operations.ledger.api.statement_job import CsvFile
 
 _Schema = TypeVar("_Schema")
-_MAX_MESSAGE_LENGTH = 300
 _TEMPLATES = [(route, route.path.split("/")[1:]) for route in ROUTES]
 
 
@@ -45,7 +44,7 @@ def _decode_json(body: bytes, schema: type[_Schema]) -> _Schema:
         return msgspec.json.decode(body, type=schema)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         code = "invalid_request" if isinstance(error, msgspec.ValidationError) else "malformed_json"
-        raise ApiError(code, reason_of(error)[:_MAX_MESSAGE_LENGTH]) from error
+        raise ApiError(code, explain_decode_error(error)) from error
 
 
 def _decode_parameters(parameters: Sequence[tuple[str, str]], schema: type[_Schema]) -> _Schema:
@@ -57,4 +56,4 @@ def _decode_parameters(parameters: Sequence[tuple[str, str]], schema: type[_Sche
     try:
         return msgspec.convert(values, schema, strict=False)
     except (msgspec.ValidationError, UnicodeError) as error:
-        raise ApiError("invalid_request", f"parameters: {reason_of(error)[:_MAX_MESSAGE_LENGTH]}") from error
+        raise ApiError("invalid_request", f"parameters: {explain_decode_error(error)}") from error

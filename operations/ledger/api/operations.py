@@ -4,7 +4,7 @@ import re
 import secrets
 from collections.abc import Iterable
 from functools import cache
-from typing import Annotated, Literal
+from typing import Annotated, Literal, get_args
 
 import msgspec
 from msgspec import Meta
@@ -14,9 +14,11 @@ from exchange.records.clearing.functions import MAX_ARGUMENTS
 from exchange.records.clearing.names import MAX_TEXT_LENGTH, NAME_PATTERN
 from exchange.records.clearing.operations import MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
 from exchange.records.codec import MAX_INT
+from exchange.telemetry.reasons import reason_of
 
 AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"
 INTEGER_PATTERN = r"0|-?[1-9][0-9]{0,38}"
+_MAX_REASON_LENGTH = 300
 
 
 def _document_pattern(pattern: str, description: str) -> Meta:
@@ -173,6 +175,26 @@ class Submission(Request, frozen=True):
 
 
 Batch = Annotated[list[Submission], Meta(min_length=1)]
+
+
+def _list_types(union: object) -> str:
+    return ", ".join(sorted(format_type(each.__name__) for each in get_args(union)))
+
+
+_REMEDIES = {
+    r"Expected `str.*got `(int|float)`": "put the number in double quotes",
+    r"\.operation\.type`$": f"allowed: {_list_types(Operation)}",
+    r"\]\.type`$": f"allowed in a chain: {_list_types(ChainableOperation)}",
+    r"unknown field `type`": 'wrap the operation in {"operation": ...}',
+    r"\$\.wait`$": f"allowed: {', '.join(get_args(Wait))}",
+}
+"""Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""
+
+
+def explain_decode_error(error: Exception) -> str:
+    """Return the reason why a request could not be decoded, and the remedy if one is known."""
+    reason = reason_of(error)[:_MAX_REASON_LENGTH]
+    return next((f"{reason}; {remedy}" for pattern, remedy in _REMEDIES.items() if re.search(pattern, reason)), reason)
 
 
 def generate_reference() -> str:

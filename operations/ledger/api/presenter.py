@@ -20,7 +20,7 @@ from operations.ledger.api import responses
 from operations.ledger.api.operations import format_type
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
-_PUBLIC_FIELDS = ("type", "symbol", "price", "quantity")
+_PUBLIC_FIELDS = ("type", "trade_id", "symbol", "price", "quantity")
 """A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""
 
 
@@ -63,7 +63,9 @@ class Presenter:
         token, details = self._token, transaction.details
         header = transaction.id, _to_datetime(transaction.time), transaction.status.name.lower()
         operation = self._describe(transaction.operation)
-        entries = [self._present_entry(entry) for entry in transaction.entries]
+        if trade_id := transaction.trade_id:
+            operation["trade_id"] = trade_id
+        entries = [self._present_entry(entry, transaction.is_fee(n)) for n, entry in enumerate(transaction.entries)]
         if token.accounts is not None:
             public = {key: operation[key] for key in _PUBLIC_FIELDS if key in operation}
             return responses.Transaction(*header, public, [each for each in entries if each.account in token.accounts])
@@ -87,9 +89,9 @@ class Presenter:
             first_transaction=details.first_id,
         )
 
-    def _present_entry(self, entry: Entry) -> responses.Entry:
-        amounts = (self.format_amount(amount, entry.asset) for amount in (entry.amount, entry.total, entry.held))
-        return responses.Entry(entry.account, entry.asset, *amounts)
+    def _present_entry(self, entry: Entry, fee: bool) -> responses.Entry:
+        amount, total, held = (self.format_amount(it, entry.asset) for it in (entry.amount, entry.total, entry.held))
+        return responses.Entry(entry.account, entry.asset, amount, total, held, fee)
 
     def _describe(self, record: msgspec.Struct | None) -> dict[str, object]:
         """Convert an operation or an effect to its type and fields."""
@@ -110,6 +112,7 @@ class Presenter:
             case Hold():
                 fields = msgspec.to_builtins(self.present_hold(record))
             case TradeExecuted():
+                del fields["cause"], fields["number"]  # parts of the trade id
                 fields["transact_time"] = msgspec.to_builtins(_to_datetime(record.transact_time))
                 for key in ("price", "quantity"):
                     fields[key] = decimal_text(int(fields[key]), fields.pop(f"{key}_decimals")).decode()

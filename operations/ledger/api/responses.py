@@ -34,6 +34,7 @@ class Outcome(Response, frozen=True):
             self.message,
             self.failed_index is not None and f"at index {self.failed_index} of the chain",
             self.duplicate and "repeated reference, not executed again",
+            self.duplicate and self.status != "ok" and not self.provisional and "to try again, use a new reference",
             self.provisional and "provisional",
         )
         return "; ".join(note for note in notes if note)
@@ -125,13 +126,17 @@ class FunctionValue(Response, frozen=True):
 
 
 class Entry(Response, frozen=True):
-    """A change of one balance. `amount` is signed, and `total` and `held` are the resulting balance."""
+    """A change of one balance. `amount` is signed, and `total` and `held` are the resulting balance.
+
+    `fee` is true if the entry is a trade fee.
+    """
 
     account: str
     asset: str
     amount: str
     total: str
     held: str
+    fee: bool = False
 
 
 class Alert(Response, frozen=True):

@@ -80,7 +80,10 @@ def test_config_additions_are_published(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("name", "error"),
-    [("ACME", "changed to false; must keep the published value true"), ("DUNE", "true requires partition.clearing")],
+    [
+        ("ACME", "changed to false; must keep the published value true, so add a participant with a new name"),
+        ("DUNE", "true requires partition.clearing"),
+    ],
 )
 def test_credit_check_and_its_risk_decoder_cannot_be_removed(name: str, error: str) -> None:
     published = ParticipantAdded(name, "user-1", "jane", "", ParticipantOptions(credit_check=True))

@@ -99,10 +99,11 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
             "assets": "GBP        2\n",
             "holds a": "h3    a       b         7.00  GBP    2",
             "alerts": "none\n",
+            "budgets a": "no budgets; only a participant with credit_check has them\n",
             "function list": "split        2  -\n",
             "function state split --json": '{"items": [], "next": null}\n',
             "status": "overdraft=0",
-            "statement a": '"a","GBP","closing","","747.00","7.00"',
+            "statement a": "a,GBP,closing,,747.00,7.00",
         }
         for line, text in expected.items():
             assert text in ledger.run(line)

@@ -56,7 +56,7 @@ def test_text_and_binary_give_the_same_module() -> None:
         ('(memory 1) (data "x")', "active data segment"),
         ('(memory 1) (data (i32.const 0) "x") (func data.drop 0)', "opcode 0xfc09"),
         ('(import "wasi_snapshot_preview1" "random_get" (func))', "'random_get' is not a ledger function"),
-        ('(import "env" "credit" (func (param i32 i32 i64)))', "not a ledger function"),
+        ('(import "env" "credit" (func (param i32 i32 i64)))', "not a ledger function; import it .* from 'ledger'"),
         ('(import "ledger" "_add" (func))', "not a ledger function"),
         ('(import "ledger" "credit" (memory 1))', "not a ledger function"),
         ('(import "ledger" "credit" (func))', r"must have the type \(param i32 i32 i64\)"),

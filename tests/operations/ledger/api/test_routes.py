@@ -10,6 +10,7 @@ import pytest
 
 from exchange.clearing.functions.validation import validate_function
 from exchange.records.clearing.trades import TradeExecuted
+from operations.cli.ledger_output import print_balances, print_history, print_transaction
 from operations.ledger.api import operations as op
 from operations.ledger.api.converter import parse_amount
 from operations.ledger.api.errors import ApiError
@@ -101,11 +102,52 @@ async def test_bad_input_gets_a_code_and_writes_nothing(api: Api) -> None:
     assert await api.request("/v1/batches", [transfer()]) == (200, [{"transaction": 5, "status": "ok"}])
 
 
+async def test_common_mistakes_get_a_remedy(api: Api) -> None:
+    chain = {"operation": {"type": "chain", "operations": [{"type": "chain"}]}}
+    for path, body, remedy in (
+        ("operations", transfer(5), "put the number in double quotes"),
+        ("operations", transfer(type="withdraw"), "set_aside, transfer, withdrawal"),
+        ("operations", chain, "allowed in a chain: call_function, deposit, "),
+        ("operations", transfer(asset="usd"), "did you mean 'USD'?"),
+        ("operations?wait=soon", transfer(), "allowed: computed, committed, readable"),
+        ("batches", [transfer()["operation"]], 'wrap the operation in {"operation": ...}'),
+    ):
+        assert remedy in (await api.request(f"/v1/{path}", body))[1]["message"]
+
+
+async def test_fees_are_marked(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
+    ledger = await api.connect()
+    print_balances(await ledger.get_balances("@fees"))
+    assert capsys.readouterr().out == "all balances are zero\n"
+    await ledger.submit(op.RegisterFunction("trade_fee", (CONFIGS / "functions" / "tiered_fee.wat").read_bytes()))
+    await trade(api)
+    page = await (await api.connect("bob")).list_history("bob")
+    capsys.readouterr()  # discard the log of the overdraft alert
+    print_history("bob", page)
+    assert [line.split()[2:5] for line in capsys.readouterr().out.splitlines()[1:]] == [
+        ["fee", "USD", "-0.84"],
+        ["trade_executed", "USD", "-420.00"],
+        ["trade_executed", "ALFA", "40"],
+    ]
+    print_transaction(page.items[0])
+    assert capsys.readouterr().out.endswith("-420.00  0.00\nbob      USD      -0.84  -420.84  0.00  fee\n")
+
+
+async def test_function_from_the_guide(api: Api) -> None:
+    guide = (CONFIGS.parent / "docs" / "operators" / "ledger-functions.md").read_bytes()
+    ledger = await api.connect()
+    await ledger.submit(op.RegisterFunction("pay", guide.partition(b"```wat")[2].partition(b"```")[0]))
+    calls = [op.CallFunction("pay", ("alice", "bob"), ("USD",), (amount,)) for amount in ("5001", "1050")]
+    assert [outcome.status for outcome in await ledger.submit_batch(calls)] == ["function_rejected", "ok"]
+    assert (await ledger.get_balances("bob")).balances["USD"].total == "10.50"
+
+
 async def test_reject_is_final_for_its_reference(api: Api) -> None:
     assert await api.fail("/v1/operations", transfer("150", "r")) == (422, "insufficient_funds")
     await (await api.connect()).submit(op.Deposit("alice", "100", "USD"))
     status, error = await api.request("/v1/operations", transfer("150.00", "r"))
     assert (status, error["outcome"]) == (422, {"transaction": 5, "status": "insufficient_funds", "duplicate": True})
+    assert error["message"] == "repeated reference, not executed again; to try again, use a new reference"
     assert await api.fail("/v1/operations", transfer("1", "r")) == (409, "reference_conflict")
 
 
@@ -196,7 +238,8 @@ async def test_account_token_does_not_see_the_counterparty(api: Api) -> None:
     _, page = await api.request("/v1/accounts/bob/history", token="bob")
     assert "alice" not in str(page)
     [item] = page["items"]
-    assert item["operation"] == {"type": "trade_executed", "symbol": "ALFA", "price": "10.50", "quantity": "40"}
+    terms = {"symbol": "ALFA", "price": "10.50", "quantity": "40"}
+    assert item["operation"] == {"type": "trade_executed", "trade_id": "sym-1-7-T1", **terms}
     assert [entry["amount"] for entry in item["entries"]] == ["40", "-420.00"]
     assert await api.request("/v1/transactions/5", token="bob") == (200, item)
     assert await api.fail("/v1/transactions/4", token="bob") == (404, "unknown_transaction")
