@@ -285,7 +285,7 @@ def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:
         (((*key, status), count) for key, row in rows for status, count in row.transactions.items()),
     )  # fmt: skip
     yield _counter(
-        "ledger_alerts", "Clearing alerts over the ledger's whole history, by kind.", (*label, "kind"),
+        "ledger_alerts", "Clearing alerts over the ledger's whole history, by reason.", (*label, "reason"),
         (((*key, kind), count) for key, row in ready for kind, count in row.alerts.items()),
     )  # fmt: skip
     yield _counter(
