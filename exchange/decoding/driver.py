@@ -20,13 +20,17 @@ from exchange.telemetry.status import DecoderStatus
 
 log = logger()
 
+_PROGRESS_RECORDS = 32
+_PROGRESS_INTERVAL_NS = 200_000_000
+
 
 class DecoderDriver:
     """One replica of a decoder.
 
     It may write to its input partition from the live edge. Output to other partitions must come from settled input
     (architecture, rule 3). `clients` maps each partition to the client of its sequencer. Reading begins at `start`.
-    `interval_ms` is the delivery interval of the input, or 0 for none.
+    `interval_ms` is the delivery interval of the input, or 0 for none. `on_progress` is called a few times per second
+    while records are applied, even if one delivery blocks the event loop.
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles.
@@ -42,11 +46,14 @@ class DecoderDriver:
         limits: CheckpointLimits,
         encode: Encode = encode_in_child,
         interval_ms: int = 0,
+        on_progress: Callable[[], None] | None = None,
     ) -> None:
         self.partition = partition
         self._tag = tag
         self._level = level
         self._interval_ms = interval_ms
+        self._on_progress = on_progress
+        self._progress_due_ns = 0
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
@@ -109,9 +116,21 @@ class DecoderDriver:
             self._checkpointer.take(self._runner.cut_at(run.position), self._runner.decoder)
             self._longest_pause_ns = max(self._longest_pause_ns, time.monotonic_ns() - started)
         try:
-            self._runner.receive(run)
+            if self._on_progress is None:
+                self._runner.receive(run)
+            else:
+                self._receive_in_slices(run, self._on_progress)
         except DecoderCrashedError as crash:
             self._stop_before(crash)
+
+    def _receive_in_slices(self, run: ReadRun, on_progress: Callable[[], None]) -> None:
+        for start in range(0, len(run.payloads), _PROGRESS_RECORDS):
+            position, first = Position(run.position + start), StreamPosition(run.first + start)
+            payloads = run.payloads[start : start + _PROGRESS_RECORDS]
+            self._runner.receive(ReadRun(run.stream, position, first, run.event_time, run.sequencing_time, payloads))
+            if (now := time.monotonic_ns()) >= self._progress_due_ns:
+                self._progress_due_ns = now + _PROGRESS_INTERVAL_NS
+                on_progress()
 
     def stop_applying(self, reason: str) -> None:
         """Stop applying input. `reason` is shown to the operator."""

@@ -24,7 +24,7 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
-from exchange.records.partitions import COMMAND
+from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform.decoder_commands import Decision
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import StreamClient
@@ -33,6 +33,7 @@ from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
+from exchange.telemetry.status_socket import mark_progress
 
 log = logger()
 
@@ -158,7 +159,10 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process
     limits = config.limits.select(CheckpointLimits)
     interval_ms = config.limits.select(StreamLimits).delivery_interval_ms if spec.batched else 0
-    return DecoderDriver(partial(spec.factory, partition), partition, tag, level, clients, limits, encode, interval_ms)
+    # A delivery of function calls can take longer than hang_timeout_s. The order path is spared the system call.
+    on_progress = partial(mark_progress, config.status_path) if partition == CLEARING else None
+    make_decoder = partial(spec.factory, partition)
+    return DecoderDriver(make_decoder, partition, tag, level, clients, limits, encode, interval_ms, on_progress)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ import os
 import resource
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
@@ -50,6 +51,20 @@ async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus
         )
 
     return await listen_unix(lambda: StatusProtocol(document), path)
+
+
+def mark_progress(path: Path) -> None:
+    """Show the supervisor that a process is working, even if it is too busy to reply (docs/decisions/0037)."""
+    with suppress(OSError):
+        os.utime(path)
+
+
+def read_progress_mark(path: Path) -> int:
+    """Return a number that `mark_progress` changes, or 0 if there is no socket."""
+    try:
+        return path.stat().st_mtime_ns
+    except OSError:
+        return 0
 
 
 def _resident_bytes() -> int:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from exchange.telemetry.status_socket import read_status
+from exchange.telemetry.status_socket import read_progress_mark, read_status
 
 _CHECKS = 5
 """Checks per timeout. Each status request costs the process a millisecond or more."""
@@ -17,6 +17,7 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
     most one check. A status request stays open across checks, so a slow reply also resets the count.
     """
     failed_checks = previous_cpu_ticks = 0
+    previous_mark = read_progress_mark(status_path)
     request = asyncio.ensure_future(_request_fails(status_path))
     try:
         while failed_checks < _CHECKS:
@@ -27,9 +28,10 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
             suspended, cpu_ticks = _read_process_state(pid)
             idle = cpu_ticks == previous_cpu_ticks
             restoring = is_starting() and not idle  # restoring a snapshot blocks the event loop
-            failed = (suspended and idle) or (unanswered and not restoring)
+            mark = read_progress_mark(status_path)
+            failed = (suspended and idle) or (unanswered and not restoring and mark == previous_mark)
             failed_checks = failed_checks + 1 if failed else 0
-            previous_cpu_ticks = cpu_ticks
+            previous_cpu_ticks, previous_mark = cpu_ticks, mark
     finally:
         request.cancel()
 

@@ -16,6 +16,9 @@ from exchange.streams.local.storage.retention import REMOVE
 from operations.admin.activation import check_input_retained
 from operations.errors import CheckFailedError
 from operations.history.venue_log import read_log
+from operations.ledger.api.operations import CallFunction, Chain, RegisterFunction
+from operations.ledger.client import connect
+from tests.exchange.clearing.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import test_retention
 from tests.operations.admin.test_admin import admin
 from tests.operations.members import logged_on
@@ -141,6 +144,18 @@ async def test_ledger_runs_without_a_market(tmp_path: Path) -> None:
         assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
         with clearing_suspended(venue):
             await wait_for(read_health, venue, "failed")
+
+
+@pytest.mark.soak
+async def test_long_batch_does_not_get_the_transactors_killed(tmp_path: Path) -> None:
+    limits = "\n[limits]\nhang_timeout_s = 3\nledger_batch_operations = 30000\nledger_timeout_ms = 60000\n"
+    slow = build_module(f"(drop {call('get_state', -1, -1, 0)})" * 128 + OK)
+    with running_demo(tmp_path / "data", write_demo(tmp_path, append=limits, clearing=True)) as venue:
+        async with connect(f"http://127.0.0.1:{venue.port_base + 70}", "demo", timeout_s=60) as ledger:
+            await ledger.submit(RegisterFunction("f", slow))
+            outcomes = await ledger.submit_batch([Chain((CallFunction("f"),) * 30)] * 1000)
+        assert {outcome.status for outcome in outcomes} == {"ok"}
+        assert [event for event in venue.events() if event["event"] == "process killed"] == []
 
 
 @pytest.mark.soak

@@ -21,7 +21,7 @@ from tests.simulation.world import World
 def answer_before_commit(_: World) -> Iterator[Replacement]:
     """Give a computed outcome to a submitter that waits for the commit."""
     original = Pipeline.publish
-    yield Pipeline, "publish", lambda self, payloads, _, now: original(self, payloads, WaitLevel.COMPUTED, now)
+    yield Pipeline, "publish", lambda self, payloads, _, *rest: original(self, payloads, WaitLevel.COMPUTED, *rest)
 
 
 def references_not_restored(_: World) -> Iterator[Replacement]:

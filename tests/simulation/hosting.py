@@ -179,8 +179,8 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
 
     class Driver(DecoderDriver):
         def __init__(self, *arguments: Any) -> None:
-            *others, given, interval_ms = arguments
-            super().__init__(*others, encode if given is encode_in_child else given, interval_ms)
+            *others, given, interval_ms, _ = arguments
+            super().__init__(*others, encode if given is encode_in_child else given, interval_ms, lambda: None)
             running().drivers.append(self)
 
     class SimulatedGateway(gateway.run_gateway.Gateway):

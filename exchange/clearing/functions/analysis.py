@@ -21,6 +21,8 @@ _START, _ELEMENT, _CODE, _DATA, _DATA_COUNT = range(8, 13)
 _FUNCTION_KIND, _FUNCTION_TYPE, _FUNCREF = 0x00, 0x60, 0x70
 _VALUE_TYPES = {0x7F: "i32", 0x7E: "i64"}
 _EMPTY_BLOCK_TYPE = 0x40
+_OBSOLETE_SECTIONS = ("webidl-bindings", "wasm-interface-types")
+"""Custom sections that wasmtime validates but does not compile."""
 
 _LOOP, _END, _BR_TABLE, _CALL, _GLOBAL_SET, _PREFIX = 0x03, 0x0B, 0x0E, 0x10, 0x24, 0xFC
 _MEMORY_COPY, _MEMORY_FILL = 0xFC0A, 0xFC0B
@@ -109,6 +111,8 @@ class _ModuleReader:
             _check_limit(f"definitions in section {section}", count, limits.MAX_DEFINITIONS)
             for _ in range(count):
                 readers[section]()
+        elif section == _CUSTOM and (name := self._read_bytes().decode()) in _OBSOLETE_SECTIONS:
+            raise InvalidFunctionError(f"the custom section {name} is not allowed; remove it")
         elif section not in (_CUSTOM, _DATA_COUNT):
             name = {_START: "a start function", _ELEMENT: "an element segment"}.get(section, f"section {section}")
             raise InvalidFunctionError(f"{name} is not allowed; remove it")

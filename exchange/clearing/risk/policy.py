@@ -50,12 +50,13 @@ class Funds(msgspec.Struct, gc=False, forbid_unknown_fields=True):
         return {}
 
     def _allocate(self, amount: int, partitions: list[str]) -> Requests:
-        share, remainder = divmod(min(amount, MAX_AMOUNT), len(partitions))
-        return {
-            partition: AllocateBudget(self.account, self.asset, pack_amount(share + (index < remainder)), partition)
-            for index, partition in enumerate(sorted(partitions))
-            if share or index < remainder
-        }
+        share, remainder = divmod(amount, len(partitions))
+        requests: Requests = {}
+        for index, partition in enumerate(sorted(partitions)):
+            # A trade can leave more funds than budgets can hold. Asking for them would start rounds without end.
+            if (part := min(share + (index < remainder), MAX_AMOUNT - int(self.budgets[partition]))) > 0:
+                requests[partition] = AllocateBudget(self.account, self.asset, pack_amount(part), partition)
+        return requests
 
     def _recall(self, amount: int, partitions: list[str], *, share: bool) -> Requests:
         # Only a matcher knows how much its open orders need, so each is asked for the whole amount.

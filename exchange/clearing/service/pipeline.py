@@ -30,10 +30,11 @@ class WaitLevel(StrEnum):
 
 @dataclass(slots=True)
 class _Batch:
-    """The operations of one request, at stream positions `first` to `end` (exclusive)."""
+    """The operations of one request, at stream positions `first` to `end` (exclusive). `count` includes links."""
 
     first: int
     end: int
+    count: int
     size: int
     submitted_at: float
     answer: asyncio.Future[list[Transaction]]
@@ -68,15 +69,17 @@ class Pipeline:
             and self._in_flight_bytes + size <= self._limits.ledger_in_flight_bytes
         )
 
-    def publish(self, payloads: Sequence[bytes], wait: WaitLevel, now: float) -> asyncio.Future[list[Transaction]]:
-        """Publish a non-empty batch. Cancelling the returned future does not withdraw it."""
+    def publish(
+        self, payloads: Sequence[bytes], wait: WaitLevel, now: float, count: int
+    ) -> asyncio.Future[list[Transaction]]:
+        """Publish a non-empty batch of `count` operations. Cancelling the returned future does not withdraw it."""
         first, answer = self._publication.next, asyncio.get_running_loop().create_future()
         self._publication.stage(payloads)
-        batch = _Batch(first, first + len(payloads), sum(map(len, payloads)), now, answer)
+        batch = _Batch(first, first + len(payloads), count, sum(map(len, payloads)), now, answer)
         self._batches.append(batch)
         if wait is WaitLevel.COMPUTED:
             self._awaiting_compute.append(batch)
-        self.in_flight += len(payloads)
+        self.in_flight += count
         self._in_flight_bytes += batch.size
         return answer
 
@@ -126,7 +129,7 @@ class Pipeline:
         return [each for each in transactions if each.source == stream and each.source_position >= first]
 
     def _complete(self, batch: _Batch) -> None:
-        self.in_flight -= batch.end - batch.first
+        self.in_flight -= batch.count
         self._in_flight_bytes -= batch.size
         if self._awaiting_compute and self._awaiting_compute[0] is batch:
             self._awaiting_compute.popleft()

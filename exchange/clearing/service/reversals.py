@@ -7,15 +7,15 @@ from msgspec.structs import replace
 from exchange.records.clearing.operations import Chain, Reversal, Submission
 
 
-def find_original_ids(submissions: Sequence[Submission]) -> set[int]:
+def find_original_ids(submissions: Sequence[Submission]) -> list[int]:
     """Return the ids of the transactions that the submissions reverse, also within chains."""
-    ids = set()
+    ids = []
     for submission in submissions:
         operation = submission.operation
         if type(operation) is Reversal:
-            ids.add(operation.transaction)
+            ids.append(operation.transaction)
         elif type(operation) is Chain:
-            ids.update(chained.transaction for chained in operation.operations if isinstance(chained, Reversal))
+            ids.extend(chained.transaction for chained in operation.operations if isinstance(chained, Reversal))
     return ids
 
 

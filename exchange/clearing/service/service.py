@@ -21,7 +21,7 @@ from exchange.clearing.service.reader import BackwardCursor, PacedReader
 from exchange.clearing.service.recovery import restore_view
 from exchange.clearing.service.reversals import find_original_ids, replace_reversals
 from exchange.clearing.service.view import LedgerView
-from exchange.records.clearing.operations import Reversal, Submission
+from exchange.records.clearing.operations import Chain, Reversal, Submission
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.streams import TRANSACTIONS, operations_stream
 from exchange.records.clearing.transactions import Transaction
@@ -170,11 +170,11 @@ class LedgerService:
             raise
 
     async def _submit(self, submissions: Sequence[Submission], wait: WaitLevel) -> list[Transaction]:
-        answer = None
+        answer, count = None, _count_operations(submissions)
         try:
             async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
-                payloads = await self._admit(submissions)
-                answer = self._pipeline.publish(payloads, wait, self._clock())
+                payloads = await self._admit(submissions, count)
+                answer = self._pipeline.publish(payloads, wait, self._clock(), count)
                 return await answer
         except TimeoutError:
             limit = f"within {self._limits.ledger_timeout_ms} ms (ledger_timeout_ms)"
@@ -182,12 +182,12 @@ class LedgerService:
                 raise OverloadedError(f"nothing was submitted {limit}; retry later, or with a smaller batch") from None
             raise OutcomeUnknownError(f"the operations were not {wait} {limit}") from None
 
-    async def _admit(self, submissions: Sequence[Submission]) -> list[bytes]:
+    async def _admit(self, submissions: Sequence[Submission], count: int) -> list[bytes]:
         """Return the records once the pipeline has room. The caller must publish them before it yields."""
         allowed = self._limits.ledger_batch_operations
-        if not 1 <= len(submissions) <= allowed:
+        if not 1 <= count <= allowed:
             error = TooLargeError if submissions else InvalidRequestError
-            raise error(f"operations: {len(submissions)} in one request; allowed: 1 to {allowed}")
+            raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self._check_ready()
         if self._waiting >= self._limits.ledger_waiting_requests:
             raise OverloadedError(f"{self._waiting} requests are waiting (ledger_waiting_requests); retry later")
@@ -197,7 +197,7 @@ class LedgerService:
             if (size := sum(map(len, payloads))) > (allowed := self._limits.ledger_in_flight_bytes):
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
             async with self._admission:  # first come, first served, so that small batches do not starve a large one
-                while not self._is_closing and not self._pipeline.has_room(len(payloads), size):
+                while not self._is_closing and not self._pipeline.has_room(count, size):
                     await self._wait_for_progress()
         finally:
             self._waiting -= 1
@@ -209,13 +209,23 @@ class LedgerService:
         if not ids:
             return submissions
         state, cursor, reversals = self._view.state, BackwardCursor(self._reader.read), {}
-        for original in sorted(ids, reverse=True):
+        size, allowed = 0, self._limits.ledger_in_flight_bytes
+        for original, repeats in sorted(Counter(ids).items(), reverse=True):
             # Wait for a computed original to commit. Otherwise the reversal is rejected, and so is every retry.
             while not self._is_closing and state.last_id < original <= self._computed.index:
                 await self._wait_for_progress()
             exists = 1 <= original <= state.last_id
             reversals[original] = (await cursor.fetch(original)).reversal() if exists else Reversal(original)
+            # Legs can make a request a thousand times larger, so check its size before it is built.
+            size += repeats * len(encode(reversals[original]))
+            if size > allowed:
+                raise TooLargeError(f"operations: the reversed entries exceed {allowed} bytes; send smaller batches")
         return [replace_reversals(submission, reversals) for submission in submissions]
+
+
+def _count_operations(submissions: Sequence[Submission]) -> int:
+    """Count each link of a chain, because the limits bound the work that trades may have to wait for."""
+    return sum([len(each.operation.operations) or 1 if type(each.operation) is Chain else 1 for each in submissions])
 
 
 def _encode_submissions(submissions: Sequence[Submission]) -> list[bytes]:

@@ -24,7 +24,7 @@ def allocate_budget(builder: TransactionBuilder, operation: AllocateBudget) -> N
     budget = _require_budget(builder, operation, operation.partition)
     total, held = builder.balance(account, asset)
     spare = total - held - _find_set_aside(builder, account, asset)
-    change = max(0, min(int(operation.amount), spare))
+    change = max(0, min(int(operation.amount), spare, MAX_AMOUNT - budget))  # trades can exceed the range
     _change_budget(builder, operation, operation.partition, budget, change)
 
 

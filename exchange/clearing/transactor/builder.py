@@ -156,7 +156,8 @@ class TransactionBuilder:
 
         An account that a trade has overdrawn can therefore still receive funds and post its holds.
         """
-        for (account, asset), (total, held) in self._balances.items():
+        for account, asset in dict.fromkeys((each.account, each.asset) for each in self.entries[since.entries :]):
+            total, held = self._balances[account, asset]
             if total < held and account != EXTERNAL:
                 before = self._balances_at(since).get((account, asset)) or self._stored_balance(account, asset)
                 if total - held < before[0] - before[1]:

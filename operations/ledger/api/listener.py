@@ -34,6 +34,13 @@ def error_response(error: ApiError) -> web.Response:
 
 
 class _HttpConnection(web.RequestHandler):
+    async def start(self) -> None:
+        """Serve the connection's requests, and close it if aiohttp cannot build one."""
+        try:
+            await super().start()
+        except ValueError:  # such as an invalid IDNA host in the target; no timeout would end the connection
+            self.force_close()
+
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:

@@ -61,6 +61,8 @@ def test_text_and_binary_give_the_same_module() -> None:
         ('(import "ledger" "credit" (memory 1))', "not a ledger function"),
         ('(import "ledger" "credit" (func))', r"must have the type \(param i32 i32 i64\)"),
         ('(export "execute_128" (func $main))', "must export one function"),
+        ('(@custom "webidl-bindings" "")', "custom section webidl-bindings"),
+        ('(@custom "wasm-interface-types" "")', "custom section wasm-interface-types"),
         ("(func)" * 128, "129 definitions"),
         (f"(func {'nop ' * 4094})", "4097 instructions"),
         (f"(func {'(loop)' * 17})", "17 loops"),

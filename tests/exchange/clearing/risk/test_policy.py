@@ -6,10 +6,11 @@ import pytest
 
 from exchange.records.clearing.credit import AllocateBudget, BudgetReturned, SetAside
 from exchange.records.clearing.functions import RegisterFunction
-from exchange.records.clearing.operations import Chain, Deposit, OpenAccount, Operation, Withdrawal
+from exchange.records.clearing.operations import Chain, DefineAsset, Deposit, OpenAccount, Operation, Withdrawal
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.codec import Payload
+from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions
 from exchange.records.trading.trade_tape import OrderRejected, decode_tape
 from tests.exchange.clearing.functions.modules import load_example
 from tests.exchange.clearing.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
@@ -168,3 +169,18 @@ def test_invalid_decoder_output_is_rejected(venue: CreditVenue, stream: str, rec
     venue.put("clearing", stream, record)
     venue.run()
     assert decode_transaction(venue.logs["clearing"].streams["transactions"][-1]).status is status
+
+
+def test_proceeds_beyond_128_bits_only_fill_the_budget(venue: CreditVenue, monkeypatch: pytest.MonkeyPatch) -> None:
+    units, options = (1, 2, 1, 0), InstrumentOptions(base="ALFA", quote="ETH")
+    monkeypatch.setitem(INSTRUMENTS, "ALFA/ETH", ("sym-1", units, options))
+    submit(venue, DefineAsset("ETH", 18))
+    venue.put("sym-1", "refdata", InstrumentAdded("ALFA/ETH", units, 10**6, options=options))
+    submit(venue, Deposit("DUNE", "ALFA", 2 * 10**6))
+    venue.order("DUNE", "ALFA/ETH", SELL, 10**6, 2**62)
+    venue.order("ACME", "ALFA/ETH", BUY, 10**6, 2**62)
+    venue.run()
+    venue.put("clearing", "risk", AllocateBudget("DUNE", "ETH", 1, "sym-1"))
+    venue.run()
+    *_, last = map(decode_transaction, venue.logs["clearing"].streams["transactions"])
+    assert [(int(each.total), int(each.held)) for each in last.entries] == [(2**62 * 10**22, 2**127 - 1)]

@@ -160,3 +160,21 @@ async def test_a_reversal_waits_for_its_original_to_commit(venue: LedgerVenue) -
     await asyncio.sleep(0)
     venue.resume_settling()
     assert (await reversal)[0].status is Status.OK
+
+
+async def test_each_link_of_a_chain_counts_as_an_operation(venue: LedgerVenue) -> None:
+    service = await venue.start_service(ledger_batch_operations=100)
+    chain = Submission(Chain((Deposit("bob", "USD", 1),) * 64))
+    with pytest.raises(LedgerError, match="128 in one request; allowed: 1 to 100"):
+        await service.submit([chain, chain])
+    venue.suspend_settling()
+    await service.submit([chain], WaitLevel.COMPUTED)
+    assert service.status().in_flight == 64
+    venue.resume_settling()
+    await until(lambda: service.status().in_flight == 0)
+
+
+async def test_reversals_are_measured_before_their_records_are_built(venue: LedgerVenue) -> None:
+    await venue.submit(Chain((Deposit("bob", "USD", 1),) * 64))
+    with pytest.raises(LedgerError, match="the reversed entries exceed 8388608 bytes"):
+        await venue.submit(*[Reversal(5)] * 10_000)

@@ -37,6 +37,13 @@ async def test_malformed_and_large_requests_get_coded_errors(api: Api) -> None:
         assert expected in await reader.readuntil(b"}")
 
 
+async def test_invalid_host_in_the_target_does_not_leak_a_connection(api: Api) -> None:
+    api.start(ledger_connections=1)
+    _, writer = await api.send(b"GET http://xn--a/ HTTP/1.1\r\nHost: x\r\n\r\n" * 40)
+    writer.close()
+    assert (await asyncio.wait_for(api.request("/v1/status"), 15))[0] == 200
+
+
 async def test_slow_senders_are_disconnected(api: Api) -> None:
     api.start(ledger_client_timeout_ms=300)
     readers = [(await api.send(data))[0] for data in (b"", POST, POST + b"Content-Length: 9\r\n\r\n{")]
