@@ -185,7 +185,7 @@ async def test_participant_added_by_command_can_trade_in_a_new_partition(
             "user_partition": "user-2",
             "who": "ana",
             "why": "joined",
-            "options": {},
+            "options": {"credit_check": False},
         }
 
 
