@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 import trustme
@@ -115,6 +116,17 @@ def reconnect(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
             connection.recv(1)
 
 
+def wait_for_monitor(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
+    """Wait until the monitor holds the gateway's current list of rejected Logons, which belongs in the baseline."""
+    send(venue.port_base + ORDER_ENTRY, tls, logon("END-OF-WARM-UP", ""))
+
+    def read_console() -> bytes:
+        with urlopen(f"{'https' if tls else 'http'}://127.0.0.1:{venue.port_base + HTTP}/", context=tls) as response:
+            return response.read()
+
+    wait_until(lambda: b"END-OF-WARM-UP" in read_console())
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None:
@@ -123,6 +135,7 @@ def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None
         os.kill(venue.pids()["sequencer"], signal.SIGKILL)  # every stream client reconnects
         for _ in range(17):  # fills caches and the list of recent failed Logons
             reconnect(venue, tls)
+        wait_for_monitor(venue, tls)
         before = measure(venue)
         for _ in range(ROUNDS):
             reconnect(venue, tls)
