@@ -1,7 +1,6 @@
 """Runs the recorder and the consumers, each under its role lock, and restarts them after a failure."""
 
 import asyncio
-import gc
 import logging
 import signal
 import time
@@ -54,9 +53,6 @@ async def run_consumer(consumer: Consumer, poll_s: float, lock: RoleLock, stop: 
 
 async def run_until_signal(config: DropCopyConfig, roles: Mapping[str, Role], http: bool) -> None:
     """Run the service until SIGINT or SIGTERM. A second signal ends the process at once, which loses nothing."""
-    # A page is thousands of short-lived objects, which would trigger full collections at the default threshold.
-    gc.freeze()
-    gc.set_threshold(100_000)
     stop = asyncio.Event()
 
     def request_stop() -> None:
