@@ -43,6 +43,14 @@ services:
     <<: *process
     command: ["process", "config/demo.toml", "clock-b", "--data", "/data"]
 
+  marketdata-a:
+    <<: *process
+    command: ["process", "config/demo.toml", "marketdata-a", "--data", "/data"]
+
+  marketdata-b:
+    <<: *process
+    command: ["process", "config/demo.toml", "marketdata-b", "--data", "/data"]
+
   clearing-a:
     <<: *process
     command: ["process", "config/demo.toml", "clearing-a", "--data", "/data"]

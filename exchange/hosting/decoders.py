@@ -5,11 +5,12 @@ from collections.abc import Mapping
 from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
+from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
 from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
 from exchange.records.partitions import PartitionKind
 from exchange.records.platform.projection import projected_user_stream, projection_stream
-from exchange.records.trading import heartbeat, trade_tape
+from exchange.records.trading import heartbeat, market_data, trade_tape
 from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, kind_of_projection, make_projection
@@ -60,6 +61,16 @@ DECODERS = (
         outputs=(OutputStreams(RISK, optional=True), OutputStreams(CREDIT, into=PartitionKind.SYMBOL, optional=True)),
         start_order=20,
         batched=True,
+        required=False,
+    ),
+    DecoderSpec(
+        kind=MarketDataDecoder.kind,
+        factory=MarketDataDecoder,
+        input=PartitionKind.SYMBOL,
+        outputs=(OutputStreams(market_data.STREAM, optional=True),),
+        start_order=20,
+        batched=True,
+        snapshot_mode=SnapshotMode.FORKED,
         required=False,
     ),
 )

@@ -158,6 +158,8 @@ class ProcessConfig:
     ledger: LedgerServiceEntry | None = None
     committers: Mapping[str, CommitterEntry] = field(default_factory=dict)
     projections: Mapping[str, ProjectionEntry] = field(default_factory=dict)
+    market_data_partitions: tuple[str, ...] = ()
+    """The symbol partitions on which a market data decoder runs."""
     port_base: int = 0
     """The port base in effect, needed when adding processes to the running venue."""
 

@@ -23,6 +23,7 @@ from exchange.records.platform.projection import Projected
 from exchange.records.platform.session_journal import JournalRecord
 from exchange.records.trading.connection_state import GatewayAlive
 from exchange.records.trading.heartbeat import MatcherHeartbeat
+from exchange.records.trading.market_data import MarketDataRecord
 from exchange.records.trading.operator_commands import OperatorCommand
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.reference_data import RefdataRecord
@@ -32,7 +33,7 @@ from exchange.records.trading.user_feed import UserFeedPayload
 _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
-_TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload
+_TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
 _ClearingRecord = Submission | AnyOperation | Transaction | Effect | BudgetInstruction
 
 AnyRecord = _PlatformRecord | Projected | _TradingRecord | RefdataRecord | OperatorCommand | _ClearingRecord

@@ -25,7 +25,7 @@ from exchange.records.platform.projection import (
 )
 from exchange.records.record import Destination, Outputs
 from exchange.records.registry import SCHEMAS, decode_record
-from exchange.records.trading import clock, user_feed
+from exchange.records.trading import clock, market_data, user_feed
 from exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidOrder,
@@ -81,8 +81,8 @@ class Projection:
         self._projected = 0
 
     def reads(self, stream: str) -> bool:
-        """Return True except for clock ticks and the output of projections."""
-        if stream == clock.STREAM or stream.startswith(STREAMS):
+        """Return True except for clock ticks, market data and the output of projections."""
+        if stream in (clock.STREAM, market_data.STREAM) or stream.startswith(STREAMS):
             return False
         return not self._is_user_partition or scope_projection_of(stream) is None
 

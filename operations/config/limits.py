@@ -9,6 +9,7 @@ from exchange.clearing.limits import LedgerLimits
 from exchange.clearing.service.limits import LedgerApiLimits, LedgerServiceLimits
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.limits import LimitTable, SupervisionLimits
+from exchange.market_data.limits import MarketDataLimits
 from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES
 from exchange.records.codec import MAX_PAYLOAD_BYTES
 from exchange.streams.limits import StreamLimits
@@ -25,6 +26,7 @@ GROUPS = (
     LedgerLimits(),
     LogonLimits(),
     GatewayLimits(),
+    MarketDataLimits(),
     SupervisionLimits(),
     LedgerServiceLimits(),
     LedgerApiLimits(),

@@ -20,7 +20,7 @@ from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR, operatio
 from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
-from exchange.records.trading import clock, operator_commands, reference_data
+from exchange.records.trading import clock, market_data, operator_commands, reference_data
 from exchange.streams.access import Access
 from exchange.streams.address import SequencerAddress
 from operations.config.venue import AUDITOR, Process, Venue
@@ -34,6 +34,9 @@ OBSERVER = "observer"
 _START_ORDER = ("committer", "sequencer", "decoders", "gateway", "ledger", "monitor", "auditor")
 _STOP_ORDER = ("auditor", "gateway", "ledger", "decoders", "monitor", "sequencer", "committer")
 """Publishers stop first. The sequencer and its committers stop last, because they settle the others' final records."""
+
+_Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
+"""A partition, and the patterns of the streams in it that may be read and written."""
 
 _ENTRY_MODULES = {
     "sequencer": "exchange.hosting.run_sequencer",
@@ -128,8 +131,21 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     )
 
 
-def _role_permissions(venue: Venue, process: str, role: Role) -> list[tuple[str, tuple[str, ...], tuple[str, ...]]]:
-    """Return the (partition, reads, writes) permissions that a role needs."""
+def _market_data_permissions(venue: Venue) -> list[_Permission]:
+    """Return the permissions of a market data feed, which starts from the decoder's checkpoint."""
+    return [
+        permission
+        for name in venue.market_data_partitions
+        for permission in (
+            (name, (market_data.STREAM,), ()),
+            (COMMAND, (checkpoint_stream(market_data.DECODER, name, "*"),), ()),
+            (STATE, (snapshot_stream(market_data.DECODER, name, "*"),), ()),
+        )
+    ]
+
+
+def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permission]:
+    """Return the permissions that a role needs."""
     if role.kind == "gateway":
         # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
         control_streams = (operator_commands.STREAM, reference_data.STREAM)
@@ -137,7 +153,10 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[tuple[str,
             (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions
         ]
         journal = (SESSION, ("*",), ("*",))
-        return [*orders, *((name, ("*",), ()) for name in venue.user_partitions), journal]
+        reports = [(name, ("*",), ()) for name in venue.user_partitions]
+        return [*orders, *reports, journal, *_market_data_permissions(venue)]
+    if role.kind == "monitor":
+        return _market_data_permissions(venue)
     if role.kind == "ledger":
         return [
             (CLEARING, (TRANSACTIONS,), (operations_stream(process),)),
@@ -191,6 +210,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
             for committer in venue.processes_in_family("committer")
             if not runs_sequencer or venue.replicated_sequencer(committer) == process.name
         },
+        market_data_partitions=venue.market_data_partitions,
         port_base=venue.port_base,
         projections=dict(venue.projections),
     )

@@ -11,6 +11,7 @@ from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.limits import LimitTable
 from exchange.hosting.process_config import Role, TokenEntry
 from exchange.records.partitions import CLEARING, PartitionKind
+from exchange.records.trading import market_data
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.projection import ProjectionEntry
 
@@ -113,6 +114,12 @@ class Venue:
     def supports_credit(self) -> bool:
         """Whether the venue runs the risk decoder, without which a credit-checked participant gets no budget."""
         return (RiskDecoder.kind, CLEARING) in self.decoder_pairs
+
+    @property
+    def market_data_partitions(self) -> tuple[str, ...]:
+        """The names of the symbol partitions on which the market data decoder runs, in config order."""
+        pairs = self.decoder_pairs
+        return tuple(name for name in self.symbol_partitions if (market_data.DECODER, name) in pairs)
 
     @property
     def audited_partitions(self) -> tuple[str, ...]:

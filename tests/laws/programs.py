@@ -13,6 +13,7 @@ from msgspec import structs
 from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.decoder import Decoder
+from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.codec import Payload, encode
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
@@ -71,7 +72,7 @@ class Case(NamedTuple):
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "NOBODY-1")
 STREAMS = (
     "refdata", "clock", "epochs", "gateways/gateway-1", "tape", "operator", "streams", "elsewhere", "orders/ACME",
-    "heartbeat", "credit", "budgets",
+    "heartbeat", "credit", "budgets", "market-data",
     *(f"orders/{session.split('-')[0]}/{session}" for session in SESSIONS),
 )  # fmt: skip
 
@@ -285,6 +286,7 @@ CASES = (
     Case("risk", lambda: RiskDecoder("clearing"), partial(credit_program, "clearing")),
     Case("transactor", lambda: Transactor("clearing"), function_program),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
+    Case("marketdata", lambda: MarketDataDecoder("sym-1"), program),
     Case(
         "projection.alfa",
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),

@@ -52,7 +52,7 @@ def test_programs_cover_every_tape_record_kind() -> None:
     assert min(kinds.values()) > 10
     for case in CASES:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
-        expected = 100 if case.name == "clearer" else 1000  # few requests result in a trade
+        expected = 100 if case.name in ("clearer", "marketdata") else 1000  # few requests change a book
         assert sum(map(len, apply_all(case.make(), inputs))) > expected
 
 
@@ -262,7 +262,7 @@ def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
     for position, (stream, payload) in enumerate(hostile, len(history)):
         outputs = decoder.reject_quarantined(position, stream, 0, position, position, payload)
         assert outputs or case.name == "risk"  # its input has no sender
-        if case.name.startswith(("projection", "clearer")):
+        if case.name.startswith(("projection", "clearer", "marketdata")):
             continue  # no member reads it
         for _, output in outputs:
             reports = (

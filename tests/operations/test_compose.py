@@ -10,9 +10,10 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
+from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR
 from tests.operations.running_demo import DEADLINE_S, ORDINAL, wait_until_healthy
-from tests.operations.venues import demo_venue
+from tests.operations.venues import CLEARING_DEMO
 
 COMPOSE = Path(__file__).parents[2] / "docker-compose.yml"
 VENUE_SERVICES = COMPOSE.read_text().split("\nservices:\n")[1].split("\n  dropcopy:\n")[0]
@@ -27,11 +28,11 @@ def services() -> dict[str, list[str]]:
 
 
 def test_there_is_a_service_for_each_process_and_the_operator() -> None:
-    assert sorted(services()) == sorted([*demo_venue(clearing=True).processes, OPERATOR])
+    assert sorted(services()) == sorted([*load_venue(CLEARING_DEMO).processes, OPERATOR])
 
 
 def test_each_service_runs_the_process_it_is_named_after() -> None:
-    listening = [process.name for process in demo_venue(clearing=True).processes.values() if process.ports]
+    listening = [process.name for process in load_venue(CLEARING_DEMO).processes.values() if process.ports]
     for name, command in services().items():
         host = ["--host", "0.0.0.0", "--plain-tcp"] if name in listening else []
         assert command == ["process", "config/demo.toml", name, "--data", "/data", *host]
@@ -40,7 +41,7 @@ def test_each_service_runs_the_process_it_is_named_after() -> None:
 def test_published_ports_match_the_config() -> None:
     published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', VENUE_SERVICES)
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
-    ports = [port for process in demo_venue(clearing=True).processes.values() for port in process.ports.values()]
+    ports = [port for process in load_venue(CLEARING_DEMO).processes.values() for port in process.ports.values()]
     assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080", "9070"]
 
 

@@ -1,6 +1,6 @@
 """Builds test configs by modifying the demo config.
 
-Most tests do not concern the ledger, and use the demo without its clearing processes, which starts faster.
+Most tests use the demo without its optional sections (market data, bots and clearing), which starts faster.
 """
 
 import os
@@ -17,19 +17,32 @@ LEDGER = CONFIGS / "ledger.toml"
 NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
 """A replacement for tests that assert every message that ACME-DC receives."""
 _CREDENTIALS = "demo.credentials.toml"
+_SECTION = "\n# --- "
 
 
-def write_demo(directory: Path, *replacements: tuple[str, str], append: str = "", clearing: bool = False) -> Path:
+def write_demo(
+    directory: Path,
+    *replacements: tuple[str, str],
+    append: str = "",
+    clearing: bool = False,
+    market_data: bool = False,
+    bots: bool = False,
+) -> Path:
     """Write the demo config and its credentials to `directory`, applying each (old, new) replacement once."""
-    text, credentials = CLEARING_DEMO.read_text(), (CONFIGS / _CREDENTIALS).read_text()
-    if not clearing:
-        text, credentials = text[: text.index("\n# --- Clearing")], credentials.partition("[tokens.")[0]
+    wanted = {"Market data": market_data, "Bots": bots, "Clearing": clearing}
+    text, credentials = (_select_sections(file, wanted) for file in (CLEARING_DEMO, CONFIGS / _CREDENTIALS))
     for old, new in replacements:
         assert old in text, f"the demo config no longer says {old!r}"
         text = text.replace(old, new, 1)
     directory.mkdir(parents=True, exist_ok=True)
     _write_atomically(directory / _CREDENTIALS, credentials)
     return _write_atomically(directory / "venue.toml", text + append)
+
+
+def _select_sections(file: Path, wanted: dict[str, bool]) -> str:
+    """Return a file's text without the unwanted sections. A section starts with a line `# --- NAME: ...`."""
+    base, *sections = file.read_text().split(_SECTION)
+    return _SECTION.join([base, *(section for section in sections if wanted[section.partition(":")[0]])])
 
 
 def _write_atomically(file: Path, text: str) -> Path:

@@ -26,6 +26,8 @@ def decoder_files() -> list[Path]:
         "exchange.clearing.transactor",
         "exchange.clearing.state",
         "exchange.clearing.risk",
+        "exchange.market_data.decoder",
+        "exchange.market_data.state",
     )
     return [path for name, path in modules().items() if within(name, *packages)]
 

@@ -5,18 +5,12 @@ from collections.abc import Iterator, Mapping
 from exchange.clearing.service.view import LedgerView
 from exchange.clearing.state import STATE_PART
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
-from exchange.decoding.checkpoints.snapshot_reader import SnapshotReader, read_recent_checkpoints
-from exchange.decoding.checkpoints.stored_snapshot import decompress_parts
+from exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
 from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR
-from exchange.records.partitions import CLEARING, COMMAND, STATE
-from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, Checkpoint, checkpoint_stream, snapshot_stream
+from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import History, StreamClient
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-
-log = logger()
 
 
 async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) -> Position:
@@ -25,19 +19,10 @@ async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) ->
     That position is the checkpoint's input end. It misses no transaction, because each follows its input.
     Raises ConnectionError if a sequencer is unreachable.
     """
-    checkpoints: list[Checkpoint] = []
-    for stream, end in (await clients[COMMAND].state(COMMAND)).stream_ends.items():
-        if stream.startswith(checkpoint_stream(TRANSACTOR, CLEARING, "")):
-            checkpoints += await read_recent_checkpoints(clients[COMMAND], stream, end, CHECKPOINTS_KEPT, log)
-    for checkpoint in sorted(checkpoints, key=lambda checkpoint: -checkpoint.input_end):
-        reader = SnapshotReader(clients[STATE], snapshot_stream(TRANSACTOR, CLEARING, checkpoint.tag))
-        try:
-            _, parts = await reader.read_parts(checkpoint, only=(STATE_PART,))
-            view.restore(decompress_parts(parts))
-            return Position(checkpoint.input_end)
-        except ValueError as error:
-            log.warning("checkpoint rejected", position=checkpoint.input_end, reason=reason_of(error))
-    return Position(0)
+    _, cut = await restore_latest_part(
+        clients, TRANSACTOR, CLEARING, STATE_PART, lambda part: view.restore({STATE_PART: part})
+    )
+    return Position(cut.end)
 
 
 def clearing_end(history: History) -> End:

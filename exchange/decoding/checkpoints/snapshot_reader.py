@@ -1,14 +1,53 @@
 """Reads one replica's checkpoints and snapshots through a stream client."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
+from typing import TypeVar
 
-from exchange.decoding.checkpoints.stored_snapshot import StoredPart, UnusableSnapshotError, read_contents, read_part
+from exchange.decoding.checkpoints.stored_snapshot import (
+    StoredPart,
+    UnusableSnapshotError,
+    decompress_parts,
+    read_contents,
+    read_part,
+)
+from exchange.decoding.cut import Cut, cut_of
 from exchange.records.partitions import COMMAND, STATE
-from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
-from exchange.records.positions import StreamPosition
+from exchange.records.platform.checkpoints import (
+    CHECKPOINTS_KEPT,
+    Checkpoint,
+    checkpoint_stream,
+    decode_checkpoint,
+    snapshot_stream,
+)
+from exchange.records.positions import End, StreamPosition
 from exchange.streams.api import LogError, ReadGapError, StreamClient
-from exchange.telemetry.log import Logger
+from exchange.telemetry.log import Logger, logger
 from exchange.telemetry.reasons import reason_of
+
+_State = TypeVar("_State")
+
+
+async def restore_latest_part(
+    clients: Mapping[str, StreamClient], kind: str, partition: str, part: str, restore: Callable[[bytes], _State]
+) -> tuple[_State | None, Cut]:
+    """Pass one part of a decoder's latest usable checkpoint to `restore`. Return its result and the checkpoint's cut.
+
+    If `restore` raises ValueError, the previous checkpoint of either replica is tried. Without a usable one, the result
+    is None and the initial cut. Raises ConnectionError if a sequencer is unreachable.
+    """
+    log = logger()
+    checkpoints: list[Checkpoint] = []
+    for stream, end in (await clients[COMMAND].state(COMMAND)).stream_ends.items():
+        if stream.startswith(checkpoint_stream(kind, partition, "")):
+            checkpoints += await read_recent_checkpoints(clients[COMMAND], stream, end, CHECKPOINTS_KEPT, log)
+    for checkpoint in sorted(checkpoints, key=lambda checkpoint: -checkpoint.input_end):
+        reader = SnapshotReader(clients[STATE], snapshot_stream(kind, partition, checkpoint.tag))
+        try:
+            _, parts = await reader.read_parts(checkpoint, only=(part,))
+            return restore(decompress_parts(parts)[part]), cut_of(checkpoint)
+        except ValueError as error:
+            log.warning("checkpoint rejected", position=checkpoint.input_end, reason=reason_of(error))
+    return None, Cut(End(0), {})
 
 
 async def read_recent_checkpoints(

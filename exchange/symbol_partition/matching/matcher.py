@@ -11,7 +11,7 @@ from exchange.records.clearing.credit import BUDGETS, CREDIT
 from exchange.records.codec import encode, try_decode
 from exchange.records.platform import epochs, projection
 from exchange.records.record import Destination, Outputs
-from exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
+from exchange.records.trading import clock, heartbeat, market_data, operator_commands, reference_data, trade_tape
 from exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
 from exchange.records.trading.operator_commands import decode_operator_command
 from exchange.records.trading.order_entry import (
@@ -46,7 +46,7 @@ from exchange.symbol_partition.matching.tape_writer import TapeWriter
 VERSION = 2
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
-_IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, "streams")
+_IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
 
 

@@ -174,7 +174,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ([('"matcher:sym-2:a"', '"matcher:sym-2:c"')], [
             'venue.toml: process.matcher-a.runs: "matcher:sym-2:c" is not a role; allowed: sequencer, committer, '
             "gateway, ledger, monitor, auditor:P, or matcher:P:T, partitioner:P:T, transactor:P:T, clearer:P:T, "
-            "risk:P:T, clock:P:T, projection:NAME:T with T = a or b",
+            "risk:P:T, marketdata:P:T, clock:P:T, projection:NAME:T with T = a or b",
         ]),
         ([('"matcher:sym-2:a"', '"clock:sym-9:a"')], [
             'venue.toml: process.matcher-a.runs: "sym-9" is not allowed; allowed: sym-1, sym-2',

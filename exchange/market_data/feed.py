@@ -1,0 +1,167 @@
+"""The market data feed of a process: follows the `market-data` streams and publishes conflated updates to listeners.
+
+The FIX port and the WebSocket API each use one. The feed changes its state only while it calls its listeners, so a
+snapshot taken at any other time joins the next update exactly.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+
+from exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
+from exchange.market_data.limits import MarketDataLimits
+from exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
+from exchange.market_data.updates import InstrumentUpdate, apply_records
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading.market_data import (
+    DECODER,
+    STREAM,
+    BookChanged,
+    MarketDataRecord,
+    MarketHeartbeat,
+    TapeRecordSkipped,
+    decode_market_data,
+)
+from exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
+from exchange.telemetry.log import logger
+
+log = logger()
+
+Listener = Callable[[Mapping[str, InstrumentUpdate]], None]
+"""Receives the updates by symbol. It must use them before it returns, and must not block."""
+
+_MAX_PENDING_RECORDS = 10_000
+"""A backlog of this size is published without waiting for the conflation interval."""
+
+
+class MarketDataFeed:
+    """The public state of every instrument. `level` is the venue's settle level.
+
+    Add to and remove from `listeners` at any time. `markets` has the state of each partition that has been loaded.
+    """
+
+    def __init__(self, clients: Mapping[str, StreamClient], level: int, limits: MarketDataLimits) -> None:
+        self._clients = clients
+        self._level = level
+        self._limits = limits
+        self._readers: dict[str, _PartitionReader] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._next_publish_s = 0.0
+        self.markets: dict[str, MarketState] = {}
+        self.instruments: dict[str, InstrumentState] = {}
+        """By symbol, in the order of loading."""
+        self.listeners: list[Listener] = []
+
+    async def follow(self, partitions: Iterable[str]) -> None:
+        """Load the partitions that are not followed yet, and return once each has caught up with its stream.
+
+        Waits while a sequencer is unreachable. Their instruments are announced to the listeners as new.
+        """
+        for partition in partitions:
+            if partition in self._readers:
+                continue
+            restore = partial(restore_latest_part, self._clients, DECODER, partition, STATE_PART, decode_state)
+            state, cut = await retry_until_connected(restore)
+            reader = _PartitionReader(state or MarketState(partition), cut.emitted.get((partition, STREAM), 0))
+            self._readers[partition] = reader
+            # The decoder already writes in batches, so a delivery interval here would only add delay.
+            self._clients[partition].subscribe(partition, reader, self._level, Position(cut.end), (STREAM,))
+            await reader.caught_up.wait()
+            reader.on_pending = self._schedule
+            self.markets[partition] = reader.state
+            updates = {symbol: InstrumentUpdate(each) for symbol, each in reader.state.instruments.items()}
+            for update in updates.values():
+                update.is_new_instrument = True
+            self._notify(updates)
+            self._schedule(0)
+
+    def stale_partitions(self, now_ns: int) -> list[str]:
+        """Return the loaded partitions whose state is older than `market_data_stale_ms` at a wall-clock time."""
+        oldest = now_ns - self._limits.market_data_stale_ms * 1_000_000
+        return [partition for partition, state in self.markets.items() if state.time < oldest]
+
+    def close(self) -> None:
+        """Stop publishing. The subscriptions end with their stream clients."""
+        self.listeners.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _schedule(self, pending: int) -> None:
+        if pending >= _MAX_PENDING_RECORDS:
+            self._publish()
+        elif self._timer is None:
+            delay_s = max(0.0, self._next_publish_s - time.monotonic())
+            self._timer = asyncio.get_running_loop().call_later(delay_s, self._publish)
+
+    def _publish(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        updates: dict[str, InstrumentUpdate] = {}
+        for partition in self.markets:
+            updates |= self._readers[partition].apply_events()
+        if updates:
+            self._next_publish_s = time.monotonic() + self._limits.conflation_ms / 1000
+            self._notify(updates)
+
+    def _notify(self, updates: Mapping[str, InstrumentUpdate]) -> None:
+        self.instruments |= {symbol: update.instrument for symbol, update in updates.items()}
+        for listener in tuple(self.listeners):
+            listener(updates)
+
+
+class _PartitionReader:
+    """Handles one partition's subscription, from stream position `first`. Holds records until their event has ended."""
+
+    def __init__(self, state: MarketState, first: int) -> None:
+        self.state = state
+        self.caught_up = asyncio.Event()
+        self.on_pending: Callable[[int], None] | None = None
+        """Called with the number of records that can be applied. While it is None, they are applied at once."""
+        self._next = first
+        self._initial_end: int | None = None
+        self._pending: list[MarketDataRecord] = []
+        self._complete = 0
+        self._is_mid_event = state.is_mid_event
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        self._initial_end = ends.get(STREAM, 0)
+        self._check_caught_up()
+
+    def on_truncated(self, cut: Position) -> Position:
+        """Fail the process, so that it restores again. Only a loss that the operator accepted cuts settled records."""
+        raise ReadGapError(f"{self.state.partition} {STREAM}: settled records from position {cut} on were lost")
+
+    def on_records(self, run: ReadRun) -> None:
+        if run.first > self._next:
+            raise ReadGapError(f"{self.state.partition} {STREAM}: expected position {self._next}, got {run.first}")
+        # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
+        for record in map(decode_market_data, run.payloads[self._next - run.first :]):
+            self._next += 1
+            self._pending.append(record)
+            if isinstance(record, BookChanged):
+                self._is_mid_event = not record.ends_event
+            elif isinstance(record, MarketHeartbeat):
+                self._is_mid_event = False
+            elif isinstance(record, TapeRecordSkipped):
+                log.error("market data may be incorrect", partition=self.state.partition, skipped=record.position)
+            if not self._is_mid_event:
+                self._complete = len(self._pending)
+
+    def on_level(self, end: End) -> None:
+        if self.on_pending is None:
+            self.apply_events()
+            self._check_caught_up()
+        elif self._complete:
+            self.on_pending(self._complete)
+
+    def apply_events(self) -> dict[str, InstrumentUpdate]:
+        """Apply the pending records up to the end of the last complete event."""
+        records, self._pending = self._pending[: self._complete], self._pending[self._complete :]
+        self._complete = 0
+        return apply_records(self.state, records)
+
+    def _check_caught_up(self) -> None:
+        if self._initial_end is not None and self._next >= self._initial_end and not self.state.is_mid_event:
+            self.caught_up.set()

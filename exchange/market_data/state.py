@@ -1,0 +1,196 @@
+"""The public state of a symbol partition, built from its `market-data` stream. Sans-I/O and deterministic.
+
+The decoder and every reader keep this same state, so a reader can start from the decoder's checkpoint. Prices are in
+ticks, quantities in lots, and times in nanoseconds UTC.
+"""
+
+from bisect import bisect_left, insort
+from typing import NamedTuple
+
+import msgspec
+
+from exchange.records.trading.market_data import (
+    BookChanged,
+    InstrumentDefined,
+    MarketDataRecord,
+    MarketHeartbeat,
+    PhaseChanged,
+    PublicTrade,
+    TradingDayStarted,
+)
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import TradingPhase
+
+FULL_DEPTH = 0
+"""The depth that selects every price level, as in MarketDepth(264)."""
+RECENT_TRADES = 500
+"""The number of trades kept per instrument."""
+CANDLES_KEPT = {1: 900, 60: 1_440, 3_600: 720}
+"""The number of candles kept per instrument, by interval in seconds. An interval without trades has no candle."""
+STATE_PART = "market"
+"""The name of the snapshot part that holds a MarketState."""
+
+_SECOND_NS = 1_000_000_000
+
+
+class Level(NamedTuple):
+    """The resting orders at one price: their total quantity and their number."""
+
+    price: int
+    quantity: int
+    orders: int
+
+
+class PriceLadder(msgspec.Struct, array_like=True):
+    """One side of a book, aggregated by price. `prices` is in ascending order."""
+
+    side: Side
+    prices: list[int] = []
+    levels: dict[int, Level] = {}
+
+    def set(self, level: Level) -> None:
+        """Add or replace a level, or delete it if it has no orders."""
+        price = level.price
+        if level.orders:
+            if price not in self.levels:
+                insort(self.prices, price)
+            self.levels[price] = level
+        elif self.levels.pop(price, None) is not None:
+            del self.prices[bisect_left(self.prices, price)]
+
+    def top(self, depth: int = FULL_DEPTH) -> list[Level]:
+        """Return the best `depth` levels, best first."""
+        prices = self.prices[-depth:][::-1] if self.side is Side.BUY else self.prices[: depth or None]
+        return [self.levels[price] for price in prices]
+
+    def is_crossed_by(self, price: int) -> bool:
+        """Return whether an order on the opposite side with this limit price is marketable."""
+        if not self.prices:
+            return False
+        return price <= self.prices[-1] if self.side is Side.BUY else price >= self.prices[0]
+
+
+class Candle(msgspec.Struct, array_like=True, gc=False):
+    """The trades of a period that begins at `start`. `volume` is in lots, and `trades` counts them."""
+
+    start: int
+    open: int
+    high: int
+    low: int
+    close: int
+    volume: int = 0
+    trades: int = 0
+
+    @classmethod
+    def opened_at(cls, start: int, price: int) -> "Candle":
+        """Return an empty candle whose first trade will be at `price`."""
+        return cls(start, price, price, price, price)
+
+    def add(self, trade: PublicTrade) -> None:
+        """Include the period's next trade."""
+        self.close = price = trade.price
+        if price > self.high:
+            self.high = price
+        elif price < self.low:
+            self.low = price
+        self.volume += trade.quantity
+        self.trades += 1
+
+
+class InstrumentState(msgspec.Struct):
+    """Everything that is public about one instrument.
+
+    - `sequence`: the book sequence number, which counts the instrument's records. It is the same in every reader and
+      never resets.
+    - `time`: the time of the latest such record, or 0.
+    - `statistics`: the current trading day as one candle that starts at its first trade, or None before that trade.
+    - `trades`, `candles`: the latest ones, oldest first. `candles` has the keys of CANDLES_KEPT.
+    """
+
+    partition: str
+    definition: InstrumentDefined
+    phase: TradingPhase = TradingPhase.CONTINUOUS
+    sequence: int = 0
+    time: int = 0
+    bids: PriceLadder = msgspec.field(default_factory=lambda: PriceLadder(Side.BUY))
+    asks: PriceLadder = msgspec.field(default_factory=lambda: PriceLadder(Side.SELL))
+    statistics: Candle | None = None
+    trades: list[PublicTrade] = []
+    candles: dict[int, list[Candle]] = msgspec.field(default_factory=lambda: {each: [] for each in CANDLES_KEPT})
+
+    def ladder(self, side: int) -> PriceLadder:
+        """Return the bids for BUY, and the asks for any kind of sell."""
+        return self.bids if side == Side.BUY else self.asks
+
+    def format_trade_id(self, trade: PublicTrade) -> str:
+        """Return the id that the trade has in execution reports, drop copies and the ledger."""
+        return f"{self.partition}-{trade.cause}-T{trade.number}"
+
+    def add_trade(self, trade: PublicTrade) -> None:
+        """Add a trade to the statistics, the recent trades and the candles."""
+        if self.statistics is None:
+            self.statistics = Candle.opened_at(trade.time, trade.price)
+        self.statistics.add(trade)
+        self.trades.append(trade)
+        del self.trades[:-RECENT_TRADES]
+        for seconds, candles in self.candles.items():
+            start = trade.time - trade.time % (seconds * _SECOND_NS)
+            if not candles or candles[-1].start < start:
+                candles.append(Candle.opened_at(start, trade.price))
+                del candles[: -CANDLES_KEPT[seconds]]
+            candles[-1].add(trade)
+
+
+class MarketState(msgspec.Struct):
+    """The instruments of one partition, in creation order.
+
+    Between events, every book equals the matcher's after the records below `position`, as `ordinal book --as-of` shows
+    it. `time` is the sequencing time up to which the state is known to be complete.
+    """
+
+    partition: str
+    instruments: dict[str, InstrumentState] = {}
+    position: int = 0
+    time: int = 0
+    is_mid_event: bool = False
+
+    def apply(self, record: MarketDataRecord) -> None:
+        """Apply the next record of the stream."""
+        if isinstance(record, BookChanged):
+            instrument = self._advance(record)
+            for side, price, quantity, orders in record.levels:
+                instrument.ladder(side).set(Level(price, int(quantity), orders))
+            if record.trade is not None:
+                instrument.add_trade(record.trade)
+            self.is_mid_event = not record.ends_event
+        elif isinstance(record, MarketHeartbeat):
+            self.time = max(self.time, record.time)
+            self.is_mid_event = False
+        elif isinstance(record, PhaseChanged):
+            self._advance(record).phase = record.phase
+        elif isinstance(record, InstrumentDefined):
+            self.instruments[record.symbol] = InstrumentState(self.partition, record)
+        elif isinstance(record, TradingDayStarted):
+            for instrument in self.instruments.values():
+                if instrument.statistics is not None:
+                    instrument.statistics = None
+                    instrument.sequence += 1
+                    instrument.time = record.time
+
+    def _advance(self, record: BookChanged | PhaseChanged) -> InstrumentState:
+        instrument = self.instruments[record.symbol]
+        instrument.sequence += 1
+        instrument.time = record.time
+        self.position = record.cause + 1
+        self.time = max(self.time, record.time)
+        return instrument
+
+
+def encode_state(state: MarketState) -> bytes:
+    """Encode the snapshot part. It is JSON, because a total quantity can exceed the 64 bits of MessagePack."""
+    return msgspec.json.encode(state)
+
+
+def decode_state(part: bytes) -> MarketState:
+    """Decode the snapshot part. Raises ValueError if it is malformed."""
+    return msgspec.json.decode(part, type=MarketState)

@@ -1,0 +1,110 @@
+"""Conflates market data records into one update per instrument, at any depth. Sans-I/O."""
+
+from collections.abc import Iterable, Iterator
+from enum import IntEnum
+from typing import NamedTuple
+
+from exchange.market_data.state import FULL_DEPTH, InstrumentState, Level, MarketState, PriceLadder
+from exchange.records.trading.market_data import (
+    BookChanged,
+    InstrumentDefined,
+    MarketDataRecord,
+    PhaseChanged,
+    PublicTrade,
+    TradingDayStarted,
+)
+from exchange.records.trading.order_entry import Side
+
+
+class UpdateAction(IntEnum):
+    """FIX MDUpdateAction(279)."""
+
+    NEW = 0
+    CHANGE = 1
+    DELETE = 2
+
+
+class LevelChange(NamedTuple):
+    """A change to a subscriber's view of a book. `side` is BUY or SELL. A deleted level has no quantity or orders."""
+
+    action: UpdateAction
+    side: Side
+    level: Level
+
+
+class InstrumentUpdate:
+    """The net change of one instrument since book sequence number `previous_sequence`.
+
+    `instrument` is the live state, so an update is valid only until the next records are applied. `trades` has every
+    trade, in order. The statistics have changed if there are trades or `is_new_day` is set.
+    """
+
+    def __init__(self, instrument: InstrumentState) -> None:
+        self.instrument = instrument
+        self.previous_sequence = instrument.sequence
+        self.trades: list[PublicTrade] = []
+        self.is_new_instrument = False
+        self.is_new_day = False
+        self.is_new_phase = False
+        self._previous_levels: dict[Side, dict[int, Level | None]] = {Side.BUY: {}, Side.SELL: {}}
+        self._changes: dict[int, list[LevelChange]] = {}
+
+    def add(self, record: BookChanged) -> None:
+        """Include a record that is about to be applied to the instrument."""
+        for side, price, _, _ in record.levels:
+            self._previous_levels[side].setdefault(price, self.instrument.ladder(side).levels.get(price))
+        if record.trade is not None:
+            self.trades.append(record.trade)
+
+    def level_changes(self, depth: int) -> list[LevelChange]:
+        """Return the changes that turn the previous best `depth` levels into the current ones. The result is cached.
+
+        A level that leaves the view is deleted, and one that enters it is new. Deletes come first, so a subscriber that
+        applies the changes one by one never holds more than `depth` levels or a crossed book.
+        """
+        if depth not in self._changes:
+            changes = (*self._compare(self.instrument.bids, depth), *self._compare(self.instrument.asks, depth))
+            self._changes[depth] = sorted(changes, key=lambda change: change.action is not UpdateAction.DELETE)
+        return self._changes[depth]
+
+    def _compare(self, ladder: PriceLadder, depth: int) -> Iterator[LevelChange]:
+        changed = self._previous_levels[ladder.side]
+        if not changed:
+            return
+        is_descending = ladder.side is Side.BUY
+        before = [level for level in changed.values() if level is not None]
+        if depth == FULL_DEPTH:
+            after = sorted((ladder.levels[price] for price in changed if price in ladder.levels), reverse=is_descending)
+        else:
+            # At most len(changed) of these are new, so they include every unchanged level of the previous view.
+            current = ladder.top(depth + len(changed))
+            before += (level for level in current if level.price not in changed)
+            after = current[:depth]
+        previous = {level.price: level for level in sorted(before, reverse=is_descending)[: depth or None]}
+        for level in after:
+            if (old := previous.pop(level.price, None)) != level:
+                yield LevelChange(UpdateAction.NEW if old is None else UpdateAction.CHANGE, ladder.side, level)
+        for price in previous:
+            yield LevelChange(UpdateAction.DELETE, ladder.side, Level(price, 0, 0))
+
+
+def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> dict[str, InstrumentUpdate]:
+    """Apply records to `state`, and return an update for each instrument that they affect, by symbol."""
+    updates: dict[str, InstrumentUpdate] = {}
+
+    def get_update(symbol: str) -> InstrumentUpdate:
+        return updates.get(symbol) or updates.setdefault(symbol, InstrumentUpdate(state.instruments[symbol]))
+
+    for record in records:
+        if isinstance(record, BookChanged):
+            get_update(record.symbol).add(record)
+        elif isinstance(record, PhaseChanged):
+            get_update(record.symbol).is_new_phase = True
+        elif isinstance(record, TradingDayStarted):
+            for symbol, instrument in state.instruments.items():
+                if instrument.statistics is not None:
+                    get_update(symbol).is_new_day = True
+        state.apply(record)
+        if isinstance(record, InstrumentDefined):
+            get_update(record.symbol).is_new_instrument = True
+    return updates

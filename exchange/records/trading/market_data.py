@@ -1,0 +1,93 @@
+"""Records of a symbol partition's `market-data` stream. They identify no participant, session, account or ClOrdID.
+
+An event is everything that one input of the matcher changed. Readers publish the book only between events
+(decision 57). Prices are in ticks, quantities in lots, and times in nanoseconds UTC.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import Units
+from exchange.records.trading.trade_tape import TradingPhase
+
+STREAM = "market-data"
+DECODER = "marketdata"
+"""The kind of the decoder that writes the stream."""
+
+LevelUpdate = tuple[Side, int, int | str, int]
+"""A price level after a change: BUY or SELL, price, total quantity and number of orders. 0 orders deletes the level.
+
+A quantity above 64 bits is stored as digits, like a Notional. Read it with `int()`.
+"""
+
+
+class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value):
+    """The public reference data of an instrument. It precedes all other records about the instrument."""
+
+    symbol: str
+    units: Units
+    max_order_qty: int
+    price_band_bps: int | None
+    base_asset: str
+    quote_asset: str
+
+
+class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """A trade without its parties. `cause` and `number` form the trade id. `aggressor` is BUY or SELL."""
+
+    cause: int
+    number: int
+    time: int
+    price: int
+    quantity: int
+    aggressor: Side
+
+
+class BookChanged(Payload, frozen=True, tag=Kind.BOOK_CHANGED.value):
+    """The effect of one tape record on a book. `cause` is the position of the matcher's input."""
+
+    symbol: str
+    cause: int
+    time: int
+    levels: tuple[LevelUpdate, ...]
+    trade: PublicTrade | None
+    ends_event: bool
+
+
+class PhaseChanged(Payload, frozen=True, tag=Kind.PHASE_CHANGED.value):
+    """An instrument entered a trading phase."""
+
+    symbol: str
+    cause: int
+    time: int
+    phase: TradingPhase
+
+
+class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value):
+    """The previous trading day has ended. The statistics of every instrument start again."""
+
+    time: int
+
+
+class MarketHeartbeat(Payload, frozen=True, tag=Kind.MARKET_HEARTBEAT.value):
+    """The stream is complete up to `time`. Written once a second, and after an event that had no other end."""
+
+    time: int
+
+
+class TapeRecordSkipped(Payload, frozen=True, tag=Kind.TAPE_RECORD_SKIPPED.value):
+    """The decoder's input at `position` was quarantined or malformed, so a book may differ from the matcher's."""
+
+    position: int
+
+
+MarketDataRecord = (
+    InstrumentDefined | BookChanged | PhaseChanged | TradingDayStarted | MarketHeartbeat | TapeRecordSkipped
+)
+
+decode_market_data: Callable[[bytes], MarketDataRecord] = msgspec.msgpack.Decoder(MarketDataRecord).decode
+"""Decode and validate a market data record. Raises one of DECODE_ERRORS if it is malformed."""
