@@ -59,8 +59,8 @@ class _Orders(msgspec.Struct, array_like=True):
 
     day: TradingDay = msgspec.field(default_factory=TradingDay)
     resting: dict[int, _RestingOrder] = {}
-    is_matching: bool = False
-    """Whether the tape has yet to report a trade or cancel of the incoming order."""
+    expects_more: bool = False
+    """Whether the current event must have another tape record, such as a trade of the incoming order."""
 
 
 _decode_orders = msgspec.msgpack.Decoder(_Orders).decode
@@ -133,7 +133,7 @@ class MarketDataDecoder:
     def _on_tick(self, tick: heartbeat.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
-        if not self._orders.is_matching and (self.state.is_mid_event or tick.tick % _TICKS_PER_HEARTBEAT == 0):
+        if not self._orders.expects_more and (self.state.is_mid_event or tick.tick % _TICKS_PER_HEARTBEAT == 0):
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:
@@ -141,7 +141,7 @@ class MarketDataDecoder:
             self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:
-        self._orders.is_matching = False
+        self._orders.expects_more = False
         if isinstance(record, OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | Trade):
             symbol = record.symbol if isinstance(record, Trade) else record.attributes.symbol
             if (instrument := self.state.instruments.get(symbol)) is not None:
@@ -155,23 +155,22 @@ class MarketDataDecoder:
     def _on_order_record(
         self, instrument: InstrumentState, record: OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | Trade
     ) -> None:
-        trade, is_bulk = None, False
+        trade = None
         if isinstance(record, Trade):
             trade = self._on_trade(instrument, record)
         else:
             self._remove(instrument, record.order_position)
             attributes = record.attributes
             if isinstance(record, OrderCanceled):
-                is_bulk = record.reason in _BULK_CANCELS
-            elif isinstance(record, OrderExpired):
-                is_bulk = True
+                self._orders.expects_more = record.reason in _BULK_CANCELS  # a response follows the last one
             elif isinstance(record, OrderReplaced) and record.keeps_priority:
                 self._add(instrument, record.order_position, attributes, record.leaves_qty)
             elif record.leaves_qty and attributes.options is not None and attributes.options.min_qty:
-                self._orders.is_matching = True  # it either trades or is canceled
+                self._orders.expects_more = True  # it either trades or is canceled
             else:
                 self._rest_if_matched(instrument, record.order_position, attributes, record.leaves_qty)
-        ends_event = not (is_bulk or self._orders.is_matching)
+        # The tape does not mark the last expiry of a day, so the next record or heartbeat ends that event.
+        ends_event = not (self._orders.expects_more or isinstance(record, OrderExpired))
         if self._levels or trade is not None:
             levels, self._levels = tuple(self._levels.values()), {}
             symbol = instrument.definition.symbol
@@ -200,7 +199,7 @@ class MarketDataDecoder:
             or attributes.time_in_force not in _RESTING_TIMES_IN_FORCE
             or opposite.is_crossed_by(attributes.price or 0)
         ):
-            self._orders.is_matching = True
+            self._orders.expects_more = True
         else:
             self._add(instrument, position, attributes, leaves)
 

@@ -66,7 +66,8 @@ class MarketDataFeed:
             reader = _PartitionReader(state or MarketState(partition), cut.emitted.get((partition, STREAM), 0))
             self._readers[partition] = reader
             # The decoder already writes in batches, so a delivery interval here would only add delay.
-            self._clients[partition].subscribe(partition, reader, self._level, Position(cut.end), (STREAM,))
+            client = self._clients[partition]
+            client.subscribe(partition, reader, self._level, Position(cut.end), (STREAM,), STREAM.__eq__)
             await reader.caught_up.wait()
             reader.on_pending = self._schedule
             self.markets[partition] = reader.state

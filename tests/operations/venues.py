@@ -57,6 +57,7 @@ DEMO = write_demo(CONFIGS.parent / "build" / "demo")
 
 
 @cache
-def demo_venue(clearing: bool = False) -> Venue:
-    """Load the demo config."""
-    return load_venue(CLEARING_DEMO if clearing else DEMO)
+def demo_venue(clearing: bool = False, market_data: bool = False) -> Venue:
+    """Load the demo config with the given optional sections."""
+    directory = DEMO.parent.with_name("demo" + "-clearing" * clearing + "-market-data" * market_data)
+    return load_venue(write_demo(directory, clearing=clearing, market_data=market_data))

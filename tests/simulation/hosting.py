@@ -32,6 +32,7 @@ from exchange.hosting import clock_driver, process, run_committer, run_decoders,
 from exchange.hosting.limits import LimitTable
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.market_data import feed
 from exchange.streams.address import SequencerAddress
 from exchange.streams.api import StreamClient
 from exchange.streams.local.client import LocalClient
@@ -196,7 +197,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return password == PASSWORD
 
     timed = (
-        driver, clock_driver, gateway.clock, gateway.reports.dispatcher, run_ledger,
+        driver, clock_driver, gateway.clock, gateway.reports.dispatcher, run_ledger, feed,
         gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect,
     )  # fmt: skip
     hosts = (run_sequencer, run_committer, run_decoders, gateway.run_gateway)
@@ -259,14 +260,15 @@ def simulated_venue(committers: int = 0) -> Venue:
 
     One participant is credit-checked. Sessions reset at midnight, which a forward clock jump can reach.
     """
-    venue = demo_venue(clearing=True)
+    venue = demo_venue(clearing=True, market_data=True)
+    processes = {name: each for name, each in venue.processes.items() if "market_data" not in each.ports}
     names = [f"committer-{number}" for number in range(2, committers + 2)]
     extra = {name: Process(name, "committer", (Role("committer"),), {}, "unix", directory=name) for name in names}
     second = replace(venue.processes["gateway-1"], name="gateway-2")
     return replace(
         venue,
         session_reset="daily 00:00 UTC",
-        processes={**extra, **_gather_clocks(venue.processes), "gateway-2": second},
+        processes={**extra, **_gather_clocks(processes), "gateway-2": second},
         participants=tuple(
             each.model_copy(update={"credit_check": each.name == CREDIT_CHECKED}) for each in venue.participants
         ),
@@ -291,15 +293,16 @@ def _gather_clocks(processes: Mapping[str, Process]) -> dict[str, Process]:
 
 
 def plan_simulation(
-    limits: Mapping[str, int], committers: int, settle_level: int, observe: EntryPoint
+    limits: Mapping[str, int], committers: int, settle_level: int, observe: EntryPoint, subscribe: EntryPoint
 ) -> dict[str, tuple[EntryPoint, ProcessConfig]]:
-    """Return each process's entry point and config, with `limits` overridden. An observer replaces the monitor."""
+    """Return each process's entry point and config, with `limits` overridden.
+
+    The monitor runs `subscribe`, and an extra process runs `observe`.
+    """
     venue = simulated_venue(committers)
     venue = replace(venue, limits=LimitTable({**venue.limits.values, **limits}), settle_level=settle_level)
     plan = plan_processes(venue, DATA)
-    families = {name: process.family for name, process in venue.processes.items()}
-    bodies = {
-        name: (ENTRY_POINTS[families[name]], config) for name, config in plan.items() if families[name] in ENTRY_POINTS
-    }
+    entry_points = {**ENTRY_POINTS, "monitor": subscribe}
+    bodies = {name: (entry_points[config.family], config) for name, config in plan.items()}
     bodies[OBSERVER] = observe, peer_config(venue, DATA, OBSERVER)
     return {name: (body, with_simulated_addresses(config)) for name, (body, config) in bodies.items()}

@@ -10,7 +10,10 @@ from typing import Any
 from exchange.decoding.checkpoints.checkpointer import Checkpointer
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import Runner
+from exchange.market_data.feed import MarketDataFeed
+from exchange.market_data.state import PriceLadder
 from exchange.records.positions import End, Position
+from exchange.streams.levels import SEQUENCED
 from exchange.streams.local import appender, client
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage import log
@@ -143,12 +146,25 @@ def _settle(sequencer: Sequencer, settled: Any) -> None:
         sequencer._deliver(settled, level)
 
 
+def unsettled_market_data(_: World) -> Iterator[Replacement]:
+    """Show subscribers market data of orders that can still be lost."""
+    original = MarketDataFeed.__init__
+    yield from read_live_edge("marketdata")
+    yield MarketDataFeed, "__init__", lambda self, clients, _, limits: original(self, clients, SEQUENCED, limits)
+
+
+def crossing_orders_displayed(_: World) -> Iterator[Replacement]:
+    """Add an incoming order to the public book before its trades."""
+    yield PriceLadder, "is_crossed_by", lambda *_: False
+
+
 Mutation = Callable[[World], Iterator[Replacement]]
 MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | CLEARING_MUTATIONS | {
     mutation.__name__: mutation
     for mutation in (
         live_partitioner, no_republish, stale_epoch, wall_clock_in_matcher, iterated_set, unsettled_checkpoint,
         torn_tail_kept, failed_sync_trusted, snapshot_after_cut, unsynced_settled, no_replica_comparison,
+        unsettled_market_data, crossing_orders_displayed,
     )
 }  # fmt: skip
 """All mutations, by name."""
@@ -159,6 +175,7 @@ EXPOSING_FAULTS = {
     "view_without_function_state": ("lose_transactions",),
     "live_risk_decoder": ("slow_disk",),
     "live_clearer": ("slow_disk",),
+    "unsettled_market_data": ("lose_tail",),
     "live_partitioner": ("lose_tail",),
     "failed_sync_trusted": ("fail_sync", "crash"),
     "iterated_set": ("jump",),

@@ -25,6 +25,7 @@ from tests.simulation.checkers import (
     consequences,
     derivation,
     drop_copies,
+    market_data,
     mass_requests,
     positions,
     replicas,
@@ -64,6 +65,7 @@ CHECKERS = (
     checkpoints,
     replicas,
     books,
+    market_data,
 )
 
 
@@ -153,6 +155,7 @@ def _evidence(venue: SimulatedVenue) -> Evidence:
         decoders=[(driver.partition, driver.status().position, driver.decoder) for driver in venue.drivers()],
         ledger_users=venue.ledger_users,
         view=venue.processes["ledger"].ledger._view.state,
+        subscriber=venue.subscriber,
         members=venue.members,
         drop_copies=venue.drop_copies,
     )

@@ -1,4 +1,4 @@
-"""The simulated venue: the demo config's processes except the monitor, spread over machines, and the clients.
+"""The simulated venue: the demo config's processes, spread over machines, and the clients.
 
 A process that exits is restarted, as under the supervisor. Unhandled exceptions are recorded.
 """
@@ -13,6 +13,7 @@ from typing import Any
 from exchange.decoding.driver import DecoderDriver
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig
+from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.codec import encode
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform import decoder_commands
@@ -32,13 +33,14 @@ from tests.simulation.machines import Machine
 from tests.simulation.members import Member
 from tests.simulation.network import Network
 from tests.simulation.observer import Settled, observe
+from tests.simulation.subscriber import Subscriber
 from tests.simulation.world import MILLISECOND, SimulatedProcess, World, start
 
 PLACEMENTS = (
     {"committer-2": 1, "committer-3": 2, "gateway-2": 1, "ledger": 1},
     {"sequencer": 1, "committer-3": 2, "gateway-2": 1},
     {"sequencer": 1, "committer-2": 2, "matcher-b": 2, "partitioner-b": 2, "clock-b": 2, "gateway-1": 2,
-     "clearing-b": 2, "ledger": 2},
+     "clearing-b": 2, "ledger": 2, "marketdata-b": 2, "monitor": 2},
 )  # fmt: skip
 """Alternative maps from process name to machine number. Unlisted processes run on machine 0."""
 DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
@@ -58,8 +60,9 @@ class SimulatedVenue:
         self._placement = rng.choice(PLACEMENTS)
         self.settled: Settled = {}
         committers, self.settle_level = rng.choice(DURABILITIES)
+        self.subscriber = Subscriber()
         self._plan = plan_simulation(
-            _limits(rng), committers, self.settle_level, lambda config, stop: observe(config, stop, self.settled)
+            _limits(rng), committers, self.settle_level, partial(observe, settled=self.settled), self.subscriber.run
         )
         self.processes: dict[str, SimulatedProcess] = {}
         self.crashes: list[tuple[str, BaseException]] = []
@@ -185,9 +188,15 @@ class SimulatedVenue:
                 for gateway in gateways
                 for name, dispatcher in gateway.status().user_partitions.items()
             )
+            and all(self._is_feed_at(each.decoder) for each in drivers if isinstance(each.decoder, MarketDataDecoder))
             and not any(writer.retained for writer in published)
             and all(any(_is_in_sync(client, gateway) for gateway in gateways) for client in self.clients)
         )
+
+    def _is_feed_at(self, decoder: MarketDataDecoder) -> bool:
+        feed, state = self.subscriber.feed, decoder.state
+        # An end of day with the last clock tick is an event that nothing ends.
+        return state.is_mid_event or (feed is not None and feed.markets.get(state.partition) == state)
 
     def _is_ledger_at(self, end: int) -> bool:
         process = self.processes["ledger"]
@@ -283,6 +292,7 @@ def _limits(rng: Any) -> dict[str, int]:
         "checkpoint_s": rng.choice((1, 60)),
         "stall_timeout_ms": rng.choice((400, 3_000, 3_000)),
         "delivery_interval_ms": rng.choice((1, 20, 50)),
+        "conflation_ms": rng.choice((1, 100)),
         "ledger_in_flight_operations": rng.choice((4, 20_000)),
         "ledger_waiting_requests": rng.choice((2, 64)),
         "ledger_timeout_ms": rng.choice((200, 10_000)),

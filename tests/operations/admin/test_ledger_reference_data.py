@@ -11,7 +11,7 @@ from exchange.records.trading.reference_data import InstrumentAdded, InstrumentO
 from operations.admin.ledger_reference_data import find_missing_assets, missing_limits
 from operations.config.loader import load_venue
 from operations.errors import ConfigError
-from tests.operations.venues import CLEARING_DEMO, demo_venue, write_demo
+from tests.operations.venues import demo_venue, write_demo
 from tests.operations.written_log import write_log
 
 ALFA = '[[asset]]\nname = "ALFA"\nscale = 1\n'
@@ -78,7 +78,9 @@ async def test_undeclared_asset_gets_the_finest_scale_that_its_instruments_need(
 async def test_published_scale_cannot_change(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as raised:
         await find_missing_assets(demo_venue(clearing=True), tmp_path, [DefineAsset("USD", 4)], [])
-    assert raised.value.lines == (f"{CLEARING_DEMO}: asset[USD].scale: changed to 2; must keep the published value 4",)
+    assert raised.value.lines == (
+        f"{demo_venue(clearing=True).file}: asset[USD].scale: changed to 2; must keep the published value 4",
+    )
 
 
 async def test_asset_that_a_submitter_defined_keeps_its_scale(tmp_path: Path) -> None:

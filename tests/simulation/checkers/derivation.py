@@ -15,6 +15,7 @@ from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRANSACTIONS
 from exchange.records.partitions import CLEARING
 from exchange.records.trading.connection_state import GATEWAY_STREAMS
 from exchange.records.trading.heartbeat import STREAM as HEARTBEAT
+from exchange.records.trading.market_data import STREAM as MARKET_DATA
 from exchange.records.trading.trade_tape import STREAM as TAPE
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import simulated_venue
@@ -40,7 +41,7 @@ def check(evidence: Evidence) -> None:
 def _outputs(evidence: Evidence) -> Iterator[tuple[str, str, bytes]]:
     for partition in (*evidence.symbol_partitions(), *evidence.user_partitions(), CLEARING):
         for record in evidence.records[partition]:
-            if record.stream in (TAPE, HEARTBEAT, BUDGETS, CREDIT, RISK, TRANSACTIONS) or (
+            if record.stream in (TAPE, HEARTBEAT, BUDGETS, CREDIT, RISK, TRANSACTIONS, MARKET_DATA) or (
                 "/" in record.stream and not record.stream.startswith(("orders/", GATEWAY_STREAMS, OPERATIONS_PREFIX))
             ):
                 yield partition, record.stream, record.payload

@@ -22,6 +22,7 @@ from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import ReportBody, body_of
 from tests.simulation.ledger_clients import LedgerUser
 from tests.simulation.members import Member
+from tests.simulation.subscriber import Subscriber
 
 ObservedRecord = tuple[str, int, int, bytes]
 """Stream, stream position, sequencing time and payload of a record."""
@@ -45,6 +46,7 @@ class Evidence:
     drop_copies: Sequence[DropCopyClient]
     ledger_users: Sequence[LedgerUser]
     view: LedgerState
+    subscriber: Subscriber
 
     def symbol_partitions(self) -> list[str]:
         """Return the names of the symbol partitions."""

@@ -1,0 +1,256 @@
+"""The market data decoder and the conflation of its records, driven by the real matcher."""
+
+import random
+from typing import Any
+
+import pytest
+
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.state import CANDLES_KEPT, RECENT_TRADES, Candle, MarketState
+from exchange.market_data.updates import InstrumentUpdate, apply_records
+from exchange.records.codec import MAX_INT, encode
+from exchange.records.record import Outputs
+from exchange.records.trading.heartbeat import MatcherHeartbeat
+from exchange.records.trading.market_data import (
+    BookChanged,
+    MarketDataRecord,
+    MarketHeartbeat,
+    TapeRecordSkipped,
+    decode_market_data,
+)
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
+from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
+from exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, ParticipantAdded
+from exchange.records.trading.trade_tape import TradingPhase
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.exchange.market_data.subscriber import SubscriberBook, book_of
+from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
+from tests.exchange.symbol_partition.matching.random_programs import RandomProgram
+from tests.exchange.symbol_partition.tape import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.laws.programs import program
+
+STREAM = "orders/ACME/ACME-1"
+
+
+class Market(EmptyPartition):
+    """A matcher, the decoder behind it, and a reader's state. `unread` has the records since the last `publish`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.decoder = MarketDataDecoder("sym-1")
+        self.state = MarketState("sym-1")
+        self.unread: list[MarketDataRecord] = []
+
+    def put_bytes(self, stream: str, payload: bytes) -> Outputs:
+        outputs = super().put_bytes(stream, payload)
+        for name, each in ((stream, payload), *((name, output) for (_, name), output in outputs)):
+            if self.decoder.reads(name):
+                self.unread += self.decode(name, each)
+        return outputs
+
+    def decode(self, stream: str, payload: bytes) -> list[MarketDataRecord]:
+        outputs = self.decoder.apply(self.next_position, stream, 0, self.now, self.now, payload)
+        return [decode_market_data(output) for _, output in outputs]
+
+    def publish(self) -> dict[str, InstrumentUpdate]:
+        records, self.unread = self.unread, []
+        return apply_records(self.state, records)
+
+    def order(self, side: int, quantity: int, price: int, time_in_force: int = DAY, min_qty: int = 0) -> int:
+        """Enter a limit order for ALFA and return its position."""
+        options = OrderOptions(min_qty) if min_qty else None
+        attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, price, options)
+        self.put(STREAM, NewOrder(1, self.next_position, b"", f"C{self.next_position}", attributes))
+        return self.next_position - 1
+
+    def operator_cancel(self, position: int) -> None:
+        self.put("operator", CancelOnBehalf(position, "jane", ""))
+
+    def changes(self, depth: int = 0) -> list[tuple[Any, ...]]:
+        """Publish, and return ALFA's level changes as (action, side, price, quantity, orders)."""
+        update = self.publish().get("ALFA")
+        changes = [] if update is None else update.level_changes(depth)
+        return [(action.name, side.name, *level) for action, side, level in changes]
+
+
+@pytest.fixture
+def market() -> Market:
+    market = Market()
+    market.put("refdata", InstrumentAdded("ALFA", UNITS, MAX_INT))
+    market.put("refdata", ParticipantAdded("ACME", "user-1"))
+    market.put("refdata", DayEndSet(0))
+    market.publish()
+    return market
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_subscribers_at_every_depth_hold_the_matchers_book(seed: int) -> None:
+    choice, market, slow = random.Random(seed), Market(), SlowMatcher()
+    steps = RandomProgram(choice, slow)
+    initial = list(steps.initial_steps())
+    subscribers: list[tuple[str, SubscriberBook]] = []
+    for _ in range(1_000):
+        elapsed, stream, request = initial.pop(0) if initial else steps.step(market.next_position, market.now)
+        market.time_offset += elapsed
+        slow.apply(market.next_position, market.now, market.now, stream, request)
+        market.put(stream, request)
+        assert not market.decoder.state.is_mid_event
+        if choice.random() < 0.02:
+            snapshot = decode_snapshot(encode_snapshot(market.decoder.snapshot()))
+            market.decoder = MarketDataDecoder("sym-1")
+            market.decoder.restore(snapshot)
+        if choice.random() < 0.6:
+            continue
+        updates = market.publish()
+        assert market.state == market.decoder.state
+        for symbol, subscriber in subscribers:
+            if symbol in updates:
+                subscriber.apply(updates[symbol])
+            assert subscriber.book == book_of(market.matcher, symbol, subscriber.depth)
+        for symbol, instrument in market.state.instruments.items():
+            assert instrument.phase is market.matcher.instruments[symbol].phase
+            if choice.random() < 0.02:
+                subscribers.append((symbol, SubscriberBook(instrument, choice.randrange(5))))
+    assert {subscriber.depth for _, subscriber in subscribers} >= {0, 1}
+
+
+def test_aggressive_order_is_one_event_and_only_its_remainder_enters_the_book(market: Market) -> None:
+    market.order(SELL, 10, 100)
+    market.order(SELL, 20, 101)
+    market.publish()
+    market.order(BUY, 50, 102)
+    assert [(record.levels, record.ends_event) for record in market.unread] == [
+        (((SELL, 100, 0, 0),), False),
+        (((SELL, 101, 0, 0), (BUY, 102, 20, 1)), True),
+    ]
+    update = market.publish()["ALFA"]
+    assert [
+        (update.instrument.format_trade_id(each), each.price, each.quantity, each.aggressor) for each in update.trades
+    ] == [
+        ("sym-1-5-T1", 100, 10, BUY),
+        ("sym-1-5-T2", 101, 20, BUY),
+    ]
+    assert (update.previous_sequence, update.instrument.sequence, market.state.position) == (2, 4, 6)
+
+
+def test_orders_that_never_rest_are_not_published(market: Market) -> None:
+    market.order(BUY, 10, 100, IOC)
+    market.order(BUY, 10, 100, min_qty=5)
+    market.order(BUY, 0, 100)
+    assert market.unread == []
+
+
+def test_heartbeat_between_the_trades_of_an_order_does_not_end_its_event(market: Market) -> None:
+    market.order(SELL, 10, 100)
+    market.order(SELL, 10, 101)
+    order = NewOrder(1, 9, b"", "B", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 20, 101))
+    accepted, first, second = (payload for _, payload in EmptyPartition.put_bytes(market, STREAM, encode(order)))
+    market.decode("tape", accepted)
+    market.decode("tape", first)
+    assert market.decode("heartbeat", encode(MatcherHeartbeat(10, market.now))) == []
+    assert [record.ends_event for record in market.decode("tape", second)] == [True]
+
+
+def test_mass_cancel_is_one_event(market: Market) -> None:
+    market.order(BUY, 10, 99)
+    market.order(SELL, 10, 101)
+    market.publish()
+    market.put(STREAM, MassCancel(1, 9, b"", "M", 7, None, None, False, ("sym-1",)))
+    first, second, end = market.unread
+    assert (first.ends_event, second.ends_event, type(end)) == (False, False, MarketHeartbeat)
+
+
+def test_level_that_moves_into_a_limited_view_is_sent(market: Market) -> None:
+    best, *_, fifth = (market.order(BUY, 10, price) for price in (100, 99, 98, 97, 96))
+    market.publish()
+    market.operator_cancel(best)
+    assert market.changes(3) == [("DELETE", "BUY", 100, 0, 0), ("NEW", "BUY", 97, 10, 1)]
+    market.order(BUY, 5, 101)
+    assert market.changes(3) == [("DELETE", "BUY", 97, 0, 0), ("NEW", "BUY", 101, 5, 1)]
+    market.operator_cancel(fifth)
+    assert market.changes(3) == []
+    market.order(BUY, 7, 99)
+    assert market.changes(1) == []
+
+
+def test_changes_to_a_level_are_netted(market: Market) -> None:
+    market.order(BUY, 10, 100)
+    market.publish()
+    market.operator_cancel(market.order(SELL, 5, 105))
+    market.order(BUY, 1, 100)
+    market.order(BUY, 2, 100)
+    assert market.changes() == [("CHANGE", "BUY", 100, 13, 3)]
+
+
+def test_level_quantity_can_exceed_64_bits(market: Market) -> None:
+    for _ in range(3):
+        market.order(SELL, MAX_INT, 1)
+    assert market.changes() == [("NEW", "SELL", 1, 27_670_116_110_564_327_421, 3)]
+    restored = MarketDataDecoder("sym-1")
+    restored.restore(decode_snapshot(encode_snapshot(market.decoder.snapshot())))
+    assert restored.state == market.state
+
+
+def trade(market: Market, quantity: int, price: int) -> None:
+    market.order(SELL, quantity, price)
+    market.order(BUY, quantity, price)
+
+
+def test_statistics_and_candles_summarize_trades(market: Market) -> None:
+    for quantity, price in ((1, 100), (2, 104), (3, 98)):
+        trade(market, quantity, price)
+    market.time_offset += 2 * SECOND
+    trade(market, 4, 101)
+    instrument = market.publish()["ALFA"].instrument
+    assert instrument.statistics == Candle(1_750_000_000_000_004_000, 100, 104, 98, 101, 10, 4)
+    assert instrument.candles[1] == [
+        Candle(1_750_000_000 * SECOND, 100, 104, 98, 98, 6, 3),
+        Candle(1_750_000_002 * SECOND, 101, 101, 101, 101, 4, 1),
+    ]
+    assert instrument.candles[60] == [Candle(1_749_999_960 * SECOND, 100, 104, 98, 101, 10, 4)]
+
+
+def test_trade_history_is_bounded(market: Market) -> None:
+    for _ in range(CANDLES_KEPT[1] + 5):
+        market.time_offset += SECOND
+        trade(market, 1, 100)
+    instrument = market.publish()["ALFA"].instrument
+    assert (len(instrument.trades), len(instrument.candles[1])) == (RECENT_TRADES, CANDLES_KEPT[1])
+
+
+def test_end_of_day_resets_statistics_and_removes_day_orders(market: Market) -> None:
+    trade(market, 5, 100)
+    market.order(BUY, 10, 99)
+    market.order(BUY, 10, 98, GTC)
+    market.publish()
+    market.time_offset += 86_400 * SECOND
+    market.put("clock", None)
+    update = market.publish()["ALFA"]
+    assert (update.is_new_day, update.instrument.statistics, market.state.is_mid_event) == (True, None, False)
+    assert update.instrument.bids.top() == [(98, 10, 1)]
+
+
+def test_halt_is_published(market: Market) -> None:
+    market.put("operator", InstrumentHalted("ALFA", "jane", "news"))
+    update = market.publish()["ALFA"]
+    assert (update.is_new_phase, update.instrument.phase, update.instrument.sequence) == (True, TradingPhase.HALTED, 1)
+
+
+def test_heartbeat_is_written_for_every_tenth_tick(market: Market) -> None:
+    for _ in range(21):
+        market.put("clock", None)
+    assert [type(record) for record in market.unread] == [MarketHeartbeat] * 3
+
+
+def test_malformed_tape_record_is_reported(market: Market) -> None:
+    assert market.decode("tape", b"\xc1") == [TapeRecordSkipped(3)]
+
+
+def test_output_names_no_participant() -> None:
+    decoder = MarketDataDecoder("sym-1")
+    outputs = [
+        output for record in program(0, 600) if decoder.reads(record.stream) for _, output in decoder.apply(*record)
+    ]
+    assert any(isinstance(each, BookChanged) and each.trade for each in map(decode_market_data, outputs))
+    public = b"".join(outputs) + next(decoder.snapshot()).encode()
+    assert [name for name in (b"ACME", b"BOLT", b"CRUX", b"HOUSE") if name in public] == []
