@@ -92,7 +92,7 @@ async def trade(seller: FixClient, buyer: FixClient, number: int, symbol: str) -
 def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "operators" / "operations.md").read_text()
     example = page.partition("## Extending a running venue")[2].partition("```toml")[2].partition("```")[0]
-    config = write_demo(tmp_path, append=example, clearing=True)
+    config = write_demo(tmp_path, append=example, clearing=True, market_data=True)
     credentials, password = tmp_path / "demo.credentials.toml", f'DUNE-1 = "{hashed_password("secret")}"\n'
     credentials.write_text(credentials.read_text().replace("[passwords]\n", f"[passwords]\n{password}"))
     added_processes = load_venue(config).processes.keys() - load_venue(CLEARING_DEMO).processes.keys()
