@@ -103,7 +103,7 @@ Permission = Literal["read", "write", "admin"]
 
 @dataclass(frozen=True, slots=True)
 class TokenEntry:
-    """A bearer token of the ledger API. Unless `accounts` is None, it may read only those accounts."""
+    """A bearer token of the ledger API and the console. Unless `accounts` is None, it may read only those accounts."""
 
     name: str
     sha256: str
@@ -136,6 +136,9 @@ class MonitorEntry:
     tls: TlsEntry | None = None
     ledgers: tuple[str, ...] = ()
     """The processes that run the ledger service."""
+    http_hosts: tuple[str, ...] = ()
+    """The host names under which clients reach the console and the public API, in lower case."""
+    tokens: tuple[TokenEntry, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

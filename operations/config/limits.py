@@ -16,6 +16,7 @@ from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
 from gateway.limits import GatewayLimits
 from gateway.sessions.credentials import LogonLimits
+from operations.config.http_limits import HttpLimits
 from operations.config.tables import format_value
 from operations.errors import ConfigErrors
 
@@ -27,6 +28,7 @@ GROUPS = (
     LogonLimits(),
     GatewayLimits(),
     MarketDataLimits(),
+    HttpLimits(),
     SupervisionLimits(),
     LedgerServiceLimits(),
     LedgerApiLimits(),
@@ -63,7 +65,7 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
 
 def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -> None:
     """Check each limit against its bounds and against related limits."""
-    streams, fix = limits.select(StreamLimits), limits.select(GatewayLimits)
+    streams, fix, http = limits.select(StreamLimits), limits.select(GatewayLimits), limits.select(HttpLimits)
     if fix.identifier_bytes > _MAX_IDENTIFIER_BYTES:
         errors.add("limits.identifier_bytes", f"too large; allowed: at most {_MAX_IDENTIFIER_BYTES}")
     if fix.replay_loop_percent > _MAX_REPLAY_LOOP_PERCENT:
@@ -83,6 +85,7 @@ def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -
         ("block_bytes", streams.block_bytes, "frame_bytes", streams.frame_bytes),
         ("block_bytes", streams.block_bytes, "segment_bytes", streams.segment_bytes),
         ("message_bytes", fix.message_bytes, "record_bytes", streams.record_bytes),
+        ("websocket_connections", http.websocket_connections, "http_connections", http.http_connections),
         ("heart_bt_int_min_s", fix.heart_bt_int_min_s, "heart_bt_int_max_s", fix.heart_bt_int_max_s),
     ):
         if value > bound:

@@ -162,6 +162,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         session_reset=venue.session_reset,
         tls=tls,
         assets=assets,
+        http_hosts=tuple(venue.http_hosts),
     )
 
 
@@ -280,8 +281,8 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     text = {} if file is None else _parse(file)
     credentials = CredentialsTables(passwords={})
     tokens = read_tokens(text.pop("tokens", {}), errors)
-    if tokens and not venue.processes_in_family("ledger"):
-        errors.add("tokens", "unused; remove the tokens, or add a process that runs `ledger`")
+    if tokens and not (venue.processes_in_family("ledger") or venue.processes_in_family("monitor")):
+        errors.add("tokens", "unused; remove the tokens, or add a process that runs `ledger` or `monitor`")
     for key, value in text.items():
         if key not in CredentialsTables.model_fields:
             errors.add(key, f"no such table; allowed: {', '.join(CredentialsTables.model_fields)}")

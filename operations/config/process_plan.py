@@ -44,7 +44,7 @@ _ENTRY_MODULES = {
     "decoders": "exchange.hosting.run_decoders",
     "gateway": "gateway.run_gateway",
     "ledger": "operations.ledger.run_ledger",
-    "monitor": "operations.monitoring.run_monitor",
+    "monitor": "operations.console.run_monitor",
     "auditor": "operations.audit.run_auditor",
 }
 
@@ -264,6 +264,8 @@ def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
         without_participants=tuple(name for name in venue.user_partitions if name not in served),
         ledgers=tuple(ledger.name for ledger in venue.processes_in_family("ledger")),
         tls=venue.tls,
+        http_hosts=venue.http_hosts,
+        tokens=venue.tokens,
     )
 
 

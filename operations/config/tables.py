@@ -63,6 +63,9 @@ class VenueTable(Table):
 
     session_reset: str = Field(default="", description=ALLOWED)
     plain_tcp: bool = Field(default=False, description="true or false")
+    http_hosts: list[Annotated[str, Field(pattern=r"^[a-z0-9_-]+(\.[a-z0-9_-]+)*$")]] = Field(
+        default=[], description='lower-case host names without a port, in brackets, such as ["venue.example.com"]'
+    )
 
     @property
     def day_end_s(self) -> int | None:

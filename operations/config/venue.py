@@ -82,6 +82,7 @@ class Venue:
     tls: TlsEntry | None = None
     tokens: tuple[TokenEntry, ...] = ()
     assets: tuple["AssetTable", ...] = ()
+    http_hosts: tuple[str, ...] = ()
 
     @property
     def has_clearing(self) -> bool:

@@ -1,1 +1,1 @@
-"""Health checks, metrics and the console."""
+"""Health checks and metrics."""

@@ -1,36 +1,33 @@
-"""The monitor: polls the status of every process and serves metrics, health and a console over HTTP.
+"""The monitor: polls the status of every process and derives metrics and health from it.
 
 Polling runs in the background and requests are served from the latest results, so a hung process cannot delay a scrape.
 """
 
 import asyncio
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
-import msgspec
-from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
-from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import ProcessConfig
-from exchange.telemetry.health import FAILED, OK, Health
+from exchange.telemetry.health import OK, Health
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import MonitorStatus
-from operations.monitoring.console_page import console_page
 from operations.monitoring.health import NODE, HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
-from operations.monitoring.status_poller import INTERVAL_S, StatusPoller
+from operations.monitoring.status_poller import INTERVAL_S, PollResult, StatusPoller
 
 log = logger()
 
 
 class Monitor:
-    """The HTTP handlers and their state, which `watch` keeps up to date."""
+    """The latest state of the venue, which `watch` keeps up to date. `config` is the config in effect."""
 
     def __init__(self, config: ProcessConfig) -> None:
         assert config.monitor is not None
-        self._config = config
+        self.config = config
         self._poller = StatusPoller(Path(config.run_dir), (*config.monitor.processes, NODE))
         self._evaluator = HealthEvaluator(config)
         self._collector = VenueCollector(decoder_specs(config.projections))
@@ -52,7 +49,7 @@ class Monitor:
     async def reload(self, config: ProcessConfig) -> None:
         """Start monitoring the processes and partitions that a reloaded config adds."""
         assert config.monitor is not None
-        self._config = config
+        self.config = config
         self._poller.add(config.monitor.processes)
         self._evaluator.expect(config)
         self._collector.decoders = decoder_specs(config.projections)
@@ -76,35 +73,15 @@ class Monitor:
         """The latest health result."""
         return self._health
 
+    @property
+    def polled(self) -> Mapping[str, PollResult]:
+        """The latest poll result of each process, by name."""
+        return self._poller.latest
+
     def status(self) -> MonitorStatus:
         """Return the monitor's own status, which includes the health result for `ordinal status`."""
         return MonitorStatus(ready=True, health=self._health)
 
-    def application(self) -> web.Application:
-        """Build the HTTP application."""
-        application = web.Application()
-        application.add_routes(
-            [
-                web.get("/", self._console),
-                web.get("/metrics", self._metrics),
-                web.get("/health/live", self._live),
-                web.get("/health/ready", self._ready),
-            ]
-        )
-        return application
-
-    async def _console(self, _request: web.Request) -> web.Response:
-        page = console_page(self._config.venue, self._poller.latest, self._health)
-        return web.Response(text=page, content_type="text/html")
-
-    async def _metrics(self, _request: web.Request) -> web.Response:
-        return web.Response(body=generate_latest(self._registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
-
-    async def _live(self, _request: web.Request) -> web.Response:
-        """Report only that this process is up, so that a matcher failure does not get the monitor restarted."""
-        return web.json_response({"status": "ok"})
-
-    async def _ready(self, _request: web.Request) -> web.Response:
-        return web.json_response(
-            msgspec.to_builtins(self._health), status=503 if self._health.status == FAILED else 200
-        )
+    def render_metrics(self) -> bytes:
+        """Return the metrics in the Prometheus text format."""
+        return generate_latest(self._registry)

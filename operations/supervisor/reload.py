@@ -224,8 +224,12 @@ class _Reloader:
             lines.append(f"{', '.join(self._added)} added")
         if names:
             lines.append(f"{', '.join(names)} added: {', '.join(locations)}")
-        if any(config.ledger and config.ledger.tokens != self._venue.tokens for config in self._current.values()):
-            lines.append(f"ledger tokens are now: {', '.join(token.name for token in self._venue.tokens) or 'none'}")
+        servers = [entry for config in self._current.values() if (entry := config.ledger or config.monitor)]
+        if any(entry.tokens != self._venue.tokens for entry in servers):
+            lines.append(f"tokens are now: {', '.join(token.name for token in self._venue.tokens) or 'none'}")
+        monitors = [config.monitor for config in self._current.values() if config.monitor]
+        if any(entry.http_hosts != self._venue.http_hosts for entry in monitors):
+            lines.append(f"venue.http_hosts is now: {', '.join(self._venue.http_hosts) or 'empty'}")
         if self._processes and not supervised:
             lines.append(f"to be started: {', '.join(self._processes)}")
         return "\n".join(lines) or "nothing to add: the venue already matches the config"

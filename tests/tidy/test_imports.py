@@ -46,12 +46,12 @@ CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 @pytest.mark.parametrize("entry", [f"exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")])
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
-    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "jinja2", "prometheus_client", "argon2", "gateway", "operations"}
+    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2", "gateway", "operations"}
     assert banned & packages_loaded_by(entry) == set()
 
 
 @pytest.mark.parametrize(
-    "entry", ["gateway.run_gateway", "operations.monitoring.run_monitor", "operations.audit.run_auditor"]
+    "entry", ["gateway.run_gateway", "operations.console.run_monitor", "operations.audit.run_auditor"]
 )
 def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
@@ -68,7 +68,7 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
     "operations.fix_tools.rejects_page",
     "operations.audit.run_auditor",
     "operations.ledger.run_ledger",
-    "operations.monitoring.run_monitor",
+    "operations.console.run_monitor",
     "operations.cli.console_script",
     "exchange.hosting.run_committer",
     "backoffice.database.migrations.env",  # Alembic loads these by path

@@ -1,6 +1,5 @@
 """Finds the route of a request, decodes its input and calls its handler. It does not depend on an HTTP library."""
 
-import reprlib
 from collections.abc import Sequence
 from typing import TypeVar
 
@@ -8,6 +7,7 @@ import msgspec
 
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.operations import explain_decode_error
+from operations.ledger.api.parameters import decode_parameters
 from operations.ledger.api.routes import ROUTES, Context, Route
 from operations.ledger.api.statement_job import CsvFile
 
@@ -29,7 +29,7 @@ async def call_route(
     route: Route, context: Context, parameters: Sequence[tuple[str, str]], body: bytes
 ) -> bytes | CsvFile:
     """Call the handler, and return JSON or a file. Raises ApiError or LedgerError."""
-    arguments: list[object] = [_decode_parameters(parameters, route.parameters)]
+    arguments: list[object] = [decode_parameters(parameters, route.parameters)]
     if route.body is not None:
         arguments.append(_decode_json(body, route.body))
     elif body:
@@ -45,15 +45,3 @@ def _decode_json(body: bytes, schema: type[_Schema]) -> _Schema:
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         code = "invalid_request" if isinstance(error, msgspec.ValidationError) else "malformed_json"
         raise ApiError(code, explain_decode_error(error)) from error
-
-
-def _decode_parameters(parameters: Sequence[tuple[str, str]], schema: type[_Schema]) -> _Schema:
-    values: dict[str, str] = {}
-    for name, value in parameters:
-        if name in values:
-            raise ApiError("invalid_request", f"parameter {reprlib.repr(name)} is repeated; give it once")
-        values[name] = value
-    try:
-        return msgspec.convert(values, schema, strict=False)
-    except (msgspec.ValidationError, UnicodeError) as error:
-        raise ApiError("invalid_request", f"parameters: {explain_decode_error(error)}") from error

@@ -8,28 +8,45 @@ import logging
 import socket
 import ssl
 from contextlib import suppress
+from typing import NamedTuple
 
 import msgspec
 from aiohttp import web
 
-from exchange.clearing.service.limits import LedgerApiLimits
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.responses import Error
 
 _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0
 _HEADER_COUNT = 32
-_HEADER_BYTES = 2048
+BACKLOG = 1024
 _READ_BYTES = 64 * 1024
 _ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
 _SILENT = logging.Logger("http", logging.CRITICAL)
 """aiohttp logs malformed input with a traceback, so anyone could flood the log."""
 
 
-def error_response(error: ApiError) -> web.Response:
-    """Return the JSON response for an error."""
+class ListenerLimits(NamedTuple):
+    """The number of open connections, the time that a client may keep one waiting, and the size of one header."""
+
+    connections: int
+    timeout_ms: int
+    header_bytes: int
+
+
+def bind_tcp(host: str, port: int, limits: ListenerLimits) -> socket.socket:
+    """Return a listening socket. Raise OSError if it cannot be bound."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    listening = socket.create_server((host, port), family=family, backlog=BACKLOG)
+    # Otherwise a closing connection would wait forever for a client that does not read.
+    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(limits.timeout_ms, 2**31 - 1))
+    return listening
+
+
+def error_response(error: ApiError, status: int | None = None) -> web.Response:
+    """Return the JSON response for an error. `status` defaults to that of the ledger API."""
     body = msgspec.json.encode(Error(error.code, error.message, error.outcome))
-    status = error.http_status
+    status = status or error.http_status
     return web.Response(body=body, status=status, headers=_ERROR_HEADERS.get(status), content_type="application/json")
 
 
@@ -45,22 +62,22 @@ class _HttpConnection(web.RequestHandler):
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
         """Replace the plain-text response to a request that cannot be parsed. The server handles all other errors."""
-        allowed = f"HTTP/1.1 with at most {_HEADER_COUNT} headers of {_HEADER_BYTES} bytes"
+        allowed = f"HTTP/1.1 with at most {_HEADER_COUNT} headers of {self.max_field_size} bytes"
         response = error_response(ApiError("malformed_http", f"the request cannot be parsed; allowed: {allowed}"))
         response.force_close()
         return response
 
 
 class HttpListener:
-    """Serves a listening socket. Connections beyond `ledger_connections` wait in the kernel's backlog."""
+    """Serves a listening socket. Connections beyond the limit wait in the kernel's backlog."""
 
     def __init__(
-        self, listening: socket.socket, server: web.Server, limits: LedgerApiLimits, tls: ssl.SSLContext | None
+        self, listening: socket.socket, server: web.Server, limits: ListenerLimits, tls: ssl.SSLContext | None
     ) -> None:
         self._listening = listening
         self._server = server
         self._limits = limits
-        self._timeout_s = limits.ledger_client_timeout_ms / 1000
+        self._timeout_s = limits.timeout_ms / 1000
         self._tls = tls
         self._handshakes: set[asyncio.Task[None]] = set()
         listening.setblocking(False)
@@ -78,7 +95,7 @@ class HttpListener:
 
     async def _accept_forever(self) -> None:
         while True:
-            if len(self._server.connections) + len(self._handshakes) < self._limits.ledger_connections:
+            if len(self._server.connections) + len(self._handshakes) < self._limits.connections:
                 with suppress(OSError):  # out of descriptors, or the peer is gone
                     connection, _ = await asyncio.get_running_loop().sock_accept(self._listening)
                     handshake = asyncio.create_task(self._connect(connection))
@@ -107,7 +124,7 @@ class HttpListener:
             keepalive_timeout=self._timeout_s,
             lingering_time=self._timeout_s,
             max_headers=_HEADER_COUNT,
-            max_field_size=_HEADER_BYTES,
+            max_field_size=self._limits.header_bytes,
             read_bufsize=_READ_BYTES,
             auto_decompress=False,
         )

@@ -21,15 +21,15 @@ from exchange.telemetry.log import logger
 from exchange.unix_sockets import unix_address
 from operations.ledger.api.dispatch import call_route, find_route
 from operations.ledger.api.errors import ApiError
-from operations.ledger.api.listener import HttpListener, error_response
+from operations.ledger.api.listener import BACKLOG, HttpListener, ListenerLimits, bind_tcp, error_response
 from operations.ledger.api.openapi import build_openapi
 from operations.ledger.api.routes import Context, Route
 from operations.ledger.api.statement_job import CsvFile, StatementBuilder
-from operations.ledger.api.tokens import OPERATOR_TOKEN, check_account, check_permission, hash_token
+from operations.ledger.api.tokens import OPERATOR_TOKEN, authenticate, check_account, check_permission
 
 log = logger()
 
-_BACKLOG = 1024
+_HEADER_BYTES = 2048
 _CHUNK_BYTES = 64 * 1024
 
 
@@ -40,6 +40,9 @@ class ApiServer:
         self._service = service
         self._statements = StatementBuilder(data_dir)
         self._limits = limits
+        self._listener_limits = ListenerLimits(
+            limits.ledger_connections, limits.ledger_client_timeout_ms, _HEADER_BYTES
+        )
         self._timeout_s = limits.ledger_client_timeout_ms / 1000
         self._tokens: dict[str, TokenEntry] = {}
         self._buffered_bytes: Counter[str] = Counter()
@@ -52,11 +55,7 @@ class ApiServer:
 
     def listen_tcp(self, host: str, port: int, tls: TlsEntry | None = None) -> int:
         """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        listening = socket.create_server((host, port), family=family, backlog=_BACKLOG)
-        # Otherwise a closing connection would wait forever for a client that does not read.
-        timeout_ms = min(self._limits.ledger_client_timeout_ms, 2**31 - 1)
-        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+        listening = bind_tcp(host, port, self._listener_limits)
         self._listen(listening, None, tls)
         return int(listening.getsockname()[1])
 
@@ -67,7 +66,7 @@ class ApiServer:
         with unix_address(path) as address:
             listening.bind(address)
         path.chmod(0o600)  # before listen(), so that nobody else can connect in between
-        listening.listen(_BACKLOG)
+        listening.listen(BACKLOG)
         self._listen(listening, OPERATOR_TOKEN, None)
 
     async def close(self) -> None:
@@ -77,7 +76,7 @@ class ApiServer:
     def _listen(self, listening: socket.socket, identity: TokenEntry | None, tls: TlsEntry | None) -> None:
         server = web.Server(partial(self._handle, identity))
         context = None if tls is None else server_context(tls)
-        self._listeners.append(HttpListener(listening, server, self._limits, context))
+        self._listeners.append(HttpListener(listening, server, self._listener_limits, context))
 
     async def _handle(self, token: TokenEntry | None, request: web.BaseRequest) -> web.StreamResponse:
         try:
@@ -90,7 +89,7 @@ class ApiServer:
                     response = error_response(ApiError("method_not_allowed", f"use {route.method} for {route.path}"))
                     response.headers["Allow"] = route.method
                 else:
-                    token = token or self._authenticate(request)
+                    token = token or authenticate(self._tokens, request.headers.get("Authorization", ""))
                     return await self._serve(request, route, [*path_values, *request.query.items()], token)
         except ApiError as error:
             response = error_response(error)
@@ -102,14 +101,6 @@ class ApiServer:
         if token is None:
             response.force_close()  # only a client with a token may keep one of the connections
         return await self._send(request, response)
-
-    def _authenticate(self, request: web.BaseRequest) -> TokenEntry:
-        scheme, _, secret = request.headers.get("Authorization", "").partition(" ")
-        # The duration of the lookup depends only on the hash, which reveals nothing about a token.
-        token = self._tokens.get(hash_token(secret.strip())) if scheme.lower() == "bearer" else None
-        if token is None:
-            raise ApiError("unauthorized", "missing or unknown token; send the header `Authorization: Bearer TOKEN`")
-        return token
 
     async def _serve(
         self, request: web.BaseRequest, route: Route, parameters: list[tuple[str, str]], token: TokenEntry

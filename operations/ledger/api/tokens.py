@@ -5,6 +5,7 @@ A token has 256 random bits, so it cannot be guessed from its SHA-256 hash, and 
 
 import hashlib
 import secrets
+from collections.abc import Mapping
 from typing import get_args
 
 from exchange.hosting.process_config import Permission, TokenEntry
@@ -24,6 +25,16 @@ def generate_token() -> str:
 def hash_token(token: str) -> str:
     """Return the hexadecimal SHA-256 hash that the credentials file stores."""
     return hashlib.sha256(token.encode(errors="surrogateescape")).hexdigest()
+
+
+def authenticate(tokens: Mapping[str, TokenEntry], authorization: str) -> TokenEntry:
+    """Return the token of an Authorization header, given the valid ones by hash. Raise ApiError if there is none."""
+    scheme, _, secret = authorization.partition(" ")
+    # The duration of the lookup depends only on the hash, which reveals nothing about a token.
+    token = tokens.get(hash_token(secret.strip())) if scheme.lower() == "bearer" else None
+    if token is None:
+        raise ApiError("unauthorized", "missing or unknown token; send the header `Authorization: Bearer TOKEN`")
+    return token
 
 
 def check_permission(token: TokenEntry, needed: Permission) -> None:

@@ -226,7 +226,7 @@ def test_health_metrics_and_console_answer(venue: RunningVenue) -> None:
     assert 'ordinal_health{status="ok"} 1.0' in metrics
     status, console = http(venue.port_base + 80, "/")
     assert status == 200
-    assert "<h1>demo: " in console
+    assert console.lower().startswith("<!doctype html>")
 
 
 def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:

@@ -85,7 +85,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
         assert asyncio.run(read_total(venue.port_base + 70, "demo")) == "1200.50"
         ledger.credentials.write_text(ledger.run("token b --account b"))
         reloaded = ordinal("admin", str(ledger.config), "reload", "--data", str(ledger.data))
-        assert reloaded.stdout == "ledger tokens are now: b\n", reloaded.stderr
+        assert reloaded.stdout == "tokens are now: b\n", reloaded.stderr
         assert asyncio.run(read_total(venue.port_base + 70, ledger.err.split()[-1])) == "1200.50"
         with pytest.raises(ApiError, match="unauthorized"):
             asyncio.run(read_total(venue.port_base + 70, "demo"))

@@ -9,6 +9,8 @@ from aiohttp.test_utils import TestClient, TestServer
 from msgspec.json import encode
 
 from exchange.unix_sockets import listen_unix
+from operations.console.application import build_application
+from operations.console.public.source import MarketDataSource
 from operations.monitoring.monitor import Monitor
 from tests.operations.monitoring.demo_status import monitor_config, process_status
 
@@ -36,7 +38,7 @@ async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, documen
     monitor = Monitor(replace(monitor_config(), run_dir=str(tmp_path)))
     async with await listen_unix(Reply, tmp_path / "sequencer.sock"):
         await monitor.poll_once()
-    async with TestClient(TestServer(monitor.application())) as client:
+    async with TestClient(TestServer(build_application(monitor, MarketDataSource(monitor.config)))) as client:
         ready, metrics, console = [await client.get(path) for path in ("/health/ready", "/metrics", "/")]
         assert (ready.status, metrics.status, console.status) == (503, 200, 200)
         assert (await ready.json())["checks"][0] == {

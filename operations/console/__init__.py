@@ -1,0 +1,1 @@
+"""The monitor process and its HTTP port: metrics, health, the public API and the web console."""

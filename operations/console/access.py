@@ -1,0 +1,62 @@
+"""Decides which requests the monitor's HTTP port serves (decision 59). Sans-I/O."""
+
+import re
+import reprlib
+from collections.abc import Mapping
+from ipaddress import IPv4Address, IPv6Address, ip_address
+
+from exchange.hosting.process_config import MonitorEntry
+from operations.ledger.api.errors import ApiError
+from operations.ledger.api.tokens import authenticate, check_permission
+
+OPERATOR_PREFIX = "/api/v1/operator/"
+"""The paths that show private data or are costly to serve."""
+
+_AUTHORITY = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9_.-]+))(?::[0-9]{1,5})?")
+_PROXY_HEADERS = ("Forwarded", "X-Forwarded-For", "X-Real-IP")
+
+
+def check_access(entry: MonitorEntry, path: str, headers: Mapping[str, str], peer: str) -> None:
+    """Raise ApiError unless the request may be served. `peer` is the client's IP address."""
+    if path == "/metrics" or path.startswith("/health/"):
+        return  # scrapers and probes use names that the operator cannot list in advance
+    authority = headers.get("Host", "").lower()
+    host = _check_host(entry, authority)
+    origin = headers.get("Origin")
+    if origin is not None and origin.lower() not in (f"http://{authority}", f"https://{authority}"):
+        message = (
+            f"Origin {reprlib.repr(origin)} is not allowed; a web page must have the same host and port as the API"
+        )
+        raise ApiError("forbidden_origin", message)
+    if not path.startswith(OPERATOR_PREFIX):
+        return
+    # Browsers send no Origin with the request for an image or a script.
+    if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
+        raise ApiError("forbidden_origin", "another site may not request operator data; open the console itself")
+    # Behind a reverse proxy on the same machine, every peer is a loopback address.
+    is_proxied = bool(entry.http_hosts) or any(name in headers for name in _PROXY_HEADERS)
+    if is_proxied or not all(map(_is_loopback, (entry.host, host, peer))):
+        tokens = {token.sha256: token for token in entry.tokens}
+        check_permission(authenticate(tokens, headers.get("Authorization", "")), "admin")
+
+
+def _check_host(entry: MonitorEntry, authority: str) -> str:
+    """Return the host of a Host header. DNS rebinding needs a name, so every IP address is allowed."""
+    match = _AUTHORITY.fullmatch(authority)
+    host = match[1] or match[2] if match else ""
+    if _parse_address(host) is None and host not in ("localhost", entry.host.lower(), *entry.http_hosts):
+        remedy = "use an IP address, or add the name to venue.http_hosts"
+        raise ApiError("forbidden_host", f"Host {reprlib.repr(authority)} is not allowed; {remedy}")
+    return host
+
+
+def _parse_address(host: str) -> IPv4Address | IPv6Address | None:
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
+
+
+def _is_loopback(host: str) -> bool:
+    address = _parse_address(host)
+    return host == "localhost" if address is None else address.is_loopback

@@ -1,0 +1,72 @@
+"""The HTTP application of the monitor: metrics, health, the public API and the console's files."""
+
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
+
+from exchange.telemetry.health import FAILED
+from operations.config.http_limits import HttpLimits
+from operations.console.access import check_access
+from operations.console.errors import send_errors
+from operations.console.public.server import PublicApi
+from operations.console.public.source import MarketDataSource
+from operations.monitoring.monitor import Monitor
+
+_STATIC = Path(__file__).with_name("static")
+_HEADERS = {
+    "Content-Security-Policy": "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+}
+
+
+def build_application(monitor: Monitor, source: MarketDataSource) -> web.Application:
+    """Build the application. A reload of tokens or host names applies to the next request."""
+
+    @web.middleware
+    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
+        assert monitor.config.monitor is not None
+        check_access(monitor.config.monitor, request.path, request.headers, request.remote or "")
+        return await handler(request)
+
+    application = web.Application(middlewares=(send_errors, guard))
+    application.on_response_prepare.append(_add_headers)
+    application.add_routes(
+        [
+            web.get("/metrics", partial(_serve_metrics, monitor)),
+            web.get("/health/live", _serve_liveness),
+            web.get("/health/ready", partial(_serve_readiness, monitor)),
+            web.get("/", _serve_index),
+            web.static("/static", _STATIC),
+            *PublicApi(source, monitor.config.limits.select(HttpLimits)).list_routes(),
+        ]
+    )
+    return application
+
+
+async def _add_headers(_request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_HEADERS)
+    # A browser revalidates the console's files, so that it never mixes those of two releases.
+    response.headers["Cache-Control"] = "no-cache" if isinstance(response, web.FileResponse) else "no-store"
+
+
+async def _serve_index(_request: web.Request) -> web.FileResponse:
+    return web.FileResponse(_STATIC / "index.html")
+
+
+async def _serve_metrics(monitor: Monitor, _request: web.Request) -> web.Response:
+    return web.Response(body=monitor.render_metrics(), headers={"Content-Type": CONTENT_TYPE_LATEST})
+
+
+async def _serve_liveness(_request: web.Request) -> web.Response:
+    """Report only that this process is up, so that a matcher failure does not get the monitor restarted."""
+    return web.json_response({"status": "ok"})
+
+
+async def _serve_readiness(monitor: Monitor, _request: web.Request) -> web.Response:
+    health = monitor.health
+    return web.json_response(msgspec.to_builtins(health), status=503 if health.status == FAILED else 200)

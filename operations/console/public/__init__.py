@@ -1,0 +1,1 @@
+"""The public market data API: REST, WebSocket and their OpenAPI document."""

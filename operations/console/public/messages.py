@@ -1,0 +1,197 @@
+"""The JSON of the public API. Docstrings and annotations appear in the OpenAPI document."""
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
+Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
+Depth = Annotated[int, Meta(ge=0, le=1_000, description="The number of price levels per side, or 0 for all.")]
+Symbol = Annotated[str, Meta(max_length=64, description="An instrument's symbol.")]
+Status = Literal["continuous", "halted"]
+Side = Literal["buy", "sell"]
+Action = Literal["new", "change", "delete"]
+Interval = Literal["1s", "5s", "1m", "5m", "1h"]
+
+
+class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True):
+    """The base of everything that a client sends."""
+
+
+class Response(msgspec.Struct, frozen=True, gc=False):
+    """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
+
+
+class Error(Response, frozen=True):
+    """A failed request."""
+
+    code: str
+    message: str
+
+
+class Level(Response, frozen=True):
+    """The resting orders at one price: their total quantity and their number."""
+
+    price: Decimal
+    quantity: Decimal
+    orders: int
+
+
+class Statistics(Response, frozen=True):
+    """The trades of the current trading day. `volume` is their total quantity, and `trades` their number."""
+
+    open: Decimal
+    high: Decimal
+    low: Decimal
+    last: Decimal
+    volume: Decimal
+    trades: int
+
+
+class Instrument(Response, frozen=True):
+    """An instrument with its best prices. `statistics` is null before the first trade of the day."""
+
+    symbol: str
+    partition: str
+    status: Status
+    stale: bool
+    tick: Decimal
+    lot: Decimal
+    base: str
+    quote: str
+    bid: Level | None
+    ask: Level | None
+    statistics: Statistics | None
+
+
+class Instruments(Response, frozen=True):
+    """Every instrument that has market data."""
+
+    instruments: list[Instrument]
+
+
+class Book(Response, frozen=True):
+    """An order book, best prices first.
+
+    `book_sequence` counts the instrument's changes and never resets. `position` is the log position of its partition at
+    which the matcher had this book. `time` is that of the latest change. A `stale` book may be out of date.
+    """
+
+    symbol: str
+    book_sequence: int
+    position: int
+    time: Time
+    status: Status
+    stale: bool
+    bids: list[Level]
+    asks: list[Level]
+
+
+class Trade(Response, frozen=True):
+    """A trade. Its `id` is also in the parties' execution reports."""
+
+    id: str
+    time: Time
+    price: Decimal
+    quantity: Decimal
+    aggressor: Side
+
+
+class Trades(Response, frozen=True):
+    """An instrument's latest trades, oldest first."""
+
+    symbol: str
+    trades: list[Trade]
+
+
+class Candle(Response, frozen=True):
+    """The trades of the interval that begins at `start`."""
+
+    start: Time
+    open: Decimal
+    high: Decimal
+    low: Decimal
+    close: Decimal
+    volume: Decimal
+    trades: int
+
+
+class Candles(Response, frozen=True):
+    """An instrument's latest candles, oldest first. An interval without trades has no candle."""
+
+    symbol: str
+    interval: Interval
+    candles: list[Candle]
+
+
+# --- WebSocket
+
+
+class Subscribe(Request, frozen=True, tag="subscribe"):
+    """Requests a snapshot of an instrument, followed by updates."""
+
+    symbol: Symbol
+    depth: Depth = 10
+
+
+class Unsubscribe(Request, frozen=True, tag="unsubscribe"):
+    """Ends a subscription."""
+
+    symbol: Symbol
+
+
+class Snapshot(Book, frozen=True, tag="snapshot"):
+    """The first message of a subscription: the book, the statistics and the latest trades."""
+
+    statistics: Statistics | None
+    trades: list[Trade]
+
+
+class Change(Response, frozen=True):
+    """A change to a price level. `quantity` and `orders` are the new totals, and zero for a delete."""
+
+    action: Action
+    side: Side
+    price: Decimal
+    quantity: Decimal
+    orders: int
+
+
+class Update(Response, frozen=True, tag="update"):
+    """The net changes within the subscribed depth, and every trade, since the subscription's previous message."""
+
+    symbol: str
+    book_sequence: int
+    position: int
+    time: Time
+    status: Status
+    changes: list[Change]
+    trades: list[Trade]
+    statistics: Statistics | None
+
+
+class Heartbeat(Response, frozen=True, tag="heartbeat"):
+    """Sent every second. The books of `stale_symbols` may be out of date."""
+
+    time: Time
+    stale_symbols: list[str]
+
+
+class Unsubscribed(Response, frozen=True, tag="unsubscribed"):
+    """The last message of a subscription."""
+
+    symbol: str
+
+
+class Reject(Response, frozen=True, tag="error"):
+    """A rejected client message. Subscriptions are unaffected. `symbol` is null if the message was malformed."""
+
+    code: str
+    message: str
+    symbol: str | None
+
+
+ClientMessage = Subscribe | Unsubscribe
+ServerMessage = Snapshot | Update | Heartbeat | Unsubscribed | Reject
+"""These are encoded once for all recipients. Each connection then inserts its own sequence numbers."""

@@ -1,0 +1,97 @@
+"""The WebSocket protocol: subscriptions, sequence numbers and the distribution of updates. Sans-I/O."""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+import msgspec
+
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.telemetry.reasons import reason_of
+from operations.console.public import messages
+from operations.console.public.presenter import Market
+from operations.history.record_text import time_text
+from operations.ledger.api.errors import ApiError
+
+_decode: Callable[[str], messages.ClientMessage] = msgspec.json.Decoder(messages.ClientMessage).decode
+_EXAMPLE = '{"type": "subscribe", "symbol": "ALFA", "depth": 10} or {"type": "unsubscribe", "symbol": "ALFA"}'
+
+
+@dataclass(slots=True)
+class _Subscription:
+    depth: int
+    book_sequence: int
+    """That of the latest message."""
+
+
+class Subscriber:
+    """The state of one connection. `send` queues an update or heartbeat, and must not block."""
+
+    def __init__(self, send: Callable[[bytes], None], max_subscriptions: int) -> None:
+        self._send = send
+        self._max_subscriptions = max_subscriptions
+        self._sequence = 0
+        self.subscriptions: dict[str, _Subscription] = {}
+
+    def handle(self, text: str, market: Market) -> bytes:
+        """Execute a client's message, and return the reply. Queue it before the next update."""
+        return self._number(_encode_members(self._execute(text, market)))
+
+    def send(self, members: bytes) -> None:
+        """Send the output of `_encode_members` as the connection's next message."""
+        self._send(self._number(members))
+
+    def _number(self, members: bytes) -> bytes:
+        self._sequence += 1
+        return b'{"sequence":%d,%b}' % (self._sequence, members)
+
+    def _execute(self, text: str, market: Market) -> messages.ServerMessage:
+        try:
+            request = _decode(text)
+        except (msgspec.DecodeError, RecursionError) as error:
+            return messages.Reject("invalid_request", f"{reason_of(error)}; allowed: {_EXAMPLE}", None)
+        try:
+            if isinstance(request, messages.Subscribe):
+                return self._subscribe(request.symbol, request.depth, market)
+            if self.subscriptions.pop(request.symbol, None) is None:
+                raise ApiError("unknown_subscription", f"this connection has no subscription to {request.symbol!r}")
+            return messages.Unsubscribed(request.symbol)
+        except ApiError as error:
+            return messages.Reject(error.code, error.message, request.symbol)
+
+    def _subscribe(self, symbol: str, depth: int, market: Market) -> messages.Snapshot:
+        presenter = market.find(symbol)
+        if symbol in self.subscriptions:
+            raise ApiError("duplicate_subscription", f"already subscribed to {symbol!r}; unsubscribe first")
+        if len(self.subscriptions) >= self._max_subscriptions:
+            message = f"a connection may have {self._max_subscriptions} subscriptions; unsubscribe, or open another"
+            raise ApiError("too_many_subscriptions", message)
+        snapshot = presenter.present_snapshot(depth)
+        self.subscriptions[symbol] = _Subscription(depth, snapshot.book_sequence)
+        return snapshot
+
+
+def send_updates(subscribers: Iterable[Subscriber], updates: Mapping[str, InstrumentUpdate], market: Market) -> None:
+    """Send the feed's updates. Each is encoded once per depth, however many subscribers it has."""
+    encoded: dict[tuple[str, int], bytes | None] = {}
+    for subscriber in subscribers:
+        for symbol, subscription in subscriber.subscriptions.items():
+            if (update := updates.get(symbol)) is None:
+                continue
+            if (key := (symbol, subscription.depth)) not in encoded:
+                message = market.find(symbol).present_update(update, subscription.depth)
+                encoded[key] = None if message is None else _encode_members(message)
+            if (members := encoded[key]) is not None:
+                subscriber.send(b'%b,"previous_book_sequence":%d' % (members, subscription.book_sequence))
+                subscription.book_sequence = update.instrument.sequence
+
+
+def send_heartbeats(subscribers: Iterable[Subscriber], market: Market, now_ns: int) -> None:
+    """Send a heartbeat to every subscriber."""
+    members = _encode_members(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
+    for subscriber in subscribers:
+        subscriber.send(members)
+
+
+def _encode_members(message: messages.ServerMessage) -> bytes:
+    """Encode a JSON object without its braces, so that each recipient's sequence numbers can be added."""
+    return msgspec.json.encode(message)[1:-1]
