@@ -12,7 +12,7 @@ from exchange.telemetry.log import logger
 from operations.config.http_limits import HttpLimits
 from operations.console.public.pacer import Pacer
 from operations.console.public.source import MarketDataSource
-from operations.console.public.subscriptions import Subscriber
+from operations.console.public.subscriptions import StreamSession
 from operations.ledger.api.errors import ApiError
 
 log = logger()
@@ -43,7 +43,7 @@ class StreamConnection:
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self.subscriber = Subscriber(self._enqueue, limits.websocket_subscriptions)
+        self.session = StreamSession(self._enqueue, limits.websocket_subscriptions)
 
     async def serve(self) -> web.StreamResponse:
         """Upgrade the request, and serve it until either side closes. Raise ApiError if it is not an upgrade."""
@@ -108,7 +108,7 @@ class StreamConnection:
         async with self._pacer.take_turn():
             if self._closing.done():  # the feed may have ended
                 return
-            self._reply = self.subscriber.handle(text, self._source.get_market())
+            self._reply = self.session.handle(text, self._source.get_market())
             self._queue.append(self._reply)
         self._has_messages.set()
         self._reply_sent.clear()

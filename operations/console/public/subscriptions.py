@@ -23,7 +23,7 @@ class _Subscription:
     """That of the latest message."""
 
 
-class Subscriber:
+class StreamSession:
     """The state of one connection. `send` queues an update or heartbeat, and must not block."""
 
     def __init__(self, send: Callable[[bytes], None], max_subscriptions: int) -> None:
@@ -70,26 +70,26 @@ class Subscriber:
         return snapshot
 
 
-def send_updates(subscribers: Iterable[Subscriber], updates: Mapping[str, InstrumentUpdate], market: Market) -> None:
+def send_updates(sessions: Iterable[StreamSession], updates: Mapping[str, InstrumentUpdate], market: Market) -> None:
     """Send the feed's updates. Each is encoded once per depth, however many subscribers it has."""
     encoded: dict[tuple[str, int], bytes | None] = {}
-    for subscriber in subscribers:
-        for symbol, subscription in subscriber.subscriptions.items():
+    for session in sessions:
+        for symbol, subscription in session.subscriptions.items():
             if (update := updates.get(symbol)) is None:
                 continue
             if (key := (symbol, subscription.depth)) not in encoded:
                 message = market.find(symbol).present_update(update, subscription.depth)
                 encoded[key] = None if message is None else _encode_members(message)
             if (members := encoded[key]) is not None:
-                subscriber.send(b'%b,"previous_book_sequence":%d' % (members, subscription.book_sequence))
+                session.send(b'%b,"previous_book_sequence":%d' % (members, subscription.book_sequence))
                 subscription.book_sequence = update.instrument.sequence
 
 
-def send_heartbeats(subscribers: Iterable[Subscriber], market: Market, now_ns: int) -> None:
+def send_heartbeats(sessions: Iterable[StreamSession], market: Market, now_ns: int) -> None:
     """Send a heartbeat to every subscriber."""
     members = _encode_members(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
-    for subscriber in subscribers:
-        subscriber.send(members)
+    for session in sessions:
+        session.send(members)
 
 
 def _encode_members(message: messages.ServerMessage) -> bytes:
