@@ -6,6 +6,8 @@ PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; assert sys.version
 VENV := .venv
 BIN := $(VENV)/bin
 CONFIG ?= config/demo.toml
+# Start the bots if the config has any. `make run BOTS=` leaves the books empty.
+BOTS ?= $(shell grep -qs '^\[bots\]' $(CONFIG) && echo --bots)
 # One stamp file per dependency set: packages are reinstalled only when pyproject.toml changes.
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
@@ -14,7 +16,7 @@ INSTALLED_BENCH := $(VENV)/.installed-bench
 .PHONY: run test test-long soak golden oracle simulate fuzz check bench clean bytecode
 
 run: $(INSTALLED) bytecode
-	@exec $(BIN)/ordinal run $(CONFIG)
+	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
 
 check: $(INSTALLED_TEST)
 	$(BIN)/ruff check .

@@ -1,6 +1,8 @@
 # The demo venue with one container for each process. They share the volume that holds the log and the Unix sockets.
 # Ports are published on loopback only, because the containers use plain TCP without TLS.
 #   docker-compose up --build
+# To also start the trading bots:
+#   docker-compose --profile bots up --build
 # To also book the member ACME's drop copy into PostgreSQL:
 #   docker-compose --profile dropcopy up --build
 
@@ -93,6 +95,14 @@ services:
     depends_on: [postgres, gateway-1]
     environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
     command: ["dropcopy", "run", "config/dropcopy.toml", "--connect", "gateway-1:9002", "--http", "0.0.0.0:9180"]
+
+  # Shares the gateway's network, so that it finds the order-entry port on loopback.
+  bots:
+    <<: *connected-process
+    profiles: ["bots"]
+    network_mode: "service:gateway-1"
+    depends_on: [ledger]
+    command: ["process", "config/demo.toml", "bots", "--data", "/data"]
 
   postgres:
     profiles: ["dropcopy"]

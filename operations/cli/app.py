@@ -41,7 +41,7 @@ from operations.cli.parameters import Config, Data, Json, console, progress_bars
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
-from operations.config.venue import Venue
+from operations.config.venue import BOTS, Venue
 from operations.errors import CommandError, NotProvedError, UsageError
 from operations.history.record_text import printable, record_to_json, record_to_line
 from operations.history.venue_log import settled_ends
@@ -49,6 +49,7 @@ from operations.inspection.book import print_book, view_book
 from operations.inspection.status import print_status, venue_status
 from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
+from operations.order_flow.bots import launch
 from operations.supervisor.child_process import command_line
 from operations.supervisor.node import NODE, run_venue, write_process_config
 from operations.supervisor.supervision import pid_of
@@ -98,6 +99,7 @@ def run(
     echo: Annotated[
         bool, typer.Option("--echo", help="Echo orders back instead of trading. No passwords are checked.")
     ] = False,
+    bots: Annotated[bool, typer.Option("--bots", help="Also start the config's trading bots.")] = False,
 ) -> None:
     """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
@@ -109,8 +111,9 @@ def run(
     try:
         venue = load_venue(config, port_base, host, plain_tcp)
         _check_echo(venue, echo)
+        bot_plan = launch.plan_bots(venue, data_dir) if bots else None
         set_up_logging(NODE)
-        uvloop.run(run_venue(venue, data_dir, lambda venue: _announce(venue, data_dir)))
+        uvloop.run(run_venue(venue, data_dir, lambda venue: _announce(venue, data_dir, bots), bot_plan))
     except CommandError as error:
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))
@@ -126,7 +129,7 @@ def _check_echo(venue: Venue, echo: bool) -> None:
         raise UsageError(f"{venue.file}: has no instruments and no decoders; add them, or pass --echo")
 
 
-def _announce(venue: Venue, data_dir: Path) -> None:
+def _announce(venue: Venue, data_dir: Path, bots: bool) -> None:
     """Print the endpoints and the data directory once the venue is open."""
     lines = [
         f"  FIX {port.name.replace('_', ' '):<12} {venue.host}:{gateway.ports[port.name]}"
@@ -143,6 +146,8 @@ def _announce(venue: Venue, data_dir: Path) -> None:
         address = f"{origin}:{monitor.ports['http']}"
         lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
         lines += [f"  console          {address}/"]
+    if bots:
+        lines += [f"  bots             trading {', '.join(table.symbol for table in venue.bot_instruments)}"]
     lines += [f"  data             {data_dir.resolve()}"]
     try:
         print("\n".join([f"{venue.name} is open", *lines, "Ctrl-C stops it"]), flush=True)
@@ -163,7 +168,7 @@ def process(
     name: Annotated[
         str,
         typer.Argument(
-            metavar="NAME", help="A process of the config, or `operator`.", autocompletion=completion.processes
+            metavar="NAME", help="A process of the config, `operator` or `bots`.", autocompletion=completion.processes
         ),
     ],
     data: Data = None,
@@ -174,6 +179,7 @@ def process(
     """Run a single process of the venue in the foreground (for containers).
 
     The name `operator` publishes new reference data from the config, activates the installed decoders, and exits.
+    The name `bots` runs the config's trading bots.
 
     Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
     """
@@ -184,13 +190,17 @@ def process(
         uvloop.run(publish_reference_data(venue, data_dir))
         uvloop.run(activate_installed(venue, data_dir))
         return
-    if name not in venue.processes:
-        raise UsageError(f"{config}: no process {name}; allowed: {', '.join((*venue.processes, OPERATOR))}")
+    names = (*venue.processes, *([BOTS] if venue.bots else []), OPERATOR)
+    if name not in names:
+        raise UsageError(f"{config}: no process {name}; allowed: {', '.join(names)}")
     running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
     if running is not None:
         raise UsageError(f"{config}: {name} is already running with pid {running}; stop it first")
-    process_config = plan_processes(venue, data_dir)[name]
-    command = command_line(entry_module(process_config), write_process_config(process_config))
+    if name == BOTS:
+        command = command_line(launch.ENTRY_MODULE, launch.write_plan(launch.plan_bots(venue, data_dir)))
+    else:
+        process_config = plan_processes(venue, data_dir)[name]
+        command = command_line(entry_module(process_config), write_process_config(process_config))
     os.execv(command[0], command)
 
 

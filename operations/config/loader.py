@@ -21,6 +21,7 @@ from exchange.streams.tls import TlsEntry, server_context
 from exchange.symbol_partition.projection import kind_of_projection
 from exchange.telemetry.reasons import reason_of, system_reason_of
 from operations.config.assets import check_assets
+from operations.config.bots import check_bots
 from operations.config.checks import (
     check_durability,
     check_echo_options,
@@ -37,6 +38,8 @@ from operations.config.ports import PORTS
 from operations.config.tables import (
     AccountTable,
     AssetTable,
+    BotInstrumentTable,
+    BotsTable,
     CredentialsTables,
     DurabilityTable,
     InstrumentTable,
@@ -52,10 +55,10 @@ from operations.config.tables import (
     VenueTable,
     format_value,
 )
-from operations.config.venue import AUDITOR, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
+from operations.config.venue import AUDITOR, BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigError, ConfigErrors
 
-RESERVED_PROCESS_NAMES = ("node", "observer", "operator")
+RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
 _PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
 _TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,31}")
 _SHA256 = re.compile(r"[0-9a-f]{64}")
@@ -77,6 +80,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_plain_tcp(venue, plain_tcp or text["venue"].get("plain_tcp", False), errors)
     check_names(venue, errors)
     check_assets(venue, errors)
+    check_bots(venue, errors)
     check_projected_scopes(venue, errors)
     check_roles(venue, errors)
     check_durability(venue, errors)
@@ -111,7 +115,7 @@ def _parse(file: Path) -> dict[str, Any]:
 
 _TABLES = (
     "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
-    "projection", "tls", "asset",
+    "projection", "tls", "asset", "bots",
 )  # fmt: skip
 _Model = TypeVar("_Model", bound=Table)
 
@@ -130,6 +134,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     participants = _read_array(ParticipantTable, text, "participant", "name", errors)
     accounts = _read_array(AccountTable, text, "account", "name", errors)
     sessions = _read_array(SessionTable, text, "session", "comp_id", errors)
+    bots, bot_instruments = _read_bots(text["bots"], errors) if "bots" in text else (None, ())
     limits = read_limits(text.get("limits", {}), errors)
     projections = _read_named(ProjectionTable, text, "projection", errors) if "projection" in text else {}
     check_projections(projections, errors)
@@ -163,7 +168,15 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         tls=tls,
         assets=assets,
         http_hosts=tuple(venue.http_hosts),
+        bots=bots,
+        bot_instruments=bot_instruments,
     )
+
+
+def _read_bots(text: object, errors: ConfigErrors) -> tuple[BotsTable | None, tuple[BotInstrumentTable, ...]]:
+    nested = {"bots.instrument": text.pop("instrument", [])} if isinstance(text, dict) else {}
+    instruments = _read_array(BotInstrumentTable, nested, "bots.instrument", "symbol", errors)
+    return read_table(BotsTable, text, "bots", errors), instruments
 
 
 def _read_tls(text: object, errors: ConfigErrors) -> TlsEntry | None:

@@ -267,6 +267,24 @@ class ProjectionTable(Table):
         return ProjectionEntry(self.partition, into, key, scope.encoded() if key == SCOPE else value)
 
 
+class BotsTable(Table):
+    """`[bots]`, without its instruments."""
+
+    makers: list[str] = Field(min_length=1, description='order-entry sessions of this file, such as ["MAKER-1"]')
+    takers: list[str] = Field(default=[], description='order-entry sessions of this file, such as ["TAKER-1"]')
+    password: str = Field(min_length=1, description="the password of those sessions, in quotes")
+    seed: int = Field(default=0, description="an integer")
+
+
+class BotInstrumentTable(Table):
+    """`[[bots.instrument]]`."""
+
+    symbol: Symbol
+    price: DecimalText
+    volatility: DecimalText
+    size: int = Field(default=100, ge=1, le=10**9, description="lots, 1 to 10^9")
+
+
 class DurabilityTable(Table):
     """`[durability]`."""
 

@@ -19,6 +19,8 @@ if TYPE_CHECKING:  # lets the monitor and auditors import this module without lo
     from operations.config.tables import (
         AccountTable,
         AssetTable,
+        BotInstrumentTable,
+        BotsTable,
         InstrumentTable,
         ParticipantTable,
         PartitionTable,
@@ -33,6 +35,9 @@ AUDITOR = "auditor"
 
 PROJECTION = "projection"
 """The role kind that runs a projection. Each projection is a separate decoder kind."""
+
+BOTS = "bots"
+"""The name of the process that runs the bots. It has no `[process.NAME]` table, because it is a client of the venue."""
 
 REPLICA_TAGS = ("a", "b")
 """The tags of the two replicas in a pair."""
@@ -83,6 +88,8 @@ class Venue:
     tokens: tuple[TokenEntry, ...] = ()
     assets: tuple["AssetTable", ...] = ()
     http_hosts: tuple[str, ...] = ()
+    bots: "BotsTable | None" = None
+    bot_instruments: tuple["BotInstrumentTable", ...] = ()
 
     @property
     def has_clearing(self) -> bool:

@@ -31,7 +31,7 @@ _APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B"))
 Display = Callable[[RenderableType], None]
 NextLine = Callable[[], Coroutine[Any, Any, str | None]]
 
-_SILENT_DISCONNECT_HELP = (
+SILENT_DISCONNECT_HELP = (
     "the venue closed the connection without a reply. Possible causes: unknown --session or --target, wrong password, "
     "session already logged on, wrong port, or missing --tls or --certificate",
     "for the exact reason, see the venue's log or run: ordinal status CONFIG",
@@ -171,7 +171,7 @@ class _Connection:
         if reached.is_set():
             return
         if not self._close_reason and not self.logged_on.is_set():
-            raise CheckFailedError(_SILENT_DISCONNECT_HELP)
+            raise CheckFailedError(SILENT_DISCONNECT_HELP)
         message = f"the venue ended the session: {self._close_reason or 'it closed the connection'}"
         raise CheckFailedError((message, _RECONNECT_HELP) if self.logged_on.is_set() else message)
 

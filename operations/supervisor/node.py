@@ -20,8 +20,10 @@ from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.config.ports import PORTS
 from operations.config.process_plan import entry_module, plan_processes, run_dir, start_rank, stop_rank
-from operations.config.venue import Venue
+from operations.config.venue import BOTS, Venue
 from operations.errors import CheckFailedError, ConfigErrors, UsageError
+from operations.order_flow.bots import launch
+from operations.order_flow.bots.plan import BotPlan
 from operations.supervisor.child_process import command_line
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.supervision import SupervisedProcess
@@ -34,8 +36,10 @@ _POLL_S = 0.25
 """How often the supervisor reads that file."""
 
 
-async def run_venue(venue: Venue, data_dir: Path, announce: Callable[[Venue], None]) -> None:
-    """Run the venue until SIGTERM, SIGINT or SIGHUP. Call `announce` once every process is ready.
+async def run_venue(
+    venue: Venue, data_dir: Path, announce: Callable[[Venue], None], bots: BotPlan | None = None
+) -> None:
+    """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
     Raises UsageError if `data_dir` or a port is in use or the reference data was changed, and CheckFailedError if a
     process fails during start-up. In every case, all started processes are stopped first.
@@ -46,7 +50,7 @@ async def run_venue(venue: Venue, data_dir: Path, announce: Callable[[Venue], No
         (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
         for config in plan.values():
             write_process_config(config)
-        await _Node(venue, data_dir, plan).run(announce)
+        await _Node(venue, data_dir, plan, bots).run(announce)
 
 
 @contextmanager
@@ -123,12 +127,14 @@ def added_processes(data_dir: Path) -> list[str]:
 class _Node:
     """Starts and stops the venue's processes in dependency order."""
 
-    def __init__(self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig]) -> None:
+    def __init__(self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None) -> None:
         self._venue = venue
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
         self._configs = dict(plan)
         self._processes = {name: self._supervise(config) for name, config in plan.items()}
+        # The bots are clients: they are not in the node's status, so their failure does not affect health.
+        self._bots = None if bots is None else self._supervise_bots(bots)
         self._tasks: list[asyncio.Task[None]] = []
         self._stop_requested = asyncio.Event()
         self._force_stop = asyncio.Event()
@@ -140,6 +146,12 @@ class _Node:
         return SupervisedProcess(
             config.name, command, config.status_path, config.reason_path, policy, limits.hang_timeout_s
         )
+
+    def _supervise_bots(self, plan: BotPlan) -> SupervisedProcess:
+        command = command_line(launch.ENTRY_MODULE, launch.write_plan(plan))
+        limits = self._venue.limits.select(SupervisionLimits)
+        policy, reason_path = RestartPolicy(limits.crashes_per_minute), plan.status_path.with_suffix(".reason")
+        return SupervisedProcess(BOTS, command, plan.status_path, reason_path, policy, limits.hang_timeout_s)
 
     async def run(self, announce: Callable[[Venue], None]) -> None:
         loop = asyncio.get_running_loop()
@@ -185,6 +197,8 @@ class _Node:
                 await publish_reference_data(self._venue, self._data_dir)
                 await activate_installed(self._venue, self._data_dir)
         self._log.info("venue open", data=str(self._data_dir))
+        if self._bots is not None:
+            self._tasks.append(asyncio.ensure_future(self._bots.keep_running()))
         announce(self._venue)
 
     async def _start_added_processes(self) -> None:
@@ -222,6 +236,8 @@ class _Node:
     async def _stop(self) -> None:
         grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
         self._log.info("venue stopping")
+        if self._bots is not None:
+            await self._bots.stop(grace_s, self._force_stop)
         for group in self._group_by_rank(stop_rank):
             started = [process for process in group if process.state is not ProcessState.WAITING]
             await asyncio.gather(*(process.stop(grace_s, self._force_stop) for process in started))

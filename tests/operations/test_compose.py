@@ -48,12 +48,12 @@ def test_published_ports_match_the_config() -> None:
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
 def test_docker_compose_accepts_the_file() -> None:
     listed = subprocess.run(
-        ["docker-compose", "-f", str(COMPOSE), "--profile", "dropcopy", "config", "--services"],
+        ["docker-compose", "-f", str(COMPOSE), "--profile", "dropcopy", "--profile", "bots", "config", "--services"],
         capture_output=True,
         text=True,
         check=True,
     )
-    assert sorted(listed.stdout.split()) == sorted([*services(), "dropcopy", "postgres"])
+    assert sorted(listed.stdout.split()) == sorted([*services(), "dropcopy", "bots", "postgres"])
 
 
 def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> None:

@@ -8,6 +8,8 @@ import pytest
 from operations.cli.app import app
 from operations.config.limits import DEFAULTS, GROUPS
 from operations.config.tables import (
+    BotInstrumentTable,
+    BotsTable,
     CredentialsTables,
     DurabilityTable,
     InstrumentTable,
@@ -74,6 +76,8 @@ def test_every_key_of_the_config_is_documented() -> None:
         "[[participant]]": ParticipantTable,
         "[[session]]": SessionTable,
         "[projection.NAME]": ProjectionTable,
+        "[bots]": BotsTable,
+        "[[bots.instrument]]": BotInstrumentTable,
     }
     for heading, table in tables.items():
         section = text.split(f"## `{heading}`")[1].split("\n## ")[0]

@@ -21,6 +21,9 @@ SANS_IO_MODULES = (
     "gateway.fix",
     "operations.monitoring.health",
     "operations.monitoring.metrics",
+    "operations.order_flow.bots.market",
+    "operations.order_flow.bots.strategies",
+    "operations.order_flow.bots.trader",
     "operations.supervisor.restarts",
 )
 
@@ -69,6 +72,7 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
     "operations.audit.run_auditor",
     "operations.ledger.run_ledger",
     "operations.console.run_monitor",
+    "operations.order_flow.bots.run_bots",
     "operations.cli.console_script",
     "exchange.hosting.run_committer",
     "backoffice.database.migrations.env",  # Alembic loads these by path

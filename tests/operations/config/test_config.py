@@ -135,7 +135,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ([("[durability]", "[durabilty]")], [
             "venue.toml: durabilty: no such table; allowed: "
             "venue, durability, limits, partition, process, instrument, participant, account, session, projection, "
-            "tls, asset",
+            "tls, asset, bots",
         ]),
         ([('tick = "0.01"', "tick = 0.01")], [
             'venue.toml: instrument[ALFA].tick: 0.01 is not allowed; '
@@ -181,7 +181,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ]),
         ([("[process.clock-b]", "[process.operator]")], [
             "venue.toml: process.operator: invalid name; allowed: 1 to 32 of a-z 0-9 -, "
-            "none of node, observer, operator",
+            "none of node, observer, operator, bots",
         ]),
         ([('home = "sequencer"', 'home = "gateway-1"')], [
             'venue.toml: partition.sym-1.home: "gateway-1" is not allowed; allowed: sequencer',

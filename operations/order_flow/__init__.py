@@ -1,0 +1,1 @@
+"""FIX clients that generate order flow: the bots and `ordinal replay`."""

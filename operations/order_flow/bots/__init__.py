@@ -1,0 +1,1 @@
+"""Simulated members that make markets and trade (docs/operators/order-flow.md)."""

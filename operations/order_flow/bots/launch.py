@@ -1,0 +1,62 @@
+"""Prepares the bots' process for `ordinal run --bots` and `ordinal process CONFIG bots`."""
+
+from decimal import Decimal
+from pathlib import Path
+
+import msgspec
+
+from operations.config.process_plan import run_dir
+from operations.config.tables import BotInstrumentTable, InstrumentTable
+from operations.config.venue import BOTS, Venue
+from operations.errors import UsageError
+from operations.order_flow.bots.plan import BotPlan, Listing
+
+ENTRY_MODULE = "operations.order_flow.bots.run_bots"
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+
+
+def plan_bots(venue: Venue, data_dir: Path) -> BotPlan:
+    """Derive the bots' plan. Raise UsageError if the config has no bots."""
+    bots = venue.bots
+    if bots is None:
+        raise UsageError(f"{venue.file}: has no bots; add a [bots] table, as in config/demo.toml, or omit --bots")
+    instruments = {instrument.symbol: instrument for instrument in venue.instruments}
+    sessions = (*bots.makers, *bots.takers)
+    ledgers = venue.processes_in_family("ledger")
+    return BotPlan(
+        host=_LOOPBACK.get(venue.host, venue.host),
+        port=venue.processes_in_family("gateway")[0].ports["order_entry"],
+        target=venue.comp_id,
+        password=bots.password,
+        seed=bots.seed,
+        makers=tuple(bots.makers),
+        takers=tuple(bots.takers),
+        participants=tuple(session.participant for session in venue.sessions if session.comp_id in sessions),
+        listings=tuple(_build_listing(table, instruments[table.symbol]) for table in venue.bot_instruments),
+        ledger_socket=str(run_dir(data_dir) / f"{ledgers[0].name}.api") if ledgers else "",
+        status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
+        state_file=str(data_dir / f"{BOTS}.json"),
+    )
+
+
+def _build_listing(table: BotInstrumentTable, instrument: InstrumentTable) -> Listing:
+    tick, record = Decimal(instrument.tick), instrument.to_record()
+    return Listing(
+        symbol=table.symbol,
+        units=instrument.units,
+        largest_order=instrument.largest_order,
+        price=int(Decimal(table.price) / tick),
+        volatility=float(Decimal(table.volatility) / tick) / 60**0.5,
+        size=table.size,
+        base=record.base_asset,
+        quote=record.quote_asset,
+    )
+
+
+def write_plan(plan: BotPlan) -> Path:
+    """Write the plan next to the status socket, with mode 0600 because it has a password. Return its path."""
+    path = plan.status_path.with_suffix(".plan")  # a reload takes every *.json there for a process config
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    path.touch(0o600)
+    path.write_bytes(msgspec.json.encode(plan))
+    return path

@@ -1,0 +1,69 @@
+"""The config of the bots' process, which `ordinal` derives from the venue's config."""
+
+from pathlib import Path
+
+from msgspec import Struct
+
+from exchange.records.decimal_text import decimal_text
+from exchange.records.trading.reference_data import Units
+
+_POSITION_LIMIT_SIZES = 1000
+
+
+class Listing(Struct, frozen=True):
+    """An instrument that the bots trade. Prices are in ticks and quantities in lots.
+
+    `volatility` is the standard deviation of the fair value's change in one second.
+    """
+
+    symbol: str
+    units: Units
+    largest_order: int
+    price: int
+    volatility: float
+    size: int
+    base: str
+    quote: str
+
+    @property
+    def position_limit(self) -> int:
+        """The largest net position of one bot, long or short, in lots."""
+        return _POSITION_LIMIT_SIZES * self.size
+
+    def format_price(self, ticks: int) -> str:
+        """Format a price as decimal text."""
+        return decimal_text(ticks * self.units[0], self.units[1]).decode()
+
+    def format_quantity(self, lots: int) -> str:
+        """Format a quantity as decimal text."""
+        return decimal_text(lots * self.units[2], self.units[3]).decode()
+
+    def parse_price(self, text: str) -> int:
+        """Convert a price from the venue to ticks."""
+        return round(float(text) * 10 ** self.units[1] / self.units[0])  # type: ignore[no-any-return]
+
+    def parse_quantity(self, text: str) -> int:
+        """Convert a quantity from the venue to lots."""
+        return round(float(text) * 10 ** self.units[3] / self.units[2])  # type: ignore[no-any-return]
+
+
+class BotPlan(Struct, frozen=True):
+    """`makers` and `takers` are SenderCompIDs. `ledger_socket` is the operator's API socket, or "" without a ledger."""
+
+    host: str
+    port: int
+    target: str
+    password: str
+    seed: int
+    makers: tuple[str, ...]
+    takers: tuple[str, ...]
+    participants: tuple[str, ...]
+    listings: tuple[Listing, ...]
+    ledger_socket: str
+    status_socket: str
+    state_file: str
+
+    @property
+    def status_path(self) -> Path:
+        """The process's status socket."""
+        return Path(self.status_socket)

@@ -1,0 +1,167 @@
+"""The bots' process: `python -m operations.order_flow.bots.run_bots PLAN`."""
+
+import asyncio
+import signal
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+
+import msgspec
+import uvloop
+from msgspec import Struct
+
+from exchange.hosting.parent_death import exit_with_supervisor
+from exchange.telemetry.log import logger, set_up_logging
+from exchange.telemetry.reasons import reason_of
+from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status_socket import serve_status
+from gateway.fix.codec.fields import Fields
+from operations.config.venue import BOTS
+from operations.errors import CommandError
+from operations.fix_tools.fix_terminal import LogonSettings
+from operations.ledger.api.errors import ApiError
+from operations.order_flow.bots.funding import fund_accounts
+from operations.order_flow.bots.market import Market
+from operations.order_flow.bots.plan import BotPlan
+from operations.order_flow.bots.strategies import Strategy, make_market, take_liquidity
+from operations.order_flow.bots.trader import Trader
+from operations.order_flow.session import OrderSession
+
+_STEP_S = 0.25
+"""All bots act at the same moments, because the venue spends more CPU on a wake-up than on an order."""
+_STEPS_PER_SAVE = 8
+_RECONNECT_S = 1.0
+_FUNDING_ATTEMPTS = 25
+_FUNDING_RETRY_S = 0.2
+
+log = logger()
+
+
+class SavedState(Struct):
+    """What a restart continues from: fair values in ticks by symbol, and net positions by session and symbol."""
+
+    fair_values: dict[str, float] = {}
+    positions: dict[str, dict[str, int]] = {}
+
+
+class _Bot:
+    """Runs a strategy over one FIX session."""
+
+    def __init__(self, plan: BotPlan, name: str, strategy: Strategy, positions: dict[str, int]) -> None:
+        self.trader = Trader(f"{time.time_ns() // 1_000_000:x}", positions)
+        self._logon = LogonSettings(plan.host, plan.port, name, plan.target, plan.password)
+        self._strategy = strategy
+        self._random = Random(f"{plan.seed}/{name}")
+        self._session: OrderSession | None = None
+        self._logged_problems: set[str] = set()
+
+    async def stay_connected(self) -> None:
+        """Log on, and do so again whenever the session ends. When canceled, cancel all orders and log out."""
+        while True:
+            session = OrderSession(self._logon, self._on_message)
+            try:
+                async with session.open(cancel_on_disconnect=True):
+                    self._logged_problems.clear()
+                    await self._trade(session)
+            except CommandError as error:
+                self._warn_once("bot disconnected", error.lines[0])
+            await asyncio.sleep(_RECONNECT_S)
+
+    async def _trade(self, session: OrderSession) -> None:
+        self.trader.cancel_all()
+        self._session = session
+        try:
+            await session.wait_until(lambda: False)
+        finally:
+            self._session = None
+            self.trader.cancel_all()
+            session.send(self.trader.take_requests())
+
+    def step(self, markets: list[Market]) -> None:
+        """Act on every instrument, if logged on."""
+        if self._session is not None:
+            for market in markets:
+                if not market.is_paused:
+                    self._strategy(self.trader, market, self._random, _STEP_S)
+            self._session.send(self.trader.take_requests())
+
+    def _on_message(self, fields: Fields) -> None:
+        if code := self.trader.on_message(fields):
+            self._warn_once("bot order rejected", code)
+
+    def _warn_once(self, event: str, reason: str) -> None:
+        if reason not in self._logged_problems:
+            self._logged_problems.add(reason)
+            log.warning(event, session=self._logon.session, reason=reason)
+
+
+async def run_bots(plan: BotPlan) -> None:
+    """Fund the bots, and trade until canceled."""
+    state_file = Path(plan.state_file)
+    state = _load_state(state_file)
+    markets = [Market(it, plan.seed, state.fair_values.get(it.symbol, it.price)) for it in plan.listings]
+    strategies = dict.fromkeys(plan.makers, make_market) | dict.fromkeys(plan.takers, take_liquidity)
+    bots = {name: _Bot(plan, name, strategy, state.positions.get(name, {})) for name, strategy in strategies.items()}
+    async with asyncio.TaskGroup() as tasks:
+        for bot in bots.values():
+            tasks.create_task(bot.stay_connected())
+        if plan.ledger_socket:
+            await _fund(plan)
+        while True:
+            for _ in range(_STEPS_PER_SAVE):
+                for market in markets:
+                    market.advance(_STEP_S)
+                for bot in bots.values():
+                    bot.step(markets)
+                await asyncio.sleep(_STEP_S)
+            fair_values = {market.listing.symbol: market.fair_value for market in markets}
+            _save_state(
+                state_file, SavedState(fair_values, {name: dict(it.trader.positions) for name, it in bots.items()})
+            )
+
+
+async def _fund(plan: BotPlan) -> None:
+    """Retry, because a new ledger opens the accounts shortly after the venue opens. Trading needs no funds."""
+    for attempts_left in reversed(range(_FUNDING_ATTEMPTS)):
+        try:
+            await fund_accounts(plan)
+            return
+        except ApiError as error:
+            if not attempts_left:
+                log.warning("bots not funded", reason=str(error))
+        await asyncio.sleep(_FUNDING_RETRY_S)
+
+
+def _load_state(file: Path) -> SavedState:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=SavedState)
+    except FileNotFoundError:
+        return SavedState()
+    except (OSError, msgspec.DecodeError) as error:
+        log.warning("bots start from the configured prices", file=str(file), reason=reason_of(error))
+        return SavedState()
+
+
+def _save_state(file: Path, state: SavedState) -> None:
+    with suppress(OSError):  # the venue reports a full disk, and older state is good enough
+        temporary = file.with_suffix(".new")
+        temporary.write_bytes(msgspec.json.encode(state))
+        temporary.replace(file)
+
+
+async def _run_until_signal(plan: BotPlan) -> None:
+    server = await serve_status(plan.status_path, BOTS, lambda: ProcessStatus(ready=True))
+    running = asyncio.create_task(run_bots(plan))
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, running.cancel)
+    with suppress(asyncio.CancelledError):
+        await running
+    server.close()
+
+
+if __name__ == "__main__":
+    exit_with_supervisor()
+    set_up_logging(BOTS)
+    uvloop.run(_run_until_signal(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=BotPlan)))

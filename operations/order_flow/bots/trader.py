@@ -1,0 +1,102 @@
+"""One bot's orders and net positions. Sans-I/O."""
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from gateway.fix.codec.fields import Fields
+from operations.order_flow.bots.market import Market
+from operations.order_flow.requests import (
+    Cancel,
+    CancelAll,
+    NewOrder,
+    Request,
+    Side,
+    TimeInForce,
+    read_reject_code,
+    read_text,
+)
+
+_BAND = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
+_TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
+
+
+@dataclass(slots=True)
+class Order:
+    """An order that has been sent and is not known to be terminal. `price` is in ticks and `leaves` in lots."""
+
+    cl_ord_id: str
+    market: Market
+    side: Side
+    price: int
+    leaves: int
+    is_canceling: bool = False
+
+
+class Trader:
+    """Queues a bot's requests, and applies the venue's reports. `prefix` makes its ClOrdIDs unique across runs."""
+
+    def __init__(self, prefix: str, positions: Mapping[str, int]) -> None:
+        self.positions = Counter(positions)
+        """Net positions in lots, by symbol."""
+        self._prefix = prefix
+        self._last_id = 0
+        self._orders: dict[str, Order] = {}
+        self._requests: list[Request] = []
+
+    def list_orders(self, market: Market, side: Side) -> list[Order]:
+        """Return the orders on one side, including those with a pending cancel."""
+        return [order for order in self._orders.values() if order.market is market and order.side is side]
+
+    def enter(self, market: Market, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
+        """Enter a limit order, reduced so that the position limit holds even if all orders are filled."""
+        listing = market.listing
+        exposure = side.sign * self.positions[listing.symbol] + sum(it.leaves for it in self.list_orders(market, side))
+        lots = min(lots, listing.largest_order, listing.position_limit - exposure)
+        if lots < 1 or price < 1:
+            return
+        cl_ord_id = self._next_id()
+        self._orders[cl_ord_id] = Order(cl_ord_id, market, side, price, lots)
+        texts = listing.format_quantity(lots), listing.format_price(price)
+        self._requests.append(NewOrder(cl_ord_id, listing.symbol, side, *texts, time_in_force))
+
+    def cancel(self, order: Order) -> None:
+        """Cancel an order."""
+        order.is_canceling = True
+        self._requests.append(Cancel(self._next_id(), order.cl_ord_id, order.market.listing.symbol, order.side))
+
+    def cancel_all(self) -> None:
+        """Cancel all of the session's orders, including those of earlier connections, and forget them."""
+        self._orders.clear()
+        self._requests = [CancelAll(self._next_id())]
+
+    def take_requests(self) -> list[Request]:
+        """Return the queued requests, and empty the queue."""
+        requests, self._requests = self._requests, []
+        return requests
+
+    def on_message(self, fields: Fields) -> str:
+        """Apply a message from the venue. Return the reject code if it rejects an order, and otherwise ""."""
+        order = self._orders.get((fields.get(b"41") or fields.get(b"379") or fields.get(b"11", b"")).decode("latin-1"))
+        if order is None:
+            return ""
+        market, listing = order.market, order.market.listing
+        if fields.get(b"150") == b"F":
+            lots = listing.parse_quantity(read_text(fields, b"32"))
+            order.leaves -= lots
+            self.positions[listing.symbol] += order.side.sign * lots
+            market.on_fill(listing.parse_price(read_text(fields, b"31")), lots)
+        if fields[b"35"] != b"8" or fields[b"39"] in _TERMINAL_STATUSES:
+            del self._orders[order.cl_ord_id]
+        if fields[b"35"] != b"j" and fields.get(b"150") != b"8":
+            return ""
+        code = read_reject_code(fields)
+        if code == "PRICE_OUTSIDE_BAND" and (band := _BAND.search(read_text(fields, b"58"))):
+            market.on_band(*map(listing.parse_price, band.groups()))
+        market.pause()
+        return code
+
+    def _next_id(self) -> str:
+        self._last_id += 1
+        return f"{self._prefix}-{self._last_id}"
