@@ -32,9 +32,14 @@ class StreamConnection:
         self._source = source
         self._pacer = pacer
         self._limits = limits
+        self._timeout_s = limits.http_client_timeout_ms / 1000
         # Compression would run once per connection. aiohttp's size limit is exclusive.
         self._socket = web.WebSocketResponse(
-            autoping=False, compress=False, max_msg_size=limits.websocket_message_bytes + 1
+            timeout=self._timeout_s,
+            autoping=False,
+            compress=False,
+            max_msg_size=limits.websocket_message_bytes + 1,
+            writer_limit=_SOCKET_BUFFER_BYTES,
         )
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
@@ -57,8 +62,9 @@ class StreamConnection:
                 transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BUFFER_BYTES)
                 await self._socket.prepare(self._request)
                 code, reason = await self._exchange_messages()
-                async with asyncio.timeout(self._limits.http_client_timeout_ms / 1000):
-                    await self._socket.close(code=code, message=reason.encode())
+                # Cancelling the writer has also cancelled the future on which aiohttp would wait for a drain.
+                async with asyncio.timeout(self._timeout_s):
+                    await self._socket.close(code=code, message=reason.encode(), drain=False)
         finally:
             if transport.get_write_buffer_size():
                 transport.abort()

@@ -44,7 +44,10 @@ class PublicApi:
         ]
 
     async def _serve_query(self, handler: Handler, request: web.Request) -> web.StreamResponse:
-        query = decode_parameters(request.query.items(), handler.__annotations__["query"])
+        try:
+            query = decode_parameters(request.query.items(), handler.__annotations__["query"])
+        except ApiError as error:
+            raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
         async with self._pacer.take_turn():
             if self._unsent_bytes >= self._limits.http_response_bytes:
                 raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")

@@ -1,0 +1,51 @@
+"""Candles of the intervals that the feed does not store, and the encoding of updates."""
+
+import json
+
+from msgspec.structs import astuple
+
+from exchange.market_data.state import MarketState
+from exchange.market_data.updates import apply_records
+from exchange.records.trading.market_data import BookChanged, InstrumentDefined, PublicTrade, TradingDayStarted
+from exchange.records.trading.order_entry import Side
+from operations.console.public.presenter import Market
+from operations.console.public.subscriptions import StreamSession, send_updates
+
+
+def trade(second: int, price: int) -> BookChanged:
+    time = second * 10**9
+    return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY), True)
+
+
+def build_market(*records: BookChanged) -> Market:
+    state = MarketState("sym-1")
+    apply_records(state, (InstrumentDefined("ALFA", (1, 0, 1, 0), 1000, None, "ALFA", "USD"), *records))
+    return Market(state.instruments, {"sym-1": state}, ())
+
+
+def test_longer_candles_are_merged_from_shorter_ones() -> None:
+    market = build_market(trade(5, 10), trade(6, 14), trade(7, 8), trade(9, 11), trade(20, 12))
+    assert list(map(astuple, market.find("ALFA").present_candles("5s", 10).candles)) == [
+        ("1970-01-01T00:00:05.000000Z", "10", "14", "8", "11", "8", 4),
+        ("1970-01-01T00:00:20.000000Z", "12", "12", "12", "12", "2", 1),
+    ]
+
+
+def test_partly_dropped_candle_is_omitted() -> None:
+    market = build_market(*(trade(second, 10) for second in range(902)))
+    first = market.find("ALFA").present_candles("5s", 1000).candles[0]
+    assert (first.start, first.trades) == ("1970-01-01T00:00:05.000000Z", 5)
+
+
+def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
+    market, sent = build_market(trade(5, 10)), []
+    session = StreamSession(sent.append, 1)
+    assert json.loads(session.handle('{"type": "subscribe", "symbol": "ALFA"}', market))["statistics"]["last"] == "10"
+    send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
+    assert list(map(json.loads, sent)) == [
+        {
+            "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
+            "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
+            "statistics": None,
+        }
+    ]  # fmt: skip
