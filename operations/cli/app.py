@@ -37,7 +37,8 @@ from operations.cli.admin_commands import admin_app
 from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
 from operations.cli.ledger_commands import ledger_app
-from operations.cli.parameters import Config, Data, Json, console, progress_bars, read_password
+from operations.cli.parameters import Config, Data, Json, PortBase, console, progress_bars, read_password
+from operations.cli.reporting_commands import export, surveillance
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
@@ -57,7 +58,6 @@ from operations.supervisor.supervision import pid_of
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
 """The parser's base class for usage errors, which typer does not export."""
 
-PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
 Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
 PlainTcp = Annotated[
     bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
@@ -367,7 +367,7 @@ def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 
 
-for command in (client, certify, dictionary):
+for command in (export, surveillance, client, certify, dictionary):
     app.command()(command)
 
 

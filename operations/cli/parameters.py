@@ -15,6 +15,7 @@ from operations.errors import UsageError
 
 Config = Annotated[Path, typer.Argument(metavar="CONFIG", help="The venue's config, such as config/demo.toml.")]
 Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Default: ./data/<name of the config>.")]
+PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
 Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 

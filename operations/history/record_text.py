@@ -1,5 +1,6 @@
 """Formats records as text or JSON, with the field names of their kind."""
 
+import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from enum import IntEnum
@@ -29,6 +30,8 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
 HIDDEN = "***"
 """Shown instead of a password hash, which would allow offline guessing."""
 _NANOSECONDS = 1_000_000_000
+_FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
+"""A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
 
 
 def describe_payload(payload: bytes) -> tuple[str, dict[str, object]]:
@@ -107,7 +110,14 @@ def payload_text(payload: bytes) -> str:
 
 def printable(text: str) -> str:
     """Make untrusted text safe for a terminal by escaping non-printable characters, such as `\\x1b`."""
+    if text.isprintable():
+        return text
     return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+
+
+def escape_cell(text: str) -> str:
+    """Make a CSV cell inert: escape control characters, and put an apostrophe before a possible formula."""
+    return _FORMULA_START.sub(r"\1'", printable(text))
 
 
 def value_text(name: str, value: object) -> str:

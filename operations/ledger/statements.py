@@ -5,7 +5,6 @@ depends on the number of accounts and not on the number of entries.
 """
 
 import csv
-import re
 from datetime import date
 from typing import NamedTuple, TextIO
 
@@ -20,12 +19,10 @@ from exchange.records.decimal_text import decimal_text
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position
 from exchange.streams.api import History, HistoryRemovedError, LogError
-from operations.history.record_text import printable, time_text
+from operations.history.record_text import escape_cell, time_text
 from operations.history.time_search import find_by_time
 
 _DAY_NS = 86_400 * 1_000_000_000
-_FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
-"""A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
 
 
 class _Row(NamedTuple):
@@ -125,7 +122,7 @@ class _Statement:
                 transaction=transaction.id,
                 time=time_text(transaction.time),
                 operation=operation,
-                reference=_escape(reference),
+                reference=escape_cell(reference),
             )
             self._writer.writerow(row)
 
@@ -150,7 +147,7 @@ class _Statement:
 
     def _build_row(self, row_type: str, account: str, asset: str, total: Amount, held: Amount) -> _Row:
         balance = self._format_amount(total, asset), self._format_amount(held, asset)
-        return _Row(self._day, _escape(account), _escape(asset), row_type, "", *balance)
+        return _Row(self._day, escape_cell(account), escape_cell(asset), row_type, "", *balance)
 
     def _format_amount(self, amount: Amount, asset: str) -> str:
         return decimal_text(int(amount), self._state.assets[asset]).decode()
@@ -163,8 +160,3 @@ def _describe_entry(transaction: Transaction, number: int) -> tuple[str, str]:
     if (trade_id := transaction.trade_id) is None:
         return operation.kind.name.lower(), transaction.reference
     return "fee" if transaction.is_fee(number) else "trade", trade_id
-
-
-def _escape(text: str) -> str:
-    """Make a cell inert: escape control characters, and put an apostrophe before a possible formula."""
-    return _FORMULA_START.sub(r"\1'", printable(text))

@@ -1,0 +1,80 @@
+"""A deterministic merge of several partitions into one sequence. Sans-I/O (decision 62).
+
+The order is (sequencing time, partition name, position). It depends only on the records, and never on the order in
+which the partitions are read.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from exchange.records.positions import End, Nanoseconds
+from exchange.streams.api import ReadRun
+
+
+@dataclass(slots=True)
+class _Input:
+    """One partition. Its future records are at or above `end`, and are sequenced at or after `time`."""
+
+    end: End
+    time: Nanoseconds = Nanoseconds(0)
+    is_closed: bool = False
+    runs: deque[ReadRun] = field(default_factory=deque)
+
+
+class Merge:
+    """Merges partitions from a cut, which holds the first position to read in each. An input may omit records.
+
+    A run is emitted only when no input can still supply an earlier one. Add only settled records, since output cannot
+    be withdrawn. A caller that adds only to the input `next_partition` keeps at most one run per input in memory.
+    """
+
+    def __init__(self, cut: Mapping[str, End]) -> None:
+        self._inputs = {partition: _Input(cut[partition]) for partition in sorted(cut)}
+
+    @property
+    def cut(self) -> dict[str, End]:
+        """The positions from which a new merge continues this one's output, by partition."""
+        return {name: End(it.runs[0].position) if it.runs else it.end for name, it in self._inputs.items()}
+
+    @property
+    def buffered(self) -> int:
+        """The number of records that were added and not yet emitted."""
+        return sum(len(run.payloads) for it in self._inputs.values() for run in it.runs)
+
+    @property
+    def next_partition(self) -> str | None:
+        """The input that has the next run, or that the merge waits for. None once all are closed and emitted."""
+        # An idle input at time t can still supply a record at t, so it also holds back later names at exactly t.
+        keys = [
+            (it.runs[0].sequencing_time if it.runs else it.time, name)
+            for name, it in self._inputs.items()
+            if it.runs or not it.is_closed
+        ]
+        return min(keys)[1] if keys else None
+
+    def add(self, partition: str, run: ReadRun) -> None:
+        """Add a partition's next run. Raises ValueError if it precedes what the partition has passed."""
+        self.advance(partition, End(run.position), run.sequencing_time)
+        self._inputs[partition].end = End(run.position + len(run.payloads))
+        self._inputs[partition].runs.append(run)
+
+    def advance(self, partition: str, end: End, time: Nanoseconds) -> None:
+        """Declare that a partition has no more runs below `end` or before `time`. Raises ValueError like `add`."""
+        it = self._inputs[partition]
+        if it.is_closed or end < it.end or time < it.time:
+            passed = "is closed" if it.is_closed else f"has passed position {it.end} at time {it.time}"
+            raise ValueError(f"{partition}: position {end} at time {time} is out of order; the input {passed}")
+        it.end, it.time = end, time
+
+    def close(self, partition: str, end: End) -> None:
+        """End an input at `end`, so that it no longer holds back the others. Raises ValueError like `add`."""
+        self.advance(partition, end, self._inputs[partition].time)
+        self._inputs[partition].is_closed = True
+
+    def pop(self) -> tuple[str, ReadRun] | None:
+        """Emit the next run with its partition, or return None if there is none yet."""
+        partition = self.next_partition
+        if partition is None or not self._inputs[partition].runs:
+            return None
+        return partition, self._inputs[partition].runs.popleft()

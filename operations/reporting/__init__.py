@@ -1,0 +1,1 @@
+"""End-of-day exports and surveillance reports, built on the merged trade tapes."""
