@@ -2,7 +2,9 @@
 
 import csv
 import json
+import os
 import re
+import signal
 import time
 from pathlib import Path
 from typing import Any
@@ -44,6 +46,17 @@ async def test_exports_of_a_running_and_a_stopped_venue_match_the_fix_reports(tm
         await acme.order("A2", "sell 3 ALFA 9.90")
         await acme.order("A3", "buy 3 ALFA 9.95")
         frames += await acme.frames(4)
+
+        sequencers = [pid for name, pid in venue.pids().items() if name.startswith("sequencer")]
+        for pid in sequencers:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            hung = ordinal("surveillance", str(config), "--data", str(data))
+        finally:
+            for pid in sequencers:
+                os.kill(pid, signal.SIGCONT)
+        error = f"{data}: the venue is running, but no sequencer responds; see ordinal status\n"
+        assert (hung.returncode, hung.stderr) == (3, error)
     second, full = export("second", "--after", first["end_cut"]), export("full")
 
     for file in ("orders", "trades"):

@@ -233,8 +233,8 @@ async def write_long_first_day(market: Market) -> None:
     """Write 4 MB on the first day, which ends in a later segment, and one order on the third day."""
     async with market.running(segment_blocks=30):
         for number in range(4):
-            await market.publish("sym-1", "orders/ACME/ACME-1", [bytes(50_000)] * 20)
             await market.order("ACME-1", f"old-{number}", "BUY 1 ALFA 990", TimeInForce.IMMEDIATE_OR_CANCEL)
+            await market.publish("sym-1", "orders/ACME/ACME-1", [bytes(50_000)] * 20)
         for _ in range(20):
             await market.tick("2030-01-02T10:00:00")
         await market.tick("2030-01-02T22:00:00")
