@@ -16,6 +16,6 @@ COPY config config
 USER ordinal
 VOLUME /data
 # FIX order entry, FIX drop copy, monitor, ledger API
-EXPOSE 9001 9002 9080 9070
+EXPOSE 9001 9002 9003 9080 9070
 ENTRYPOINT ["ordinal"]
 CMD ["run", "config/demo.toml", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]

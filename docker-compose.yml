@@ -68,6 +68,13 @@ services:
       operator: {condition: service_completed_successfully}
     command: ["process", "config/demo.toml", "gateway-1", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
 
+  gateway-md:
+    <<: *connected-process
+    ports: ["127.0.0.1:9003:9003"]
+    depends_on:
+      operator: {condition: service_completed_successfully}
+    command: ["process", "config/demo.toml", "gateway-md", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
+
   monitor:
     <<: *connected-process
     ports: ["127.0.0.1:9080:9080"]

@@ -11,7 +11,7 @@ from bench.order_program import SYMBOLS
 from bench.venue_config import DROP_COPY_OFFSET, ORDER_ENTRY_OFFSET
 
 PORT_BASE = 9000
-HTTP_OFFSET, UNUSED_OFFSET = 80, 3
+HTTP_OFFSET = 80
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,7 @@ class VenueLayout:
             ports = f"order_entry_port = {PORT_BASE + ORDER_ENTRY_OFFSET}\n"
             yield _gateway(f"gateway-{number}", ports if self.drop_copy_gateways else ports + drop_copy_port)
         for number in range(1, self.drop_copy_gateways + 1) if drop_copy_port else ():
-            yield _gateway(f"copies-{number}", f"order_entry_port = {PORT_BASE + UNUSED_OFFSET}\n{drop_copy_port}")
+            yield _gateway(f"copies-{number}", drop_copy_port)
         yield f'[process.monitor]\nruns = ["monitor"]\nhttp_port = {PORT_BASE + HTTP_OFFSET}\n'
 
 

@@ -73,6 +73,12 @@ class GatewayLimits(Limits):
     in_flight_orders: int = 10_000
     """Maximum unanswered requests per session. The gateway then stops reading until half are answered."""
 
+    market_data_depth: int = 100
+    """Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
+
+    market_data_subscriptions: int = 500
+    """Maximum subscriptions per market data session, counting each symbol. Further ones are rejected with 281=2."""
+
     cpus_awake_ms: int = 1_000
     """Time after the last order for which CPUs are kept awake. A value below 100 disables this."""
 

@@ -16,6 +16,8 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
+from exchange.market_data.feed import MarketDataFeed
+from exchange.market_data.limits import MarketDataLimits
 from exchange.records.partitions import SESSION
 from exchange.streams.tls import server_context
 from exchange.symbol_partition.limits import MatcherLimits
@@ -27,6 +29,7 @@ from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.echo.application import EchoApplication
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.limits import GatewayLimits
+from gateway.market_data.application import MarketDataApplication
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.application import OrderEntryApplication
 from gateway.order_entry.converter import RequestConverter
@@ -48,7 +51,10 @@ log = logger()
 
 
 class Gateway:
-    """The components of a gateway, which reads reference data and user partitions and writes order streams."""
+    """The components of a gateway, which serves the sessions of its ports.
+
+    It reads user partitions only for order entry and drop copy, and market data only for that port.
+    """
 
     def __init__(self, config: ProcessConfig, entry: GatewayEntry) -> None:
         self._config = config
@@ -63,9 +69,8 @@ class Gateway:
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
         self._stalled_partitions: list[str] = []
-        self._dispatchers = {
-            name: self._create_dispatcher(name) for name in sorted(set(entry.user_partitions.values()))
-        }
+        user_partitions = sorted(set(entry.user_partitions.values())) if entry.serves_reports else []
+        self._dispatchers = {name: self._create_dispatcher(name) for name in user_partitions}
         clients, limits = self._clients, self._limits
         converter, levels = RequestConverter(self._references, limits.identifier_bytes), Levels(clients)
         self.order_entry = OrderEntryApplication(
@@ -74,14 +79,18 @@ class Gateway:
         self._drop_copy = DropCopyApplication(
             clients, self._dispatchers, converter, levels, limits, self._scopes_of, self._dispatcher_of
         )
+        feed = MarketDataFeed(clients, config.settle_level, config.limits.select(MarketDataLimits))
+        self.market_data = MarketDataApplication(feed, self._references, limits)
+        self.failures.append(self.market_data.failed)
         applications: dict[str, Application] = {
             "order_entry": EchoApplication(entry.reset_on_logon) if entry.echoes else self.order_entry,
             "drop_copy": self._drop_copy,
+            "market_data": self.market_data,
         }
         self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._feed_names, limits)
-        self.ports = {purpose: self._create_port(application) for purpose, application in applications.items()}
-        """By session purpose. A port listens only if the config gives it a number."""
-        for session in entry.sessions:
+        self.ports = {purpose: self._create_port(applications[purpose]) for purpose in entry.ports}
+        """By session purpose."""
+        for session in entry.served_sessions:
             self._add_session(session, entry.user_partitions[session.participant])
 
     def _create_port(self, application: Application) -> FixPort:
@@ -91,7 +100,7 @@ class Gateway:
 
     @property
     def _listening(self) -> bool:
-        return all(self.ports[purpose].acceptor.listening for purpose in self._entry.ports)
+        return all(port.acceptor.listening for port in self.ports.values())
 
     def _scopes_of(self, session: SessionEntry) -> ScopeHistory:
         return ScopeHistory(self._references[session.home_partition].drop_copy_scopes.get(session.comp_id, ()))
@@ -135,10 +144,10 @@ class Gateway:
             opening.add_done_callback(lambda opening: self._session_opened(name, opening))
 
     def _added_session(self, name: str) -> tuple[SessionEntry, str] | None:
-        """Return a session's entry and user partition from reference data, or None."""
+        """Return a session's entry and user partition from reference data, or None if no port here serves it."""
         for partition, reader in self._references.items():
             added = reader.sessions.get(name)
-            if added is not None:
+            if added is not None and added.purpose in self.ports:
                 entry = SessionEntry(
                     name, added.participant, added.purpose, partition, added.password_hash, added.options
                 )
@@ -147,10 +156,11 @@ class Gateway:
 
     async def _open_session(self, entry: SessionEntry, user_partition: str) -> None:
         """Enable logons for a session once its user partition is subscribed."""
-        if user_partition not in self._dispatchers:
-            self._dispatchers[user_partition] = self._create_dispatcher(user_partition)
-        await self._dispatchers[user_partition].ready.wait()
-        self._drop_copy.scopes_changed()
+        if self._entry.serves_reports:
+            if user_partition not in self._dispatchers:
+                self._dispatchers[user_partition] = self._create_dispatcher(user_partition)
+            await self._dispatchers[user_partition].ready.wait()
+            self._drop_copy.scopes_changed()
         self._add_session(entry, user_partition)
         log.info("session added", session=entry.comp_id)
 
@@ -183,7 +193,7 @@ class Gateway:
             await asyncio.sleep(1 - instant().wall % NANOSECONDS_PER_SECOND / NANOSECONDS_PER_SECOND)
 
     async def monitor_stalls(self) -> None:
-        """Log stalled partitions and notify order-entry clients, until cancelled."""
+        """Log stalled partitions and stale market data, and notify the clients, until cancelled."""
         timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
@@ -198,6 +208,7 @@ class Gateway:
                 log.info("gate open")
             self._stalled_partitions = stalled
             self.order_entry.check_stalls(timeout_ms, now)
+            self.market_data.check_staleness(now)
 
     async def reload(self, config: ProcessConfig) -> None:
         """Apply a new config: add symbol partitions, then add sessions and update passwords.
@@ -215,12 +226,17 @@ class Gateway:
         await self.order_entry.add_partitions(entry.symbol_partitions)
         self._references |= new_readers  # orders are routed there from now on
         self._configured = frozenset(session.comp_id for session in entry.sessions)
-        for session in entry.sessions:
+        for session in entry.served_sessions:
             sessions = self.ports[session.purpose].registry.sessions
             if session.comp_id in sessions:
                 sessions[session.comp_id].entry = session
             else:
                 await self._open_session(session, entry.user_partitions[session.participant])
+        await self._follow_market_data(config)
+
+    async def _follow_market_data(self, config: ProcessConfig) -> None:
+        if "market_data" in self.ports:
+            await self.market_data.follow(config.market_data_partitions)
 
     def _create_reader(self, partition: str) -> OperatorReader:
         return OperatorReader(partition, self._clients[partition], self._session_changed, self.reset_sessions)
@@ -242,6 +258,7 @@ class Gateway:
         # A detector's timeout starts at its first check, so this test must not short-circuit.
         while False in [each.stalls.is_initialized(instant().monotonic) for each in self._dispatchers.values()]:  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
+        await self._follow_market_data(self._config)
         if entry.echoes:
             log.warning("echo mode: orders are not matched and passwords are not checked")
         for purpose, number in entry.ports.items():
@@ -265,6 +282,7 @@ class Gateway:
         for port in self.ports.values():
             port.close()
         self.order_entry.cancel_on_disconnect.close()
+        self.market_data.close()
         for opening in self._opening.values():
             opening.cancel()
         for client in self._distinct_clients:
@@ -295,7 +313,11 @@ class Gateway:
             counters=GatewayCounters(
                 logons_rejected=sum(port.rejected_logons.counts.total() for port in ports),
                 connections=sum(len(port.acceptor.connections) for port in ports),
+                market_data_subscriptions=sum(it.subscriber.subscriptions for it in self.market_data.handlers.values()),
+                market_data_conflations=self.market_data.conflations,
             ),
+            accepts_orders="order_entry" in self.ports,
+            stale_market_data=list(self.market_data.market.stale),
         )
 
 

@@ -96,6 +96,16 @@ class GatewayEntry:
     echoes: bool = False
     reset_on_logon: tuple[str, ...] = ()
 
+    @property
+    def served_sessions(self) -> tuple[SessionEntry, ...]:
+        """The sessions for which this gateway has a port."""
+        return tuple(session for session in self.sessions if session.purpose in self.ports)
+
+    @property
+    def serves_reports(self) -> bool:
+        """Whether a port needs the user partitions. A gateway with only market data is not woken by orders."""
+        return set(self.ports) != {"market_data"}
+
 
 Permission = Literal["read", "write", "admin"]
 """What a token of the ledger API may do. Each permission includes the ones before it."""

@@ -209,10 +209,13 @@ class ReaderStatus(Struct):
 
 
 class GatewayCounters(Struct):
-    """Rejected logons and open connections, over all ports. Each field is a series of `ordinal_gateway_events`."""
+    """Counts over all ports of a gateway. Each field is a series of `ordinal_gateway_events`."""
 
     logons_rejected: int
     connections: int
+    market_data_subscriptions: int = 0
+    market_data_conflations: int = 0
+    """The number of times that a market data session fell behind and was sent snapshots instead of updates."""
 
 
 class GatewayStatus(ProcessStatus, tag="gateway"):
@@ -231,6 +234,10 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     rejections: dict[str, int]
     """Rejects by the code in Text(58)."""
     counters: GatewayCounters
+    accepts_orders: bool = True
+    """Whether the gateway has an order-entry port."""
+    stale_market_data: list[str] = []
+    """The partitions that its market data subscribers have been told are stale."""
 
 
 # --- the ledger service

@@ -2,7 +2,7 @@
 
 from enum import unique
 
-from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT
 from gateway.fix.reject_reasons import NO_REASON, NO_REPLY, RejectCode
 
 
@@ -101,4 +101,44 @@ class GatewayRejectReason(RejectCode):
     NOT_IN_SCOPE = (
         BUSINESS_MESSAGE_REJECT, 6, "DeliverToCompID(128) must name a participant in the drop copy's scope",
         "Set DeliverToCompID(128) to the orders' participant. It is required if several participants are in scope.",
+    )  # fmt: skip
+    MD_UNKNOWN_SYMBOL = (
+        MARKET_DATA_REQUEST_REJECT, 0, "Symbol(55) is not listed on this venue",
+        "Correct the symbol, and send the whole request again.",
+    )  # fmt: skip
+    MD_DUPLICATE_REQUEST_ID = (
+        MARKET_DATA_REQUEST_REJECT, 1, "the request ID belongs to an active subscription",
+        "Use another ID, or unsubscribe first. The active subscription continues.",
+    )  # fmt: skip
+    MD_TOO_MANY_SUBSCRIPTIONS = (
+        MARKET_DATA_REQUEST_REJECT, 2, "the session would have more than {} subscriptions",
+        "Unsubscribe first, or use another session. Each symbol counts towards `market_data_subscriptions`.",
+    )  # fmt: skip
+    MD_REQUEST_TYPE_MISSING = (
+        MARKET_DATA_REQUEST_REJECT, 4, "SubscriptionRequestType(263) is required",
+        "Send 0 for a snapshot, 1 to subscribe or 2 to unsubscribe.",
+    )  # fmt: skip
+    MD_UNSUPPORTED_DEPTH = (
+        MARKET_DATA_REQUEST_REJECT, 5, "MarketDepth(264) is not supported",
+        "Send 0 for the full book, or a number of levels up to `market_data_depth`.",
+    )  # fmt: skip
+    MD_UNSUPPORTED_UPDATE_TYPE = (
+        MARKET_DATA_REQUEST_REJECT, 6, "MDUpdateType(265) is not supported",
+        "Send 0 for full refreshes or 1 for incremental refreshes.",
+    )  # fmt: skip
+    MD_UNSUPPORTED_AGGREGATION = (
+        MARKET_DATA_REQUEST_REJECT, 7, "AggregatedBook(266) is not supported",
+        "Omit 266 or send Y. The venue publishes price levels, not orders.",
+    )  # fmt: skip
+    MD_UNSUPPORTED_ENTRY_TYPE = (
+        MARKET_DATA_REQUEST_REJECT, 8, "MDEntryType(269) is not supported",
+        "Request one or more of the allowed entry types.",
+    )  # fmt: skip
+    MD_UNSUPPORTED_TAG = (
+        MARKET_DATA_REQUEST_REJECT, NO_REASON, "the venue does not apply this filter or instruction",
+        "Omit the tag.",
+    )  # fmt: skip
+    MD_UNKNOWN_REQUEST_ID = (
+        MARKET_DATA_REQUEST_REJECT, NO_REASON, "no active subscription has this request ID",
+        "Unsubscribe with the ID of the subscription. Subscriptions end with their connection.",
     )  # fmt: skip

@@ -45,6 +45,9 @@ class SessionHandler:
     def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
         """Handle the valid application messages of one read, in sequence. A batch never spans a sequence reset."""
 
+    def on_resend_request(self) -> None:
+        """Note that the client has requested a resend, in which gap fills will replace the transient messages."""
+
     def next_deadline(self) -> int | None:
         """Return when `on_time` is next due, in monotonic nanoseconds, or None."""
         return None

@@ -141,6 +141,7 @@ class OwnedSession:
                 self.suspend()
             case ResendRequested():
                 log.info("resend requested", session=name, begin=event.begin, end=event.end)
+                self.handler.on_resend_request()
                 self.catch_up()
             case ExpectedSeqNumAdvanced():
                 log.warning(
@@ -219,6 +220,14 @@ class OwnedSession:
                 self.connection.close(self._pending_close_reason)
 
     # --- live delivery and backpressure
+
+    @property
+    def room_bytes(self) -> int:
+        """How much new output the session accepts now. It is 0 for a slow client, a lagging journal or a resend."""
+        fix = self.fix
+        if not fix.established or fix.resending or not self.connection.writable.is_set() or self._is_journal_lagging():
+            return 0
+        return max(0, self._limits.outbound_bytes - self.store.held_bytes)
 
     def suspend(self) -> None:
         """Stop live delivery. Later reports become the session's backlog."""

@@ -204,8 +204,10 @@ class AdminClient:
         session = _parse_table(SessionTable, table, f"session[{name}]")
         _check_names(replace(self._venue, instruments=(), participants=participants, sessions=(session, *others)))
         added = {entry.session for entry in _flatten(published) if isinstance(entry, SessionAdded)}
-        if name in added or name in running:
+        if name in added or name in running or any(name == other.comp_id for other in self._venue.sessions):
             raise UsageError(f"session[{name}]: already exists; choose a new comp_id")
+        if session.purpose not in self._venue.served_purposes:
+            raise UsageError(f"session[{name}].purpose: no gateway has {session.purpose}_port; add one to the config")
         entries: list[RefdataRecord] = [
             SessionAdded(name, session.participant, session.purpose, password_hash, *self._who_and_why, session.options)
         ]
@@ -324,6 +326,9 @@ class AdminClient:
         """Return a session's status. Raise UsageError if no gateway has the session."""
         sessions = await self._fetch_sessions()
         if name not in sessions:
+            responding = {session.gateway for session in sessions.values()}
+            if any(name == session.comp_id for session in self._venue.sessions) and responding < set(self._gateways):
+                raise UnreachableError(f"the gateways of session {name}: no response; nothing was published")
             raise UsageError(f"no session {name}; allowed: {', '.join(sessions)}")
         return sessions[name]
 

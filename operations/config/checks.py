@@ -12,6 +12,7 @@ from exchange.hosting.process_config import CLOCK
 from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from exchange.records.kinds import Kind
 from exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
+from exchange.records.trading import market_data
 from exchange.records.trading.reference_data import CONFIG
 from exchange.records.trading.user_feed import user_stream
 from exchange.streams.limits import StreamLimits
@@ -231,6 +232,7 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
     for key, message in _missing_roles(venue, running):
         errors.add(key, message)
     _check_ports(venue, errors)
+    _check_fix_ports(venue, errors)
 
 
 def _partitions_for(venue: Venue, kind: str) -> tuple[str, ...]:
@@ -287,12 +289,27 @@ def _check_ports(venue: Venue, errors: ConfigErrors) -> None:
         if process.sequencer_transport == "tcp" and (process.family == "sequencer" or not reachable):
             key = f"process.{process.name}.sequencer_transport"
             errors.add(key, '"tcp" is not allowed; allowed: "unix", as no other process has a streams_port')
+
+
+def _check_fix_ports(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that every gateway has a port, that every session has a gateway, and that market data has its decoders."""
     gateways = venue.processes_in_family("gateway")
+    for gateway in gateways:
+        if not gateway.ports:
+            keys = ", ".join(kind.key for kind in FIX_PORTS)
+            errors.add(f"process.{gateway.name}", f"has no port; allowed: one or more of {keys}")
     for kind in FIX_PORTS:
-        is_needed = not kind.required and any(session.purpose == kind.name for session in venue.sessions)
-        if is_needed and gateways and not any(kind.name in gateway.ports for gateway in gateways):
-            message = f"missing; allowed: a port, 1 to 65535, as there are {kind.name.replace('_', '-')} sessions"
-            errors.add(f"process.{gateways[0].name}.{kind.key}", message)
+        if not gateways or kind.name in venue.served_purposes:
+            continue
+        key, missing = f"process.{gateways[0].name}.{kind.key}", "missing; allowed: a port, 1 to 65535"
+        if kind.name == "order_entry":
+            errors.add(key, missing)
+        elif any(session.purpose == kind.name for session in venue.sessions):
+            errors.add(key, f"{missing}, as there are {kind.name.replace('_', '-')} sessions")
+    for partition in venue.symbol_partitions:
+        if "market_data" in venue.served_purposes and partition not in venue.market_data_partitions:
+            message = f"no process runs {market_data.DECODER}:{partition}:a or b, which market_data_port needs"
+            errors.add(f"partition.{partition}", f"{message}; add at least one replica")
 
 
 def check_durability(venue: Venue, errors: ConfigErrors) -> None:

@@ -17,8 +17,9 @@ class PortKind(NamedTuple):
 
 
 PORTS = (
-    PortKind("order_entry", "gateway", required=True),
+    PortKind("order_entry", "gateway"),
     PortKind("drop_copy", "gateway"),
+    PortKind("market_data", "gateway"),
     PortKind("ledger", "ledger", required=True),
     PortKind("http", "monitor", required=True),
     PortKind("streams", "sequencer"),

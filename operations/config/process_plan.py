@@ -153,6 +153,9 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
             (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions
         ]
         journal = (SESSION, ("*",), ("*",))
+        if set(venue.processes[process].ports) == {"market_data"}:
+            controls = [(name, control_streams, ()) for name in venue.symbol_partitions]
+            return [*controls, journal, *_market_data_permissions(venue)]
         reports = [(name, ("*",), ()) for name in venue.user_partitions]
         return [*orders, *reports, journal, *_market_data_permissions(venue)]
     if role.kind == "monitor":

@@ -124,6 +124,11 @@ class Venue:
         return (RiskDecoder.kind, CLEARING) in self.decoder_pairs
 
     @property
+    def served_purposes(self) -> frozenset[str]:
+        """The session purposes for which a gateway has a port."""
+        return frozenset(purpose for gateway in self.processes_in_family("gateway") for purpose in gateway.ports)
+
+    @property
     def market_data_partitions(self) -> tuple[str, ...]:
         """The names of the symbol partitions on which the market data decoder runs, in config order."""
         pairs = self.decoder_pairs

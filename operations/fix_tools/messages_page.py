@@ -28,8 +28,8 @@ send the fields of a body in any order. [fix.md](../members/fix.md) describes th
 
 A *required* field is present in every message of its type. For when the venue sends the optional fields, see
 [fix.md](../members/fix.md#what-the-venue-sends). *Only in* lists the FIX versions that have a field, and
-brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy sessions
-[configured for it](../members/drop-copy.md#the-extended-dialect).
+brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy and market
+data sessions [configured for it](../members/drop-copy.md#the-extended-dialect).
 
 Other tags are accepted if they are informational, and rejected otherwise: see
 [rules.md](../members/rules.md#other-tags).
@@ -62,6 +62,7 @@ _PORTS: Final = {port: port.replace("_", " ").capitalize() for port in Port}
 _TYPES: Final = {
     "BOOLEAN": "`Y` or `N`",
     "CHAR": "a character",
+    "FLOAT": "a decimal number",
     "INT": "an integer",
     "LENGTH": "an integer",
     "LOCALMKTDATE": "a date",
@@ -70,6 +71,8 @@ _TYPES: Final = {
     "QTY": "a decimal number",
     "SEQNUM": "an integer",
     "STRING": "text",
+    "UTCDATEONLY": "a date in UTC",
+    "UTCTIMEONLY": "a time of day in UTC",
     "UTCTIMESTAMP": "a time in UTC",
 }
 
@@ -103,7 +106,8 @@ def _message(editions: Mapping[Edition, Message], is_outbound: bool) -> str:
     message = next(iter(editions.values()))
     ports = [name for port, name in _PORTS.items() if message.msg_type in APPLICATION_MESSAGES[port]]
     only = _describe_editions(editions, _EDITIONS)
-    where = [" and ".join(ports).capitalize()] * bool(ports) + [f"only in {only}"] * bool(only)
+    names = " and ".join(ports).replace(" and ", ", ", len(ports) - 2).capitalize()
+    where = [names] * bool(ports) + [f"only in {only}"] * bool(only)
     heading = f"### {message.name}({message.msg_type})\n\n" + f"{', '.join(where)}.\n\n" * bool(where)
     return heading + _table({edition: it.parts for edition, it in editions.items()}, is_outbound)
 
@@ -162,6 +166,8 @@ def _describe_editions(supported: Iterable[Edition], among: Iterable[Edition]) -
     versions, all_versions = ({version for version, _ in editions} for editions in (own, others))
     only = [_NAMES[version] for version in Version if version in versions] if versions != all_versions else []
     is_extended = {dialect for _, dialect in own} != {dialect for _, dialect in others}
+    if not is_extended and (some := [it for it in Version if it in versions and (it, Dialect.STRICT) in others - own]):
+        only = [_NAMES[it] + " extended" * (it in some) for it in Version if it in versions]
     return " and ".join(only) + (", extended" if only else "extended") * is_extended
 
 

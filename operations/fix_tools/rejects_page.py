@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 
 from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
-from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
+from gateway.fix.reject_reasons import NO_REASON, NO_REPLY, SessionRejectReason
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import REJECT_MAPPINGS
 
@@ -68,6 +68,13 @@ has no other effect. Only the first error in the message is reported.
 
 BusinessMessageReject(j) with BusinessRejectReason(380).
 """,
+    MARKET_DATA_REQUEST_REJECT: """\
+## Market data rejects
+
+A MarketDataRequest(V) is rejected as a whole, with MarketDataRequestReject(Y) and, where FIX has a value,
+MDReqRejReason(281). A SecurityStatusRequest(e) or SecurityListRequest(x) is rejected with BusinessMessageReject(j) and
+the request ID in 379; 380 is 2 for `MD_UNKNOWN_SYMBOL`, 1 for `MD_UNKNOWN_REQUEST_ID`, else 0.
+""",
 }
 
 
@@ -75,7 +82,9 @@ def render_rejects_page() -> str:
     """Return the page as Markdown."""
     parts = [_INTRODUCTION, _REQUESTS, _table(("code", "text", "103", "102", "remedy"), _request_rows())]
     for msg_type, text in _SESSION.items():
-        reason = {REJECT: ("373",), BUSINESS_MESSAGE_REJECT: ("380",)}.get(msg_type, ())
+        reason = {REJECT: ("373",), BUSINESS_MESSAGE_REJECT: ("380",), MARKET_DATA_REQUEST_REJECT: ("281",)}.get(
+            msg_type, ()
+        )
         parts += [text, _table(("code", "text", *reason, "remedy"), _session_rows(msg_type, bool(reason)))]
     return "\n".join(parts)
 
@@ -89,7 +98,8 @@ def _request_rows() -> Iterable[tuple[str, ...]]:
 def _session_rows(msg_type: bytes, with_reason: bool) -> Iterable[tuple[str, ...]]:
     for reject_reason in (*GatewayRejectReason, *SessionRejectReason):
         if reject_reason.msg_type == msg_type:
-            reason = (str(reject_reason.reason),) if with_reason else ()
+            value = "" if reject_reason.reason == NO_REASON else str(reject_reason.reason)
+            reason = (value,) if with_reason else ()
             yield f"`{reject_reason.name}`", reject_reason.sentence.format("N", "M"), *reason, reject_reason.remedy
 
 

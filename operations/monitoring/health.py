@@ -30,7 +30,7 @@ from exchange.telemetry.status import (
 )
 from operations.config.venue import AUDITOR
 from operations.monitoring.replica_states import ReplicaStates
-from operations.monitoring.status_poller import NOT_POLLED, PollResult
+from operations.monitoring.status_poller import NOT_POLLED, PollResult, select_statuses
 
 NODE = "node"
 NEW_PARTITION_GRACE_S = 30.0
@@ -117,7 +117,9 @@ class HealthEvaluator:
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
-        is_reachable = any(check.alive for check in (gateways if self._has_market else ledgers))
+        order_entry = [name for name, status in select_statuses(polled, GatewayStatus).items() if status.accepts_orders]
+        entrances = [check for check in gateways if check.name in order_entry] if self._has_market else ledgers
+        is_reachable = any(check.alive for check in entrances)
         trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
         if differing or not trading or any(damaged[name] for name in self._homes.values()):
@@ -223,6 +225,8 @@ class HealthEvaluator:
             checks.append(self._check_progress(partition, tracker, source.earlier_end, source, now))
         stalled = [partition for partition in status.stalled_partitions if partition not in self._grace_deadlines]
         checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
+        stale = [partition for partition in status.stale_market_data if partition not in self._grace_deadlines]
+        checks += [Check(partition, True, True, True, 0.0, "has stale market data") for partition in stale]
         full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
         checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.full_ports]
         return Check(

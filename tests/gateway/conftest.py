@@ -32,13 +32,15 @@ def stock_dictionaries(version: Version) -> Dictionaries:
     return _read(lambda name: files("fixcore") / "specs" / f"{name}.xml", version)
 
 
-def own_dictionaries(version: Version, dialect: Dialect, directory: Path) -> Dictionaries:
-    """Write the `ordinal dictionary` files of both ports, and load those of the drop copy port."""
+def own_dictionaries(
+    version: Version, dialect: Dialect, directory: Path, loaded: Port = Port.DROP_COPY
+) -> Dictionaries:
+    """Write the `ordinal dictionary` files of all ports, and load those of one."""
     for port in Port:
         for name, text in quickfix_dictionaries(version, dialect, port).items():
             (directory / port).mkdir(exist_ok=True)
             (directory / port / name).write_text(text)
-    return _read(lambda name: directory / "drop_copy" / f"{name}.xml", version)
+    return _read(lambda name: directory / loaded / f"{name}.xml", version)
 
 
 def _read(path_of: Callable[[str], object], version: Version) -> Dictionaries:

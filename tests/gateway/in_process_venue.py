@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.limits import CheckpointLimits
 from exchange.hosting.limits import LimitTable
 from exchange.hosting.process_config import GatewayEntry, PartitionHome, ProcessConfig, SessionEntry
+from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.codec import encode
 from exchange.records.partitions import SESSION, VENUE_PARTITIONS
 from exchange.records.record import Record
@@ -71,7 +73,7 @@ CENTS = (1, 2, 1, 0)
 PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
 
 
-def access() -> list[Access]:
+def access(market_data: bool = False) -> list[Access]:
     """Return the access table. The gateway's entries match those of the demo venue."""
     rows = []
     for name in SYMBOL_PARTITIONS:
@@ -79,13 +81,17 @@ def access() -> list[Access]:
             Access("operator", name, (), ("refdata", "operator", "clock")),
             Access("matcher", name, ("*",), ("heartbeat", "tape")),
             Access("partitioner", name, ("*",), ()),
+            Access("marketdata", name, ("*",), ("market-data",)),
             Access("gateway-1", name, ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         ]
     for name in ("user-1", "user-2", "user-3"):
         rows += [Access("partitioner", name, (), ("sym-1/*", "sym-2/*")), Access("gateway-1", name, ("*",), ())]
         rows.append(Access("projector", name, ("*",), ("sym-1/*", "sym-2/*")))
+    if market_data:
+        rows = [replace(row, reads=(*row.reads, "market-data")) if row.process == "gateway-1" else row for row in rows]
+        rows += [Access("gateway-1", name, ("*",), ()) for name in VENUE_PARTITIONS if name != SESSION]
     rows.append(Access("gateway-1", SESSION, ("*",), ("*",)))
-    for name in ("matcher", "partitioner", "projector"):
+    for name in ("matcher", "partitioner", "projector", "marketdata"):
         rows += [Access(name, partition, ("*",), ("*",)) for partition in VENUE_PARTITIONS]
     return rows
 
@@ -122,12 +128,14 @@ class HeldDisk(Disk):
 class Venue:
     """The running components. `port` is the order entry port."""
 
-    def __init__(self, directory: Path, limits: dict[str, int]) -> None:
+    def __init__(self, directory: Path, limits: dict[str, int], market_data: bool = False) -> None:
         self.directory = directory
         self.limits = limits
-        self.access = RecordedAccess(access())
+        self.access = RecordedAccess(access(market_data))
         self.disk = HeldDisk()
         self.port = 0
+        self.ports: tuple[str, ...] = ("order_entry", "drop_copy") + ("market_data",) * market_data
+        """The purposes that the gateway serves, applied at its next start."""
         self.tls: TlsEntry | None = None
         """TLS settings of the FIX ports, applied at the next gateway start."""
         self.copy_options = SessionOptions()
@@ -208,6 +216,12 @@ class Venue:
             make = lambda name=name: UserPartitioner(name)  # noqa: E731
             self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
 
+    def start_market_data(self) -> None:
+        clients = dict.fromkeys(PARTITIONS, self._client("marketdata"))
+        for name in SYMBOL_PARTITIONS:
+            make = lambda name=name: MarketDataDecoder(name)  # noqa: E731
+            self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
+
     def start_projections(self, *entries: ProjectionEntry) -> None:
         """Start one replica of each projection: `desk-1` on user-1, and so on."""
         clients = dict.fromkeys(PARTITIONS, self._client("projector"))
@@ -256,6 +270,9 @@ class Venue:
         sessions += tuple(
             SessionEntry(name, "ACME", "drop_copy", "sym-1", PASSWORD_HASH, self.copy_options) for name in COPIES
         )
+        sessions += tuple(
+            SessionEntry(f"{name}-MD", name, "market_data", "sym-1", PASSWORD_HASH) for name in ("ACME", "BOLT")
+        )
         return ProcessConfig(
             name="gateway-1",
             venue="ordinal",
@@ -268,10 +285,11 @@ class Venue:
             settle_level=1,
             history="keep",
             limits=LimitTable(DEFAULTS | self.limits),
+            market_data_partitions=SYMBOL_PARTITIONS,
             gateway=GatewayEntry(
                 "ORDINAL",
                 "127.0.0.1",
-                {"order_entry": 0, "drop_copy": 0},
+                dict.fromkeys(self.ports, 0),
                 sessions,
                 SYMBOL_PARTITIONS,
                 USER_PARTITIONS,
@@ -290,7 +308,7 @@ class Venue:
 
     async def connect(self, comp_id: str = "ACME-1", number: int = 1, receive_buffer: int | None = None) -> FixClient:
         """Connect a client without logging on. `number` is its first MsgSeqNum."""
-        port = self.fix_port(comp_id).acceptor.port if comp_id in COPIES else self.port
+        port = self.fix_port(comp_id).acceptor.port if comp_id in COPIES or comp_id.endswith("-MD") else self.port
         member = await FixClient.connect(port, comp_id, number, receive_buffer)
         self._members.append(member)
         return member
@@ -327,6 +345,8 @@ class Venue:
 
     def fix_port(self, name: str = "ACME-1") -> FixPort:
         """Return the port that a session uses."""
+        if name.endswith("-MD"):
+            return self.gateway.ports["market_data"]
         return self.gateway.ports["drop_copy" if name in COPIES else "order_entry"]
 
     def is_live(self, name: str = "ACME-1") -> bool:
@@ -383,15 +403,17 @@ class Venue:
 
 
 @asynccontextmanager
-async def venue(**limits: int) -> AsyncIterator[Venue]:
-    """Run a venue with the given `[limits]`."""
+async def venue(market_data: bool = False, /, **limits: int) -> AsyncIterator[Venue]:
+    """Run a venue with the given `[limits]`, and optionally with market data."""
     directory = Path(tempfile.mkdtemp(prefix="ordinal-"))
-    running = Venue(directory, limits)
+    running = Venue(directory, limits, market_data)
     try:
         await running.start_sequencer()
         await running.publish_reference_data()
         running.start_matcher()
         running.start_partitioner()
+        if market_data:
+            running.start_market_data()
         await running.start_gateway()
         yield running
         for failure in running.gateway.failures:

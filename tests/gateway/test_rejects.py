@@ -8,7 +8,7 @@ from exchange.records.codec import encode
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import AccountAdded
 from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
 from gateway.messages.gateway_rejects import GatewayRejectReason
@@ -426,6 +426,7 @@ def test_every_reject_reason_is_tested() -> None:
         "NOT_ON_A_DROP_COPY",
         "NOT_IN_SCOPE",
     }
+    elsewhere |= {reason.name for reason in SESSION_CODES if reason.msg_type == MARKET_DATA_REQUEST_REJECT}
     literal = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py") if path != Path(__file__))
     assert [code for code in elsewhere if f"{code}: " not in literal] == []
     assert shown | elsewhere == {reject_reason.name for reject_reason in SESSION_CODES}
@@ -439,6 +440,7 @@ def test_reject_tables_are_complete_and_codes_are_unique() -> None:
         LOGOUT,
         REJECT,
         BUSINESS_MESSAGE_REJECT,
+        MARKET_DATA_REQUEST_REJECT,
     }
 
 

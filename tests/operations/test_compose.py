@@ -42,7 +42,8 @@ def test_published_ports_match_the_config() -> None:
     published = re.findall(r'"127\.0\.0\.1:(\d+):\1"', VENUE_SERVICES)
     (exposed,) = re.findall(r"^EXPOSE (.*)$", COMPOSE.with_name("Dockerfile").read_text(), re.MULTILINE)
     ports = [port for process in load_venue(CLEARING_DEMO).processes.values() for port in process.ports.values()]
-    assert published == exposed.split() == [str(port) for port in ports] == ["9001", "9002", "9080", "9070"]
+    assert published == exposed.split() == ["9001", "9002", "9003", "9080", "9070"]
+    assert sorted(published) == sorted(map(str, ports))
 
 
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")

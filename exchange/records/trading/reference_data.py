@@ -152,7 +152,7 @@ NO_OPTIONS = SessionOptions()
 class SessionAdded(Payload, frozen=True, tag=Kind.SESSION_ADDED.value):
     """A FIX session of a participant may log on, at any gateway.
 
-    Written to the session's home partition only. `purpose` is `order_entry` or `drop_copy`. `password_hash` is an
+    Written to the session's home partition only. `purpose` names the session's port. `password_hash` is an
     argon2 hash.
     """
 

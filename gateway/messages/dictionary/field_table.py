@@ -83,6 +83,7 @@ _TABLE: Final = """
 143 TargetLocationID STRING
 144 OnBehalfOfLocationID STRING
 145 DeliverToLocationID STRING
+146 NoRelatedSym NUMINGROUP
 148 Headline STRING
 150 ExecType CHAR 0 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M N
 151 LeavesQty QTY
@@ -130,12 +131,32 @@ _TABLE: Final = """
 245 UnderlyingRepurchaseRate PERCENTAGE
 246 UnderlyingFactor FLOAT
 247 UnderlyingRedemptionDate LOCALMKTDATE
+262 MDReqID STRING
 263 SubscriptionRequestType CHAR 0 1 2
+264 MarketDepth INT
+265 MDUpdateType INT
+266 AggregatedBook BOOLEAN
+267 NoMDEntryTypes NUMINGROUP
+268 NoMDEntries NUMINGROUP
+269 MDEntryType CHAR
+270 MDEntryPx PRICE
+271 MDEntrySize QTY
+272 MDEntryDate UTCDATEONLY
+273 MDEntryTime UTCTIMEONLY
+278 MDEntryID STRING
+279 MDUpdateAction CHAR
+281 MDReqRejReason CHAR
 313 UnderlyingMaturityMonthYear MONTHYEAR
 315 UnderlyingPutOrCall INT
 316 UnderlyingStrikePrice PRICE
 317 UnderlyingOptAttribute CHAR
+320 SecurityReqID STRING
+322 SecurityResponseID STRING
+324 SecurityStatusReqID STRING
+325 UnsolicitedIndicator BOOLEAN
+326 SecurityTradingStatus INT
 336 TradingSessionID STRING
+346 NumberOfOrders INT
 348 EncodedIssuerLen LENGTH
 350 EncodedSecurityDescLen LENGTH
 354 EncodedTextLen LENGTH
@@ -151,8 +172,10 @@ _TABLE: Final = """
 380 BusinessRejectReason INT
 383 MaxMessageSize LENGTH
 386 NoTradingSessions NUMINGROUP
+387 TotalVolumeTraded QTY
 388 DiscretionInst CHAR 0 1 2 3 4 5 6 7
 389 DiscretionOffsetValue FLOAT
+393 TotNoRelatedSym INT
 423 PriceType INT 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25
 427 GTBookingInst INT 0 1 2
 432 ExpireDate LOCALMKTDATE
@@ -187,6 +210,9 @@ _TABLE: Final = """
 553 Username STRING
 554 Password STRING
 555 NoLegs NUMINGROUP
+559 SecurityListRequestType INT
+560 SecurityRequestResult INT
+561 RoundLot QTY
 568 TradeRequestID STRING
 569 TradeRequestType INT 0 1 2 3 4
 570 PreviouslyReported BOOLEAN
@@ -223,6 +249,7 @@ _TABLE: Final = """
 749 TradeRequestResult INT
 750 TradeRequestStatus INT
 775 BookingType INT 0 1 2
+779 LastUpdateTime UTCTIMESTAMP
 788 TerminationType INT 1 2 3 4
 789 NextExpectedMsgSeqNum SEQNUM
 790 OrdStatusReqID STRING
@@ -261,6 +288,7 @@ _TABLE: Final = """
 885 UnderlyingCurrentValue AMT
 886 UnderlyingEndValue AMT
 887 NoUnderlyingStips NUMINGROUP
+893 LastFragment BOOLEAN
 898 MarginRatio PERCENTAGE
 911 TotNumReports INT
 912 LastRptRequested BOOLEAN
@@ -270,6 +298,7 @@ _TABLE: Final = """
 919 DeliveryType INT 0 1 2 3 4
 925 NewPassword STRING
 957 NoStrategyParameters NUMINGROUP
+969 MinPriceIncrement FLOAT
 1003 TradeID STRING
 1057 AggressorIndicator BOOLEAN
 1082 SecondaryDisplayQty QTY
@@ -306,6 +335,7 @@ _TABLE: Final = """
 1128 ApplVerID STRING
 1137 DefaultApplVerID STRING
 1138 DisplayQty QTY
+1140 MaxTradeVol QTY
 1180 ApplID STRING
 1181 ApplSeqNum SEQNUM
 1182 ApplBegSeqNum SEQNUM
@@ -314,6 +344,7 @@ _TABLE: Final = """
 1347 ApplReqType INT
 1348 ApplResponseType INT
 1349 ApplTotalMessageCount INT
+1350 ApplLastSeqNum SEQNUM
 1351 NoApplIDs NUMINGROUP
 1352 ApplResendFlag BOOLEAN
 1353 ApplResponseID STRING
@@ -331,6 +362,7 @@ _TABLE: Final = """
 1805 AuctionInstruction INT
 1822 MinQtyMethod INT
 2362 SelfMatchPreventionID STRING
+2446 AggressorSide CHAR
 2676 MaximumPriceDeviation PERCENTAGE
 2964 SelfMatchPreventionInstruction INT
 8013 CancelOnDisconnect BOOLEAN

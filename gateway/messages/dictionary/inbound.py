@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
-from gateway.fix.dictionary.data_dictionary import DataDictionary, MessageDefinition
+from gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition, MessageDefinition
 from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Tag
 from gateway.fix.dictionary.version import Version
 from gateway.messages.dictionary.dialect import Dialect
@@ -31,6 +31,9 @@ AF 1 241-247 256 305-313 315-318 336 362-365 435 436 453 457 462 463 542 584 585
   882-887 941
 AD 11 17 37 58 150 263 336 354 355 442 453 527 555 568 569 571 573 578-580 625 668 711 715 725 726 788 818 820 828-830
   855 869 870 880 898 913-919 943
+V 286 386 546 547 812 815
+e 15 205 336 555 625 668 711 869 870
+x 15 58 336 354 355 555 625 668 711 788 869 870 898 913-919
 BW 58 354 355 453
 A 384
 """
@@ -40,6 +43,9 @@ They pass session-level validation, and `order_tags` then decides on a business-
 MsgType here except A and BW, which name no instrument.
 """
 
+_RELATED_SYMBOL_TAGS: Final = frozenset(b"15 63 64 205 271 336 537 555 711 1151 1227".split())
+"""The members of NoRelatedSym(146) in a MarketDataRequest, other than the instrument's tags."""
+
 _FIX_5_0_SP2: Final = b"9"
 """The only ApplVerID(1128) that the venue accepts."""
 _UNCHECKED_TAGS: Final = (b"797", b"1347")
@@ -48,13 +54,19 @@ _UNCHECKED_TAGS: Final = (b"797", b"1347")
 
 def _build_dictionary(version: Version) -> DataDictionary:
     standard = {msg_type: frozenset(expand_ranges(texts)) for msg_type, *texts in split_rows(_STANDARD_TAGS)}
+    # NoRelatedSym has a different layout in each message type, so it is not among GROUPS.
+    market_data_groups = GROUPS | {
+        b"146": GroupDefinition(Tag.SYMBOL, standard["*"] | _RELATED_SYMBOL_TAGS, GROUPS),
+        b"267": GroupDefinition(b"269", frozenset((b"269",)), GROUPS),
+    }
     messages = {}
     for message in inbound_messages(version, Dialect.EXTENDED):
         tags = frozenset(b"%d" % part.tag for part in message.parts).union(standard.get(message.msg_type, ()))
         if not message.is_admin and message.msg_type != "BW":
             tags |= standard["*"]
         required = tuple(b"%d" % part.tag for part in message.parts if part.required)
-        messages[message.msg_type.encode()] = MessageDefinition(tags, required, GROUPS)
+        groups = market_data_groups if message.msg_type == "V" else GROUPS
+        messages[message.msg_type.encode()] = MessageDefinition(tags, required, groups)
     fields = FIELDS | {tag: replace(FIELDS[tag], type="STRING") for tag in _UNCHECKED_TAGS}
     if version is not Version.FIX_5_0_SP2:
         # The report must repeat the scope of a mass cancel, and FIX 4.4 defines only these.

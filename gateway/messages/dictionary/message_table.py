@@ -4,6 +4,7 @@ The table is based on the stock dictionary of each version. The extended dialect
 FIX 4.4 (docs/members/drop-copy.md).
 
 A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
+In an outbound message, a `+` after the suffix adds the extended dialect of FIX 4.4 and FIX 5.0 SP2.
 """
 
 import re
@@ -54,6 +55,7 @@ class Port(StrEnum):
 
     ORDER_ENTRY = "order_entry"
     DROP_COPY = "drop_copy"
+    MARKET_DATA = "market_data"
 
 
 class Derived(NamedTuple):
@@ -81,19 +83,27 @@ _VALUES: Final = """
 103 0~2?=BROKER_OPTION 1=UNKNOWN_SYMBOL 2=EXCHANGE_CLOSED 3=ORDER_EXCEEDS_LIMIT 5=UNKNOWN_ORDER 6=DUPLICATE_ORDER
   8=STALE_ORDER 11~45=UNSUPPORTED_ORDER 13~45=INCORRECT_QUANTITY 15~45=UNKNOWN_ACCOUNT 99~45=OTHER
 150 0=NEW 1~2=PARTIAL_FILL 2~2=FILL 4=CANCELED 5=REPLACED 8=REJECTED C=EXPIRED D=RESTATED F~45=TRADE I~45=ORDER_STATUS
-263 0=SNAPSHOT
+263 0=SNAPSHOT 1=SUBSCRIBE 2=UNSUBSCRIBE
+265 0=FULL_REFRESH 1=INCREMENTAL_REFRESH
+269 0=BID 1=OFFER 2=TRADE 4=OPENING_PRICE 7=HIGH_PRICE 8=LOW_PRICE B~45=TRADE_VOLUME
+279 0=NEW 1=CHANGE 2=DELETE
+281 0=UNKNOWN_SYMBOL 1=DUPLICATE_MDREQID 2=INSUFFICIENT_BANDWIDTH 4=UNSUPPORTED_REQUEST_TYPE 5=UNSUPPORTED_DEPTH
+  6=UNSUPPORTED_UPDATE_TYPE 7=UNSUPPORTED_AGGREGATED_BOOK 8=UNSUPPORTED_ENTRY_TYPE
+326 2=TRADING_HALT 17=READY_TO_TRADE
 373 0=INVALID_TAG_NUMBER 1=REQUIRED_TAG_MISSING 2=TAG_NOT_DEFINED_FOR_THIS_MESSAGE_TYPE 4=TAG_SPECIFIED_WITHOUT_A_VALUE
   5=VALUE_IS_INCORRECT 6=INCORRECT_DATA_FORMAT 9=COMPID_PROBLEM 10=SENDINGTIME_ACCURACY_PROBLEM 11=INVALID_MSGTYPE
   13~45=TAG_APPEARS_MORE_THAN_ONCE 14~45=TAG_SPECIFIED_OUT_OF_REQUIRED_ORDER 15~45=REPEATING_GROUP_FIELDS_OUT_OF_ORDER
   16~45=INCORRECT_NUMINGROUP_COUNT 18~5=INVALID_UNSUPPORTED_APPLICATION_VERSION 99~45=OTHER
 378 1=GT_RENEWAL 8~45=MARKET_OPTION 99~45=OTHER
-380 0?=OTHER 3=UNSUPPORTED_MESSAGE_TYPE 6~45=NOT_AUTHORIZED
+380 0?=OTHER 1=UNKNOWN_ID 2=UNKNOWN_SECURITY 3=UNSUPPORTED_MESSAGE_TYPE 6~45=NOT_AUTHORIZED
 434 1=ORDER_CANCEL_REQUEST 2=ORDER_CANCEL_REPLACE_REQUEST
 487 0=NEW
 530 1=SECURITY 2!=UNDERLYING 3!=PRODUCT 4!=CFI_CODE 5!=SECURITY_TYPE 6!=TRADING_SESSION 7=ALL_ORDERS 8~5!=MARKET
   9~5!=MARKET_SEGMENT A~5!=SECURITY_GROUP B~5!=ISSUER C~5!=UNDERLYING_ISSUER
 531 0=REJECTED 1=SECURITY 7=ALL_ORDERS
 532 0=NOT_SUPPORTED 1=UNKNOWN_SECURITY 99=OTHER
+559 0=SYMBOL 4=ALL_SECURITIES
+560 0=VALID_REQUEST 1=UNSUPPORTED_REQUEST 2=NO_INSTRUMENTS_FOUND 4=TEMPORARILY_UNAVAILABLE
 585 1=SECURITY 7=ALL_ORDERS
 638 0=PRIORITY_UNCHANGED 1=LOST_PRIORITY
 750 0=ACCEPTED 1=COMPLETED 2=REJECTED
@@ -103,6 +113,7 @@ _VALUES: Final = """
 1348 0=PROCESSED 1=NO_SUCH_APPLICATION 2=NOT_AVAILABLE
 1354 0=NO_SUCH_APPLICATION 1=NOT_AVAILABLE
 1426 2=STILL_ALIVE 3=RESEND_COMPLETED
+2446 1=BUY 2=SELL
 """
 """The values of each enumerated tag that the venue supports.
 
@@ -131,6 +142,9 @@ H OrderStatusRequest 37 11* 790 1 55* 54*
 q~45 OrderMassCancelRequest 11* 530* 55 54 60*
 AD~45 TradeCaptureReportRequest 568* 569* 263 17 880 55 580(75 60)
 AF~45 OrderMassStatusRequest 584* 585* 55 54
+V MarketDataRequest 262* 263 264 265 266 267(269*) 146(55*)
+e SecurityStatusRequest 324* 55 263
+x~45 SecurityListRequest 320* 559* 55 263
 """
 """Requests, with the tags that the venue acts on. To accept another order tag, add it to rows D and G."""
 _OUTBOUND: Final = """
@@ -143,6 +157,13 @@ r~45 OrderMassCancelReport 37* 1369~5* 11 530* 531* 532 533 55 54 60 58
 AE~45 TradeCaptureReport 571* 487 568 150 748 912 880 17 39~4 527 570* 55* 38~4 32* 31* 75* 6 60*
   552*(54* 37* 11 1 40 58) 797
 AQ~45 TradeCaptureReportRequestAck 568* 569* 748 749* 750* 58
+W MarketDataSnapshotFullRefresh 1180~5+ 1181~5+ 262 55* 779~5* 387~2
+  268*(269* 278~5+ 270 271 272 273 346 58 2446~+)
+X MarketDataIncrementalRefresh 1180~5+ 1181~5+ 1350~5+ 262
+  268*(279* 269 278 55 270 271 272 273 346 387~2 58 2446~+)
+Y MarketDataRequestReject 262* 281 58
+f SecurityStatus 324 55* 325 326
+y~45 SecurityList 320* 322* 560* 393 893 146(55 969~5+ 1140~5+ 561 58)
 """
 _INBOUND_EXTENDED: Final = """
 BW~45 ApplicationMessageRequest 1346* 1347* 1351(1355* 1182 1183)
@@ -163,6 +184,7 @@ _EXTENDED_PARTS: Final = {
 APPLICATION_MESSAGES: Final = {
     Port.ORDER_ENTRY: frozenset(["8", "9", "r", "j", "B", "D", "F", "G", "H", "q", "AF"]),
     Port.DROP_COPY: frozenset(["8", "9", "r", "j", "H", "AF", "B", "AD", "AE", "AQ", "BW", "BX", "BY"]),
+    Port.MARKET_DATA: frozenset(["j", "B", "V", "W", "X", "Y", "e", "f", "x", "y"]),
 }
 """The application message types sent or accepted on each port."""
 
@@ -177,14 +199,14 @@ extended45 8 1057 851 1=N 2=Y
 """One rule per line: version or dialect, MsgType, target tag, source tag and value mapping."""
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
-_PART = re.compile(r"(\d+)(?:~(\d+))?(\*?)(?:\(([^)]*)\))?")
+_PART = re.compile(r"(\d+)(?:~([\d+]+))?(\*?)(?:\(([^)]*)\))?")
 _VALUE = re.compile(r"([^~?!=]+)(?:~(\d+))?([?!]*)=(\w+)")
 
 
 def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
     """Yield the fields of a version and dialect, in tag order."""
-    used = {tag for message in messages(version, dialect) for tag in _tags(message.parts)}
-    used |= set(_tags((*parts(HEADER, version), *parts(TRAILER, version))))
+    used = {tag for message in messages(version, dialect) for tag in walk_tags(message.parts)}
+    used |= set(walk_tags((*parts(HEADER, version), *parts(TRAILER, version))))
     values = {int(tag): texts for tag, *texts in split_rows(_VALUES)}
     for number in sorted(used):
         field = FIELDS[b"%d" % number]
@@ -212,7 +234,7 @@ def messages(version: Version, dialect: Dialect) -> Iterator[Message]:
     """Yield all messages of a version and dialect."""
     yield from inbound_messages(version, dialect)
     extra = _EXTENDED_PARTS if dialect is Dialect.EXTENDED else {}
-    for line in _lines(_OUTBOUND):
+    for line in _lines(re.sub(r"~\d*\+", "~45" if dialect is Dialect.EXTENDED else r"\g<0>", _OUTBOUND)):
         yield from _messages((line + extra.get(re.split("[ ~]", line, maxsplit=1)[0], ""),), version)
     if dialect is Dialect.EXTENDED:
         yield from _messages(_lines(_OUTBOUND_EXTENDED), version)
@@ -257,7 +279,8 @@ def parts(text: str, version: Version) -> tuple[Part, ...]:
     )
 
 
-def _tags(members: tuple[Part, ...]) -> Iterator[int]:
+def walk_tags(members: tuple[Part, ...]) -> Iterator[int]:
+    """Yield the tags of the members, including those inside groups."""
     for member in members:
         yield member.tag
-        yield from _tags(member.parts)
+        yield from walk_tags(member.parts)

@@ -10,6 +10,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from gateway.fix.codec.fields import SOH
+from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH
 from gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
 from gateway.fix.instant import MICROSECONDS
 from gateway.messages.dictionary.dialect import Dialect
@@ -30,8 +31,8 @@ _RENDERED_TYPES: Final = frozenset(
     message.msg_type.encode()
     for message in messages(Version.FIX_4_4, Dialect.EXTENDED)
     if message.is_admin or message not in inbound_messages(Version.FIX_4_4, Dialect.EXTENDED)
-)
-"""The types that the venue renders. Any other message is an echo, which is already in the peer's version."""
+) - {SNAPSHOT_FULL_REFRESH, INCREMENTAL_REFRESH, SECURITY_LIST}
+"""The types that the venue renders as FIX 4.4. Echoes and market data are already in the peer's version."""
 
 
 class _Values(NamedTuple):

@@ -1,0 +1,1 @@
+"""The market data application: book, trade, security status and security list subscriptions over FIX."""

@@ -1,0 +1,231 @@
+"""The application on the market data port. It connects the feed to each session's Subscriber (decision 58)."""
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+
+from exchange.market_data.feed import MarketDataFeed
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.records.platform.session_journal import ReportRun
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.instant import Instant
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import LoggedOn
+from gateway.limits import GatewayLimits
+from gateway.market_data.encoder import MarketDataEncoder
+from gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
+from gateway.market_data.subscriber import Market, Subscriber, render_reject
+from gateway.messages.dictionary.wire_format import WireFormat
+from gateway.messages.venue_session import wire_format_of
+from gateway.operator_reader import OperatorReader
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.owned_session import OwnedSession
+
+_LOAD_WAIT_S = 2.0
+"""How long a gateway waits for the feed before it continues. Until a partition is loaded, it is reported as stale."""
+_ENVELOPE_BYTES = 512
+"""The part of `message_bytes` reserved for the header, the trailer and the fields outside the entries."""
+_BATCH_BYTES = 65_536
+"""Snapshots rendered for one session at a time. The rest are paced like any backlog."""
+log = logger()
+
+
+class MarketDataApplication:
+    """Serves a feed to FIX sessions. `references` has the reference data of each symbol partition.
+
+    `failed` gets the error if the feed cannot be loaded.
+    """
+
+    def __init__(self, feed: MarketDataFeed, references: Mapping[str, OperatorReader], limits: GatewayLimits) -> None:
+        self.limits = limits
+        self.market = Market(feed.instruments)
+        self.handlers: dict[SessionContext, MarketDataHandler] = {}
+        """The sessions that are logged on."""
+        self.conflations = 0
+        """The number of times that a session has fallen behind."""
+        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._feed = feed
+        self._references = references
+        self._encoders: dict[WireFormat, MarketDataEncoder] = {}
+        self._loading: dict[str, asyncio.Task[None]] = {}
+        feed.listeners.append(self._publish)
+
+    def profile(self, session: SessionContext) -> SessionProfile:
+        """See Application."""
+        return SessionProfile(frozenset(REQUEST_ID_TAGS))
+
+    def validate_logon(self, session: SessionContext, now: Instant) -> None:
+        """Accept every Logon."""
+
+    async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
+        """See Application. There is nothing to recover, because subscriptions end with their connection."""
+        wire_format, limits = wire_format_of(owned.fix), self.limits
+        if wire_format not in self._encoders:
+            entries_bytes = limits.message_bytes - limits.identifier_bytes - _ENVELOPE_BYTES
+            self._encoders[wire_format] = MarketDataEncoder(wire_format, entries_bytes)
+        return MarketDataHandler(self, session, owned, self._encoders[wire_format])
+
+    async def follow(self, partitions: Iterable[str]) -> None:
+        """Start loading new partitions. The wait is limited, so that market data never keeps a gateway from opening."""
+        for partition in partitions:
+            if partition not in self._loading:
+                self._loading[partition] = asyncio.get_running_loop().create_task(self._load(partition))
+        if self._loading:
+            await asyncio.wait(self._loading.values(), timeout=_LOAD_WAIT_S)
+        self.check_staleness(instant())
+
+    async def _load(self, partition: str) -> None:
+        try:
+            await self._feed.follow((partition,))
+        except Exception as error:
+            if not self.failed.done():
+                self.failed.set_exception(error)
+
+    def update_listed(self) -> None:
+        """Add the symbols that are new in reference data. Instruments are never removed."""
+        if len(self.market.listed) < sum(len(reader.instruments) for reader in self._references.values()):
+            for partition, reader in self._references.items():
+                self.market.listed |= dict.fromkeys(reader.instruments, partition)
+
+    def check_staleness(self, now: Instant) -> None:
+        """Notify the clients of partitions that have become stale or current. Call this periodically."""
+        self._clear_caches()  # in a quiet market, snapshots of many views would accumulate
+        self.update_listed()
+        stale = sorted({*self._feed.stale_partitions(now.wall), *self._loading.keys() - self._feed.markets.keys()})
+        if stale == list(self.market.stale):
+            return
+        if stale:
+            log.error("market data is stale", partitions=stale, limit="market_data_stale_ms")
+        else:
+            log.info("market data is current")
+        self.market.stale = stale
+        for handler in self.handlers.values():
+            handler.schedule_due()
+
+    def _publish(self, updates: Mapping[str, InstrumentUpdate]) -> None:
+        self._clear_caches()
+        now = instant()
+        for handler in list(self.handlers.values()):
+            handler.on_updates(updates, now)
+
+    def _clear_caches(self) -> None:
+        for encoder in self._encoders.values():
+            encoder.clear()
+
+    def close(self) -> None:
+        """Stop following the feed."""
+        self._feed.close()
+        for task in self._loading.values():
+            task.cancel()
+
+
+class MarketDataHandler(SessionHandler):
+    """Serves one market data session. All of its messages are transient, so a resend replaces them with a gap fill."""
+
+    def __init__(
+        self,
+        application: MarketDataApplication,
+        session: SessionContext,
+        owned: OwnedSession,
+        encoder: MarketDataEncoder,
+    ) -> None:
+        self.subscriber = Subscriber(application.market, encoder, application.limits)
+        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned)
+        self._application = application
+        self._session = session
+        self._owned = owned
+
+    def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        self.subscriber.clear()
+        self._application.handlers[self._session] = self
+
+    def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
+        self._application.update_listed()
+        room_bytes = min(_BATCH_BYTES, self._owned.room_bytes)
+        for message in messages:
+            _send(self._owned, self._answer(message, now), now)
+            room_bytes = self._backlog.send(room_bytes, now)
+        self.schedule_due()
+
+    def _answer(self, message: ApplicationMessage, now: Instant) -> list[Message]:
+        id_tag, longest = REQUEST_ID_TAGS[message.msg_type], self._application.limits.identifier_bytes
+        if len(message.fields[id_tag]) > longest:
+            self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, f"over {longest} bytes", now)
+            return []
+        try:
+            return self.subscriber.on_request(message, now.wall)
+        except RequestRejectedError as error:
+            self._session.rejections[error.reason.code.name] += 1
+            return [render_reject(message, error.reason)]
+
+    def on_resend_request(self) -> None:
+        self.subscriber.on_gap_fill()
+
+    def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant) -> None:
+        """Send the feed's updates in one write, or conflate them if the session has no room."""
+        owned, subscriber = self._owned, self.subscriber
+        if not owned.fix.established:
+            return
+        was_current = subscriber.notice is None
+        try:
+            messages = subscriber.on_updates(updates, owned.room_bytes, now.wall)
+            if was_current and subscriber.notice is not None:
+                self._application.conflations += 1
+                log.warning("market data conflated", session=owned.name, limit="outbound_bytes")
+            if messages:
+                _send(owned, messages, now)
+                owned.flush()
+            self.schedule_due()
+        except Exception as error:  # the other sessions must still get this update
+            owned.connection.failed(error)
+
+    def schedule_due(self) -> None:
+        """Have the session's replay send the waiting snapshots and notices, as fast as the client reads them."""
+        if self.subscriber.has_due:
+            self._owned.catch_up()
+
+    def on_logout(self, end: ConnectionEnd) -> None:
+        if self._application.handlers.get(self._session) is self:
+            del self._application.handlers[self._session]
+
+
+class _SnapshotBacklog:
+    """The ReportSource of a market data session. Its backlog is the snapshots and notices that are due."""
+
+    def __init__(self, subscriber: Subscriber, owned: OwnedSession) -> None:
+        self._subscriber = subscriber
+        self._owned = owned
+
+    def send(self, room_bytes: int, now: Instant) -> int:
+        """Send due messages until they fill `room_bytes`. Return the room that is left."""
+        while room_bytes > 0 and self._subscriber.has_due:
+            messages = self._subscriber.next_due(now.wall)
+            _send(self._owned, messages, now)
+            room_bytes -= sum(len(body) for _, body in messages)
+        return room_bytes
+
+    def has_backlog(self) -> bool:
+        return self._subscriber.has_due
+
+    def has_requeued(self) -> bool:
+        return False
+
+    async def send_backlog(self) -> bool:
+        return self.send(_BATCH_BYTES, instant()) < _BATCH_BYTES
+
+    async def go_live(self) -> bool:
+        return True
+
+    def suspend(self) -> None:
+        """Do nothing: updates depend on the session's room, so that a new snapshot does not interrupt them."""
+
+    async def render_resend(self, run: ReportRun, position: int, dialect: str) -> None:
+        """Return None: the journal of a market data session has no reports."""
+
+
+def _send(owned: OwnedSession, messages: Iterable[Message], now: Instant) -> None:
+    for msg_type, body in messages:
+        owned.fix.send_transient(msg_type, body, now)

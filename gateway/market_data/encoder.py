@@ -1,0 +1,228 @@
+"""Renders market data messages in one wire format, and caches them for all of its sessions. Sans-I/O.
+
+Unlike reports, these messages are not translated from FIX 4.4, which would repeat the work for every session. The
+message table decides which optional tags they have.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum
+from typing import Final
+
+from exchange.market_data.state import Candle, InstrumentState, Level
+from exchange.market_data.updates import InstrumentUpdate, UpdateAction
+from exchange.records.trading.market_data import PublicTrade
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import TradingPhase
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SECURITY_STATUS, SNAPSHOT_FULL_REFRESH
+from gateway.fix.dictionary.version import BY_BEGIN_STRING
+from gateway.fix.instant import MICROSECONDS
+from gateway.market_data.requests import EntryType, View
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.message_table import fields, messages, walk_tags
+from gateway.messages.dictionary.wire_format import WireFormat
+from gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
+
+_ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
+_STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)
+_TRADING_STATUS: Final = {TradingPhase.CONTINUOUS: 17, TradingPhase.HALTED: 2}
+"""SecurityTradingStatus(326): ready to trade, and trading halt."""
+_CONTINUED: Final = "\x0158=CONTINUED"
+
+
+class ListResult(IntEnum):
+    """SecurityRequestResult(560)."""
+
+    VALID = 0
+    UNSUPPORTED = 1
+    NO_INSTRUMENTS = 2
+    UNAVAILABLE = 4
+
+
+class MarketDataEncoder:
+    """Renders messages whose entries take at most `entries_bytes` each. Call `clear` whenever the feed changes.
+
+    The bodies of snapshots and increments lack the fields of `format_prefix`, which differ between subscriptions.
+    """
+
+    def __init__(self, wire_format: WireFormat, entries_bytes: int) -> None:
+        edition = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
+        tags = {message.msg_type: frozenset(walk_tags(message.parts)) for message in messages(*edition)}
+        self._snapshot_tags, self._increment_tags, self._list_tags = tags["W"], tags["X"], tags.get("y", frozenset())
+        defined = next(field.values for field in fields(*edition) if field.number == 269)
+        self.entry_types: Mapping[bytes, EntryType] = {value.encode(): EntryType(value) for value in defined}
+        """The entry types of this FIX version, by value."""
+        self.entries_bytes = entries_bytes
+        self._dropped_decimals = MICROSECONDS - wire_format.decimals
+        self._snapshots: dict[tuple[str, View], list[Message]] = {}
+        self._increments: dict[tuple[str, View], list[Message]] = {}
+
+    def clear(self) -> None:
+        """Discard the cached messages."""
+        self._snapshots.clear()
+        self._increments.clear()
+
+    def format_prefix(self, request_id: bytes, instrument: InstrumentState, previous: int | None) -> bytes:
+        """Format the first fields of a W or X. `previous` is the book sequence number that an X continues."""
+        if 1181 not in self._snapshot_tags:
+            return b"262=%b\x01" % request_id
+        last = b"" if previous is None else b"1350=%d\x01" % previous
+        symbol = instrument.definition.symbol.encode("latin-1")
+        return b"1180=%b\x011181=%d\x01%b262=%b\x01" % (symbol, instrument.sequence, last, request_id)
+
+    # --- snapshots
+
+    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: int) -> list[Message]:
+        """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow as new entries of increments."""
+        key = instrument.definition.symbol, view
+        if key not in self._snapshots:
+            self._snapshots[key] = self._render_snapshot(instrument, view, now_ns)
+        return self._snapshots[key]
+
+    def _render_snapshot(self, instrument: InstrumentState, view: View, now_ns: int) -> list[Message]:
+        texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
+        head, summary = symbol, []
+        if 779 in self._snapshot_tags:
+            head += f"779={self._format_time(instrument.time or now_ns)}\x01"
+        if EntryType.TRADE in view.entry_types:
+            head += _format_total_volume(instrument, self._snapshot_tags)
+            summary += [self._format_trade(instrument, it, "", self._snapshot_tags) for it in instrument.trades[-1:]]
+        if instrument.statistics is not None:
+            for entry_type in filter(view.entry_types.__contains__, _STATISTICS):
+                summary.append(f"269={entry_type}\x01{_format_statistic(entry_type, instrument.statistics, texts)}")
+        levels = [
+            (f"269={entry_type}\x01", instrument.ladder(side).top(view.depth))
+            for side, entry_type in _ENTRY_TYPE_OF_SIDE.items()
+            if entry_type in view.entry_types
+        ]
+        entries = (start + _format_level(level, texts) for start, side in levels for level in side)
+        first = next(split_by_size(entries, self.entries_bytes - sum(map(len, summary))), [])
+        remaining, sent = [], len(first)
+        for start, side in levels:
+            remaining += [f"279=0\x01{start}{symbol}{_format_level(level, texts)}" for level in side[sent:]]
+            sent = max(0, sent - len(side))
+        body = head.encode("latin-1") + _encode_entries(first + summary, is_continued=bool(remaining))
+        return [(SNAPSHOT_FULL_REFRESH, body), *self._encode_increments(remaining)]
+
+    # --- increments
+
+    def render_increments(self, update: InstrumentUpdate, view: View) -> list[Message]:
+        """Return the MarketDataIncrementalRefresh(X) messages of an update. There are none if the view is unchanged."""
+        key = update.instrument.definition.symbol, view
+        if key not in self._increments:
+            self._increments[key] = self._encode_increments(self._format_changes(update, view))
+        return self._increments[key]
+
+    def _format_changes(self, update: InstrumentUpdate, view: View) -> list[str]:
+        instrument, wanted = update.instrument, view.entry_types
+        texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
+        entries = []
+        if EntryType.TRADE in wanted and update.trades:
+            tags = self._increment_tags
+            entries += ["279=0\x01" + self._format_trade(instrument, trade, symbol, tags) for trade in update.trades]
+            entries[-1] += _format_total_volume(instrument, tags)
+        for action, side, level in update.level_changes(view.depth):
+            if (entry_type := _ENTRY_TYPE_OF_SIDE[side]) in wanted:
+                is_delete = action is UpdateAction.DELETE
+                values = f"270={texts.prices[level.price]}\x01" if is_delete else _format_level(level, texts)
+                entries.append(f"279={action}\x01269={entry_type}\x01{symbol}{values}")
+        if update.trades or update.is_new_day:
+            day = instrument.statistics
+            entries += [
+                f"279=2\x01269={entry_type}\x01{symbol}"
+                if day is None
+                else f"279=0\x01269={entry_type}\x01{symbol}{_format_statistic(entry_type, day, texts)}"
+                for entry_type in _STATISTICS
+                if entry_type in wanted
+            ]
+        return entries
+
+    def _encode_increments(self, entries: Iterable[str]) -> list[Message]:
+        parts = list(split_by_size(entries, self.entries_bytes))
+        return [(INCREMENTAL_REFRESH, _encode_entries(part, is_continued=part is not parts[-1])) for part in parts]
+
+    def _format_trade(self, instrument: InstrumentState, trade: PublicTrade, symbol: str, tags: frozenset[int]) -> str:
+        texts = UNIT_TEXTS[instrument.definition.units]
+        date, _, time = self._format_time(trade.time).partition("-")
+        trade_id = f"278={instrument.format_trade_id(trade)}\x01" if 278 in tags else ""
+        aggressor = f"2446={trade.aggressor}\x01" if 2446 in tags else ""
+        return (
+            f"269=2\x01{trade_id}{symbol}270={texts.prices[trade.price]}\x01271={texts.quantities[trade.quantity]}\x01"
+            f"272={date}\x01273={time}\x01{aggressor}"
+        )
+
+    def _format_time(self, time_ns: int) -> str:
+        text = timestamp_text(time_ns).decode()
+        return text[: -self._dropped_decimals].rstrip(".") if self._dropped_decimals else text
+
+    # --- reference data
+
+    def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> Message:
+        """Return a SecurityStatus(f) with the instrument's trading phase."""
+        symbol, status = instrument.definition.symbol.encode("latin-1"), _TRADING_STATUS[instrument.phase]
+        unsolicited = b"Y" if is_unsolicited else b"N"
+        return SECURITY_STATUS, b"324=%b\x0155=%b\x01325=%b\x01326=%d\x01" % (request_id, symbol, unsolicited, status)
+
+    def render_list(
+        self, request_id: bytes, instruments: Sequence[InstrumentState], result: ListResult, now_ns: int
+    ) -> list[Message]:
+        """Return a SecurityList(y) in as many fragments as it needs. The time makes SecurityResponseID(322) unique."""
+        parts = list(split_by_size(map(self._format_definition, instruments), self.entries_bytes)) or [[]]
+        fragments = []
+        for number, part in enumerate(parts, 1):
+            is_last = "Y" if number == len(parts) else "N"
+            body = f"322={now_ns}-{number}\x01560={result}\x01393={len(instruments)}\x01893={is_last}\x01"
+            body += f"146={len(part)}\x01{''.join(part)}" if part else ""
+            fragments.append((SECURITY_LIST, b"320=%b\x01%b" % (request_id, body.encode("latin-1"))))
+        return fragments
+
+    def _format_definition(self, instrument: InstrumentState) -> str:
+        definition = instrument.definition
+        texts = UNIT_TEXTS[definition.units]
+        tick, largest = texts.prices[1], texts.quantities[definition.max_order_qty]
+        rules = f"969={tick}\x011140={largest}\x01" if 969 in self._list_tags else ""
+        text = f"tick size {tick}; largest order {largest}; quoted in {definition.quote_asset}"
+        return f"55={definition.symbol}\x01{rules}561={texts.quantities[1]}\x0158={text}\x01"
+
+
+def split_by_size(texts: Iterable[str], limit: int) -> Iterator[list[str]]:
+    """Split texts into lists of at most `limit` characters. A longer text gets a list of its own."""
+    part: list[str] = []
+    size = 0
+    for text in texts:
+        size += len(text)
+        if size > limit and part:
+            yield part
+            part, size = [], len(text)
+        part.append(text)
+    if part:
+        yield part
+
+
+def _encode_entries(entries: list[str], is_continued: bool) -> bytes:
+    """Encode the group NoMDEntries(268). FIX has no fragments for W and X, so the last entry's Text(58) marks them."""
+    if is_continued:
+        # In the standard field order, only AggressorSide(2446) follows Text.
+        before, tag, after = entries[-1][:-1].partition("\x012446=")
+        entries = [*entries[:-1], f"{before}{_CONTINUED}{tag}{after}\x01"]
+    return f"268={len(entries)}\x01{''.join(entries)}".encode("latin-1")
+
+
+def _format_level(level: Level, texts: UnitTexts) -> str:
+    return f"270={texts.prices[level.price]}\x01271={texts.quantities[level.quantity]}\x01346={level.orders}\x01"
+
+
+def _format_statistic(entry_type: EntryType, day: Candle, texts: UnitTexts) -> str:
+    if entry_type is EntryType.VOLUME:
+        return f"271={texts.quantities[day.volume]}\x01"
+    price = day.open if entry_type is EntryType.OPEN else day.high if entry_type is EntryType.HIGH else day.low
+    return f"270={texts.prices[price]}\x01"
+
+
+def _format_total_volume(instrument: InstrumentState, tags: frozenset[int]) -> str:
+    """Format TotalVolumeTraded(387), which FIX 4.2 has instead of a volume entry."""
+    if 387 not in tags:
+        return ""
+    volume = 0 if instrument.statistics is None else instrument.statistics.volume
+    return f"387={UNIT_TEXTS[instrument.definition.units].quantities[volume]}\x01"

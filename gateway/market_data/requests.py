@@ -1,0 +1,109 @@
+"""Parses and validates MarketDataRequest(V), SecurityStatusRequest(e) and SecurityListRequest(x). Sans-I/O."""
+
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from gateway.fix.codec.fields import Fields, parse_unsigned, printable_value
+from gateway.fix.codec.groups import group_entries
+from gateway.fix.dictionary.tags import MARKET_DATA_REQUEST, SECURITY_LIST_REQUEST, SECURITY_STATUS_REQUEST, Tag
+from gateway.fix.reject_reasons import Reason
+from gateway.messages.gateway_rejects import GatewayRejectReason
+
+REQUEST_ID_TAGS: Final = {MARKET_DATA_REQUEST: b"262", SECURITY_STATUS_REQUEST: b"324", SECURITY_LIST_REQUEST: b"320"}
+"""The tag that identifies a request, by MsgType."""
+
+_UNSUPPORTED_TAGS: Final = (b"286", b"386", b"546", b"812", b"815", b"1070", b"1310", b"2447")
+"""Filters and instructions of a MarketDataRequest that the venue does not apply."""
+
+
+class RequestType(StrEnum):
+    """SubscriptionRequestType(263)."""
+
+    SNAPSHOT = "0"
+    SUBSCRIBE = "1"
+    UNSUBSCRIBE = "2"
+
+
+class EntryType(StrEnum):
+    """MDEntryType(269)."""
+
+    BID = "0"
+    OFFER = "1"
+    TRADE = "2"
+    OPEN = "4"
+    HIGH = "7"
+    LOW = "8"
+    VOLUME = "B"
+
+
+class View(NamedTuple):
+    """The part of an instrument's market data that a subscriber receives. `depth` counts levels, and 0 selects all."""
+
+    depth: int
+    entry_types: frozenset[EntryType]
+
+
+class BookRequest(NamedTuple):
+    """The terms of a MarketDataRequest. Without `is_incremental`, each update is a full refresh."""
+
+    symbols: tuple[str, ...]
+    view: View
+    is_incremental: bool
+
+
+class RequestRejectedError(Exception):
+    """A request is rejected as a whole, for `reason`."""
+
+    def __init__(self, reason: Reason) -> None:
+        super().__init__(reason.text)
+        self.reason = reason
+
+
+def parse_request_type(msg_type: bytes, fields: Fields) -> RequestType:
+    """Return what a request asks for. Raises RequestRejectedError. Only a SecurityListRequest has a default."""
+    value = fields.get(b"263", b"0" if msg_type == SECURITY_LIST_REQUEST else None)
+    if value is None:  # the session has rejected any value other than those of RequestType
+        raise _invalid(GatewayRejectReason.MD_REQUEST_TYPE_MISSING, fields, b"263", "0 1 2")
+    return RequestType(value.decode())
+
+
+def parse_book_request(
+    fields: Fields, listed: Collection[str], entry_types: Mapping[bytes, EntryType], max_depth: int
+) -> BookRequest:
+    """Parse a MarketDataRequest for a snapshot or a subscription. Raises RequestRejectedError.
+
+    `listed` has the venue's symbols, and `entry_types` the types that the session's FIX version defines.
+    """
+    entries = group_entries(fields, b"146") or ({},)
+    symbols = tuple(dict.fromkeys(parse_symbol(entry, listed) for entry in entries))
+    depth = parse_unsigned(fields.get(b"264", b""), 9)
+    if not 0 <= depth <= max_depth:
+        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_DEPTH, fields, b"264", f"0 to {max_depth}")
+    update_type = fields.get(b"265", b"1")
+    if update_type not in (b"0", b"1"):
+        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_UPDATE_TYPE, fields, b"265", "0 1")
+    if fields.get(b"266", b"Y") != b"Y":
+        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_AGGREGATION, fields, b"266", "Y")
+    wanted = set()
+    for entry in group_entries(fields, b"267") or ({},):
+        if entry.get(b"269") not in entry_types:
+            raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_ENTRY_TYPE, entry, b"269", " ".join(entry_types.values()))
+        wanted.add(entry_types[entry[b"269"]])
+    for tag in _UNSUPPORTED_TAGS:
+        if tag in fields:
+            raise RequestRejectedError(GatewayRejectReason.MD_UNSUPPORTED_TAG.format(detail=f"omit tag {tag.decode()}"))
+    return BookRequest(symbols, View(depth, frozenset(wanted)), update_type == b"1")
+
+
+def parse_symbol(fields: Fields, listed: Collection[str]) -> str:
+    """Return the Symbol(55) of a message or group entry. Raises RequestRejectedError unless it is in `listed`."""
+    symbol = fields.get(Tag.SYMBOL, b"").decode("latin-1")
+    if symbol not in listed:
+        detail = printable_value(fields, Tag.SYMBOL) or "absent"
+        raise RequestRejectedError(GatewayRejectReason.MD_UNKNOWN_SYMBOL.format(detail=detail))
+    return symbol
+
+
+def _invalid(code: GatewayRejectReason, fields: Fields, tag: bytes, allowed: str) -> RequestRejectedError:
+    return RequestRejectedError(code.format(detail=f"{printable_value(fields, tag) or 'absent'}; allowed: {allowed}"))

@@ -1,0 +1,281 @@
+"""The subscriptions of one session, and the messages that each is due. Sans-I/O.
+
+Nothing is queued. A subscription that misses an update is marked for a new snapshot instead (decision 58).
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from exchange.market_data.state import InstrumentState
+from exchange.market_data.updates import InstrumentUpdate
+from gateway.fix.codec.fields import Fields, encode_fields, printable_value
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import (
+    BUSINESS_MESSAGE_REJECT,
+    INCREMENTAL_REFRESH,
+    MARKET_DATA_REQUEST,
+    MARKET_DATA_REQUEST_REJECT,
+    SECURITY_LIST_REQUEST,
+    Tag,
+)
+from gateway.fix.reject_reasons import NO_REASON, Reason
+from gateway.fix.session.writer import encode_text
+from gateway.limits import GatewayLimits
+from gateway.market_data.encoder import ListResult, MarketDataEncoder, split_by_size
+from gateway.market_data.requests import (
+    REQUEST_ID_TAGS,
+    BookRequest,
+    RequestRejectedError,
+    RequestType,
+    parse_book_request,
+    parse_request_type,
+    parse_symbol,
+)
+from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.messages.news import news
+
+_ALL_SYMBOLS: Final = ""
+"""Stands for the symbol in a request for the whole security list."""
+_CONFLATED_NEWS: Final = news(
+    "MARKET_DATA_CONFLATED", ("the session fell behind, so updates and trades were skipped", "snapshots follow")
+)
+_GAP_FILLED_NEWS: Final = news("MARKET_DATA_GAP_FILLED", ("market data is not resent", "snapshots follow"))
+_BUSINESS_REJECT_REASONS: Final[Mapping[object, int]] = {
+    GatewayRejectReason.MD_UNKNOWN_REQUEST_ID: 1,
+    GatewayRejectReason.MD_UNKNOWN_SYMBOL: 2,
+}
+
+
+@dataclass(slots=True)
+class Market:
+    """What all subscribers of a gateway read.
+
+    `instruments`: the feed's state, by symbol. `listed`: the partition of each symbol in reference data, which can be
+    ahead of the feed. `stale`: the partitions whose market data is not current.
+    """
+
+    instruments: Mapping[str, InstrumentState]
+    listed: dict[str, str] = field(default_factory=dict)
+    stale: Collection[str] = ()
+
+
+@dataclass(slots=True, eq=False)
+class _Subscription:
+    """An accepted request. `book` is set for a MarketDataRequest. Unless `has_updates`, it ends with its snapshots.
+
+    `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot.
+    """
+
+    msg_type: bytes
+    request_id: bytes
+    has_updates: bool
+    book: BookRequest | None
+    sequences: dict[str, int | None]
+
+
+class Subscriber:
+    """One session's subscriptions. After any call, send the result of `next_due` while `has_due` is true.
+
+    Times are in nanoseconds UTC.
+    """
+
+    def __init__(self, market: Market, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
+        self.subscriptions = 0
+        """The number of subscriptions and unanswered snapshot requests. Each symbol of a request counts as one."""
+        self.notice: Message | None = None
+        """The News that explains the next snapshots, if the client did not request them."""
+        self._market = market
+        self._encoder = encoder
+        self._limits = limits
+        self._active: dict[tuple[bytes, bytes], _Subscription] = {}
+        """By MsgType and request ID."""
+        self._due: dict[tuple[_Subscription, str], None] = {}
+        """The snapshots to send, in order."""
+        self._announced_stale: dict[str, bool | None] = {}
+        """By partition: what the client was last told, or None if a gap fill may have replaced that News."""
+
+    # --- requests
+
+    def clear(self) -> None:
+        """End all subscriptions, and forget what the client was told."""
+        self._active.clear()
+        self._due.clear()
+        self._announced_stale.clear()
+        self.subscriptions, self.notice = 0, None
+
+    def on_request(self, message: ApplicationMessage, now_ns: int) -> list[Message]:
+        """Start or end a subscription, and return any immediate reply. Raises RequestRejectedError."""
+        msg_type, fields = message.msg_type, message.fields
+        id_tag = REQUEST_ID_TAGS[msg_type]
+        key, detail = (msg_type, fields[id_tag]), printable_value(fields, id_tag) or ""
+        request_type = parse_request_type(msg_type, fields)
+        if request_type is RequestType.UNSUBSCRIBE:
+            if key not in self._active:
+                raise RequestRejectedError(GatewayRejectReason.MD_UNKNOWN_REQUEST_ID.format(detail=detail))
+            subscription = self._active[key]
+            self._remove(subscription, list(subscription.sequences))
+            return []
+        if key in self._active:
+            raise RequestRejectedError(GatewayRejectReason.MD_DUPLICATE_REQUEST_ID.format(detail=detail))
+        listed, book = self._market.listed, None
+        if msg_type == MARKET_DATA_REQUEST:
+            book = parse_book_request(fields, listed, self._encoder.entry_types, self._limits.market_data_depth)
+            symbols = book.symbols
+        elif msg_type != SECURITY_LIST_REQUEST:
+            symbols = (parse_symbol(fields, listed),)
+        elif result := self._validate_list_request(fields):
+            return self._encoder.render_list(key[1], (), result, now_ns)
+        else:
+            symbols = (parse_symbol(fields, listed) if fields[b"559"] == b"0" else _ALL_SYMBOLS,)
+        if self.subscriptions + len(symbols) > (limit := self._limits.market_data_subscriptions):
+            raise RequestRejectedError(GatewayRejectReason.MD_TOO_MANY_SUBSCRIPTIONS.format(limit))
+        subscription = _Subscription(*key, request_type is RequestType.SUBSCRIBE, book, dict.fromkeys(symbols))
+        self._active[key] = subscription
+        self.subscriptions += len(symbols)
+        self._due |= dict.fromkeys((subscription, symbol) for symbol in symbols)
+        return []
+
+    def _validate_list_request(self, fields: Fields) -> ListResult:
+        listed = self._market.listed
+        if fields.get(b"559") == b"0":
+            is_listed = fields.get(Tag.SYMBOL, b"").decode("latin-1") in listed
+            return ListResult.VALID if is_listed else ListResult.NO_INSTRUMENTS
+        if fields.get(b"559") != b"4":
+            return ListResult.UNSUPPORTED
+        return ListResult.VALID if listed.keys() <= self._market.instruments.keys() else ListResult.UNAVAILABLE
+
+    def _remove(self, subscription: _Subscription, symbols: Iterable[str]) -> None:
+        for symbol in symbols:
+            del subscription.sequences[symbol]
+            self._due.pop((subscription, symbol), None)
+            self.subscriptions -= 1
+        if not subscription.sequences:
+            del self._active[subscription.msg_type, subscription.request_id]
+
+    # --- updates
+
+    def on_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: int) -> list[Message]:
+        """Return the messages for the feed's updates. Once they fill `room_bytes`, further updates are conflated."""
+        messages: list[Message] = []
+        for subscription in self._active.values():
+            for symbol, sequence in subscription.sequences.items():
+                if sequence is None:
+                    if symbol in updates:  # the feed may not have had the instrument before
+                        self._due[subscription, symbol] = None
+                elif not (rendered := self._render_update(subscription, symbol, updates, now_ns)):
+                    continue
+                elif room_bytes > 0:
+                    messages += self._address(subscription, symbol, rendered)
+                    room_bytes -= sum(len(body) for _, body in rendered)
+                else:
+                    self._invalidate(subscription, symbol, _CONFLATED_NEWS)
+        return messages
+
+    def _render_update(
+        self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate], now_ns: int
+    ) -> list[Message]:
+        encoder, book = self._encoder, subscription.book
+        if symbol == _ALL_SYMBOLS:
+            added = [update.instrument for update in updates.values() if update.is_new_instrument]
+            return encoder.render_list(subscription.request_id, added, ListResult.VALID, now_ns) if added else []
+        update = updates.get(symbol)
+        if update is None or subscription.msg_type == SECURITY_LIST_REQUEST:
+            return []
+        if book is None:
+            return (
+                [encoder.render_status(subscription.request_id, update.instrument, is_unsolicited=True)]
+                if update.is_new_phase
+                else []
+            )
+        increments = encoder.render_increments(update, book.view)
+        if book.is_incremental or not increments:
+            return increments
+        return encoder.render_snapshot(update.instrument, book.view, now_ns)
+
+    def _address(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
+        """Complete shared messages with a subscription's own fields, and record that they were sent."""
+        if subscription.book is None:
+            subscription.sequences[symbol] = 0
+            return rendered
+        instrument, previous, messages = self._market.instruments[symbol], subscription.sequences[symbol], []
+        for msg_type, body in rendered:
+            continued = previous if msg_type == INCREMENTAL_REFRESH else None
+            prefix = self._encoder.format_prefix(subscription.request_id, instrument, continued)
+            messages.append((msg_type, prefix + body))
+            previous = instrument.sequence
+        subscription.sequences[symbol] = previous
+        return messages
+
+    def on_gap_fill(self) -> None:
+        """Schedule new snapshots and notices, because the client may have missed any message."""
+        self._announced_stale = dict.fromkeys(self._announced_stale)
+        for subscription in self._active.values():
+            for symbol, sequence in subscription.sequences.items():
+                if sequence is not None:
+                    self._invalidate(subscription, symbol, _GAP_FILLED_NEWS)
+
+    def _invalidate(self, subscription: _Subscription, symbol: str, notice: Message) -> None:
+        subscription.sequences[symbol] = self._due[subscription, symbol] = None
+        self.notice = notice
+
+    # --- snapshots and notices
+
+    @property
+    def has_due(self) -> bool:
+        """Whether a snapshot or a notice is waiting to be sent."""
+        return bool(self._due or self.notice or self._find_unannounced())
+
+    def next_due(self, now_ns: int) -> list[Message]:
+        """Return the waiting notices or, if there are none, the next snapshot."""
+        if self.notice is not None:
+            notice, self.notice = self.notice, None
+            return [notice]
+        if partitions := self._find_unannounced():
+            return [message for partition in partitions for message in self._announce(partition)]
+        subscription, symbol = key = next(iter(self._due))
+        del self._due[key]
+        if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
+            return []  # due again when the feed announces the instrument
+        messages = self._address(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
+        if not subscription.has_updates:
+            self._remove(subscription, (symbol,))
+        return messages
+
+    def _render_snapshot(self, subscription: _Subscription, symbol: str, now_ns: int) -> list[Message]:
+        instruments, encoder = self._market.instruments, self._encoder
+        if subscription.book is not None:
+            return encoder.render_snapshot(instruments[symbol], subscription.book.view, now_ns)
+        if subscription.msg_type != SECURITY_LIST_REQUEST:
+            return [encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)]
+        symbols = sorted(instruments) if symbol == _ALL_SYMBOLS else [symbol]
+        return encoder.render_list(
+            subscription.request_id, [instruments[it] for it in symbols], ListResult.VALID, now_ns
+        )
+
+    def _find_unannounced(self) -> list[str]:
+        stale, announced = self._market.stale, self._announced_stale
+        if not stale and not announced:
+            return []
+        return sorted(name for name in {*stale, *announced} if announced.get(name, False) != (name in stale))
+
+    def _announce(self, partition: str) -> list[Message]:
+        is_stale = self._announced_stale[partition] = partition in self._market.stale
+        symbols = (f"{symbol} " for symbol, home in self._market.listed.items() if home == partition)
+        headline = "MARKET_DATA_STALE" if is_stale else "MARKET_DATA_CURRENT"
+        return [news(headline, ("".join(it).rstrip(),)) for it in split_by_size(symbols, self._encoder.entries_bytes)]
+
+
+def render_reject(message: ApplicationMessage, reason: Reason) -> Message:
+    """Return a MarketDataRequestReject(Y), or a BusinessMessageReject(j) for the requests that have no reject type."""
+    request_id, code = message.fields[REQUEST_ID_TAGS[message.msg_type]], reason.code
+    if message.msg_type == MARKET_DATA_REQUEST:
+        body = encode_fields((b"262", request_id), (b"281", None if code.reason == NO_REASON else code.reason))
+        return MARKET_DATA_REQUEST_REJECT, body + encode_text(reason)
+    body = encode_fields(
+        (Tag.REF_SEQ_NUM, message.msg_seq_num),
+        (Tag.REF_MSG_TYPE, message.msg_type),
+        (b"379", request_id),
+        (Tag.BUSINESS_REJECT_REASON, _BUSINESS_REJECT_REASONS.get(code, 0)),
+    )
+    return BUSINESS_MESSAGE_REJECT, body + encode_text(reason)

@@ -1,0 +1,199 @@
+"""Market data sessions on a gateway that also serves order entry and drop copy, over real sockets."""
+
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from exchange.records.codec import encode
+from exchange.records.trading import operator_commands, reference_data
+from exchange.records.trading.operator_commands import InstrumentHalted
+from exchange.records.trading.reference_data import InstrumentAdded, SessionAdded
+from gateway.fix.instant import Instant
+from gateway.run_gateway import Gateway
+from tests.gateway.fix_client import FixClient, numbers
+from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, Venue, on_uvloop, until, venue
+from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
+
+SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
+NEVER_STALE_MS = 2**52
+"""This venue has no clock ticks, so its market data would always be stale."""
+
+
+@asynccontextmanager
+async def subscribed(**limits: int) -> AsyncIterator[tuple[Venue, FixClient, FixClient]]:
+    """Yield a venue, an order-entry client, and a client that has subscribed to the empty book of ALFA."""
+    async with venue(True, market_data_stale_ms=NEVER_STALE_MS, conflation_ms=1, **limits) as running:
+        trader, subscriber = await running.logged_on(), await running.logged_on("ACME-MD", receive_buffer=4096)
+        await subscriber.send(subscriber.frame("V", SUBSCRIBE))
+        assert await read_bodies(subscriber, 1) == ["35=W|262=M1|55=ALFA|268=0|"]
+        yield running, trader, subscriber
+
+
+async def read_bodies(client: FixClient, count: int) -> list[str]:
+    """Read frames, and remove the header fields other than MsgType."""
+    return [frame.partition("49=")[0] + frame.partition("|52=T|")[2] for frame in await client.frames(count)]
+
+
+async def assert_nothing_follows_an_order(running: Venue, trader: FixClient, subscriber: FixClient) -> None:
+    await trader.order("Z1", "buy 1 ALFA 1.00")
+    await until(lambda: 100 in running.gateway.market_data.market.instruments["ALFA"].bids.levels)
+    assert len(await subscriber.heartbeat("T1")) == 1
+
+
+@on_uvloop
+async def test_subscriber_receives_orders_and_trades_without_their_parties() -> None:
+    async with subscribed() as (_, trader, subscriber):
+        await trader.order("A1", "buy 10 ALFA 9.90")
+        assert await read_bodies(subscriber, 1) == ["35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.90|271=10|346=1|"]
+        await trader.order("A2", "sell 14 ALFA 9.80")
+        _, entries = parse_refresh((await subscriber.frames(1))[0])
+        trade_id = (await trader.until("|150=F|"))[-1].partition("|527=")[2].partition("|")[0]
+        assert [{tag: value for tag, value in entry.items() if tag not in (272, 273)} for entry in entries] == [
+            {279: "0", 269: "2", 278: trade_id, 55: "ALFA", 270: "9.90", 271: "10"},
+            {279: "2", 269: "0", 55: "ALFA", 270: "9.90"},
+            {279: "0", 269: "1", 55: "ALFA", 270: "9.80", 271: "4", 346: "1"},
+        ]
+
+
+@on_uvloop
+async def test_resend_request_gets_a_gap_fill_and_new_snapshots() -> None:
+    async with subscribed() as (_, trader, subscriber):
+        await trader.order("A1", "buy 10 ALFA 9.90")
+        assert numbers(await subscriber.frames(1)) == [3]
+        await subscriber.send(subscriber.frame("2", "7=3|16=0|"))
+        assert await read_bodies(subscriber, 3) == [
+            "35=4|43=Y|122=T|123=Y|36=4|",
+            "35=B|148=MARKET_DATA_GAP_FILLED|33=1|58=market data is not resent; snapshots follow|",
+            "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=10|346=1|",
+        ]
+
+
+@on_uvloop
+async def test_subscriptions_end_with_the_connection() -> None:
+    async with subscribed() as (running, trader, subscriber):
+        await subscriber.log_off()
+        await assert_nothing_follows_an_order(running, trader, await running.reconnect(subscriber, 4))
+        assert running.gateway.status().counters.market_data_subscriptions == 0
+
+
+@on_uvloop
+async def test_subscriptions_end_with_a_sequence_reset() -> None:
+    async with subscribed() as (running, trader, subscriber):
+        subscriber.number = 1
+        await subscriber.log_on("98=0|108=30|141=Y|")
+        assert await read_bodies(subscriber, 1) == ["35=A|98=0|108=30|141=Y|"]
+        await assert_nothing_follows_an_order(running, trader, subscriber)
+
+
+@on_uvloop
+async def test_slow_subscriber_is_conflated_and_does_not_delay_others() -> None:
+    async with subscribed(outbound_bytes=8192) as (running, trader, slow):
+        fast = await running.logged_on("BOLT-MD")
+        await fast.send(fast.frame("V", SUBSCRIBE))
+        await fast.frames(1)
+        rounds = 0
+        while rounds < 30 or not running.gateway.market_data.conflations:
+            prices = [f"{rounds + 1}.{cents:02}" for cents in range(40)]
+            await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in prices))
+            assert all(frame.startswith("35=X|") for frame in await fast.until(f"|270={prices[-1]}|"))
+            assert running.connection("ACME-MD").transport.get_write_buffer_size() < 2 * 8192
+            rounds += 1
+        book = RebuiltBook(0)
+        book.apply({35: "W"}, [])
+        for frame in (await slow.until("|148=MARKET_DATA_CONFLATED|"))[:-1] + await slow.until(f"|270={rounds}.39|"):
+            book.apply(*parse_refresh(frame))
+        assert book.levels(BID)[0] == (f"{rounds}.39", "1", 1)
+        assert len(book.levels(BID)) == rounds * 40
+
+
+@on_uvloop
+async def test_large_book_and_burst_of_trades_stay_within_message_bytes() -> None:
+    async with subscribed(message_bytes=2048) as (running, trader, subscriber):
+        await subscriber.send(subscriber.frame("V", "262=M1|263=2|"))
+        await subscriber.heartbeat("T1")
+        await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in range(1, 301)))
+        await until(lambda: len(running.gateway.market_data.market.instruments["ALFA"].bids.prices) == 300)
+        await subscriber.send(subscriber.frame("V", SUBSCRIBE))
+        frames = await subscriber.until("|270=1.00|")
+        await trader.order("S1", "sell 300 ALFA 1")
+        book = RebuiltBook(0)
+        for frame in frames:
+            book.apply(*parse_refresh(frame))
+        assert len(book.levels(BID)) == 300
+        while book.levels(BID):
+            frames += await subscriber.frames(1)
+            book.apply(*parse_refresh(frames[-1]))
+        assert len(set(book.trade_ids)) == 300
+        assert max(map(len, subscriber.received.split(b"8=FIX"))) < 2048
+        assert sum("|58=CONTINUED|" not in frame for frame in frames) == 2
+
+
+@on_uvloop
+async def test_pipelined_snapshot_requests_are_all_answered_in_order() -> None:
+    async with subscribed(outbound_bytes=512) as (_, _, subscriber):
+        requests = (SUBSCRIBE.replace("M1|263=1", f"S{number}|263=0") for number in range(100))
+        await subscriber.send(b"".join(subscriber.frame("V", body) for body in requests))
+        assert await read_bodies(subscriber, 100) == [f"35=W|262=S{number}|55=ALFA|268=0|" for number in range(100)]
+
+
+@on_uvloop
+async def test_malformed_requests_get_a_session_level_reject() -> None:
+    async with subscribed() as (_, _, subscriber):
+        for body, expected in (
+            ("262=M2|263=1|264=0|267=2|269=0|269=1|146=2|55=ALFA|", "|371=146|372=V|373=16|"),
+            ("262=M2|263=1|264=0|267=1|269=0|269=1|146=1|55=ALFA|", "|371=267|372=V|373=16|"),
+            ("262=M2|263=1|264=0|267=-1|", "|371=267|372=V|373=6|"),
+            (SUBSCRIBE.replace("263=1", "263=9"), "|371=263|372=V|373=5|"),
+            (SUBSCRIBE.replace("M1", "M" * 65), "|371=262|372=V|373=5|"),
+        ):
+            await subscriber.send(subscriber.frame("V", body))
+            assert expected in (await subscriber.frames(1))[0]
+        await subscriber.send(subscriber.frame("V", "262=M2|263=1|264=0|146=9000|" + "55=ALFA|" * 9000))
+        assert "|58=MESSAGE_TOO_LONG: " in (await subscriber.frames(1))[0]
+
+
+@on_uvloop
+async def test_subscribers_are_told_when_market_data_is_stale_and_current_again() -> None:
+    async with subscribed() as (running, _, subscriber):
+        running.gateway.market_data.check_staleness(Instant(wall=NEVER_STALE_MS * 2_000_000, monotonic=0))
+        stale = ["35=B|148=MARKET_DATA_STALE|33=1|58=ALFA|", "35=B|148=MARKET_DATA_STALE|33=1|58=GAMA|"]
+        assert await read_bodies(subscriber, 2) == stale
+        assert await read_bodies(await running.logged_on("BOLT-MD"), 2) == stale
+        assert running.gateway.status().stale_market_data == ["sym-1", "sym-2"]
+        running.gateway.market_data.check_staleness(Instant(wall=time.time_ns(), monotonic=0))
+        assert await read_bodies(subscriber, 2) == [text.replace("STALE", "CURRENT") for text in stale]
+
+
+@on_uvloop
+async def test_session_and_instrument_added_at_run_time_are_served() -> None:
+    async with subscribed() as (running, _, _):
+        added = SessionAdded("NEW-MD", "BOLT", "market_data", PASSWORD_HASH, "me", "")
+        await running.command(
+            "sym-1", reference_data.STREAM, [encode(InstrumentAdded("BETA", CENTS, 5)), encode(added)]
+        )
+        await until(lambda: "NEW-MD" in running.gateway.ports["market_data"].registry.sessions)
+        subscriber = await running.logged_on("NEW-MD")
+        await subscriber.send(subscriber.frame("e", "324=S1|55=BETA|263=1|"))
+        assert await read_bodies(subscriber, 1) == ["35=f|324=S1|55=BETA|325=N|326=17|"]
+        await running.command("sym-1", operator_commands.STREAM, [encode(InstrumentHalted("BETA", "me", ""))])
+        assert await read_bodies(subscriber, 1) == ["35=f|324=S1|55=BETA|325=Y|326=2|"]
+
+
+@on_uvloop
+async def test_market_data_gateway_uses_no_order_stream_or_user_partition() -> None:
+    async with subscribed() as (running, _, _):
+        await running.stop_gateway()
+        running.ports = ("market_data",)
+        running.access.asked.clear()
+        config = running.config()
+        assert config.gateway is not None
+        running.gateway = Gateway(config, config.gateway)
+        running.gateway.start()
+        await running.gateway.open()
+        await (await running.logged_on("BOLT-MD")).log_off()
+        used = {(access, partition) for process, access, partition, _ in running.access.asked if process == "gateway-1"}
+        assert {it for it in used if it[1] not in ("session", "command", "state")} == {
+            ("read", "sym-1"),
+            ("read", "sym-2"),
+        }
+        assert [session.name for session in running.gateway.status().sessions] == ["ACME-MD", "BOLT-MD"]

@@ -1,0 +1,353 @@
+"""Market data requests and messages, without I/O. Every strict message is validated with the stock dictionary."""
+
+import random
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import quickfix
+
+from exchange.market_data.state import MarketState
+from exchange.market_data.updates import apply_records
+from exchange.records.trading.market_data import (
+    BookChanged,
+    InstrumentDefined,
+    MarketDataRecord,
+    PhaseChanged,
+    PublicTrade,
+    TradingDayStarted,
+)
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import TradingPhase
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.codec.outbound_frames import FrameEncoder
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.version import Version
+from gateway.limits import DEFAULT_GATEWAY_LIMITS
+from gateway.market_data.encoder import MarketDataEncoder
+from gateway.market_data.requests import RequestRejectedError
+from gateway.market_data.subscriber import Market, Subscriber, render_reject
+from gateway.messages.dictionary.dialect import Dialect
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.message_table import Part, Port, messages
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import select_wire_format
+from tests.gateway.conftest import Dictionaries, own_dictionaries, stock_dictionaries
+from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
+from tests.gateway.messages.test_stock_dictionary import Members, stock_of
+
+NOW = 1_767_603_600_123_456_000
+"""2026-01-05 09:00:00.123456 UTC."""
+BOOK = "267=2|269=0|269=1|"
+ALFA = "146=1|55=ALFA|"
+STATISTICS = "269=4|269=7|269=8|"
+
+
+def define(symbol: str) -> InstrumentDefined:
+    return InstrumentDefined(symbol, (1, 2, 1, 0), 1_000, None, symbol, "USD")
+
+
+def level(side: Side, price: int, quantity: int, symbol: str = "ALFA") -> BookChanged:
+    return BookChanged(symbol, 7, NOW, ((side, price, quantity, min(quantity, 1)),), None, True)
+
+
+def trade(price: int, quantity: int, number: int = 0) -> BookChanged:
+    return BookChanged("ALFA", 7, NOW, (), PublicTrade(7, number, NOW, price, quantity, Side.SELL), True)
+
+
+class Client:
+    """A Subscriber on a market with ALFA and BETA. Its methods return the messages sent, as text."""
+
+    def __init__(
+        self,
+        version: Version = Version.FIX_4_4,
+        extended: Dictionaries | None = None,
+        entries_bytes: int = 60_000,
+        **limits: int,
+    ) -> None:
+        self.state = MarketState("sym-1")
+        self.market = Market(self.state.instruments)
+        self._format = select_wire_format(version.begin_string, Dialect.EXTENDED if extended else Dialect.STRICT, None)
+        self._dictionaries = extended or stock_dictionaries(version)
+        self._encoder = MarketDataEncoder(self._format, entries_bytes)
+        self.subscriber = Subscriber(self.market, self._encoder, replace(DEFAULT_GATEWAY_LIMITS, **limits))
+        self.publish(define("ALFA"), define("BETA"))
+
+    def request(self, msg_type: str, body: str) -> list[str]:
+        dictionary = VENUE_DICTIONARIES[self._format.begin_string.encode()]
+        fields = split_fields(f"35={msg_type}|{body}".replace("|", "\x01").encode(), dictionary)
+        assert not isinstance(fields, FieldViolation), fields
+        message = ApplicationMessage(2, msg_type.encode(), fields, 1)
+        try:
+            replies = self.subscriber.on_request(message, NOW)
+        except RequestRejectedError as error:
+            replies = [render_reject(message, error.reason)]
+        return self._validate(replies) + self.read_due()
+
+    def publish(self, *records: MarketDataRecord, room_bytes: int = 2**30) -> list[str]:
+        updates = apply_records(self.state, records)
+        self.market.listed |= dict.fromkeys(self.state.instruments, "sym-1")
+        self._encoder.clear()
+        sent = self._validate(self.subscriber.on_updates(updates, room_bytes, NOW))
+        return sent + self.read_due() if room_bytes else sent
+
+    def read_due(self) -> list[str]:
+        sent = []
+        while self.subscriber.has_due:
+            sent += self._validate(self.subscriber.next_due(NOW))
+        return sent
+
+    def _validate(self, sent: Iterable[Message]) -> list[str]:
+        frames = FrameEncoder(self._format.begin_string.encode(), b"ORDINAL", b"ACME-MD", self._format.decimals)
+        texts = []
+        for msg_type, body in (translate_message(self._format, *message) for message in sent):
+            frame = frames.frame(msg_type, 2, NOW, body).decode("latin-1")
+            message = quickfix.Message(frame, *self._dictionaries, True)
+            quickfix.DataDictionary.validate(message, *self._dictionaries)
+            # QuickFIX writes group members in dictionary order, so this also proves the order within entries.
+            assert parse_order(message.toString()) == parse_order(frame)
+            texts.append(f"35={msg_type.decode()}|{body.decode().replace(chr(1), '|')}")
+        return texts
+
+
+def parse_order(frame: str) -> list[list[int]]:
+    return [[tag for tag in entry if tag != 10] for entry in parse_entries(frame)]
+
+
+def parse_entries(frame: str) -> list[dict[int, str]]:
+    if "\x01268=" not in frame:
+        return []
+    outside = (55, 262, 387, 779, 1180, 1181, 1350) if "\x0135=W\x01" in frame else (1180, 1181, 1350)
+    return [{tag: value for tag, value in it.items() if tag not in outside} for it in parse_refresh(frame)[1]]
+
+
+def test_snapshot_and_increment_in_fix_4_4() -> None:
+    client = Client()
+    client.publish(level(Side.BUY, 990, 10), level(Side.BUY, 991, 5), level(Side.SELL, 1001, 7), trade(995, 3))
+    assert client.request("V", f"262=M1|263=1|264=0|265=1|267=7|269=0|269=1|269=2|{STATISTICS}269=B|{ALFA}") == [
+        "35=W|262=M1|55=ALFA|268=8|269=0|270=9.91|271=5|346=1|269=0|270=9.90|271=10|346=1|269=1|270=10.01|271=7|346=1|"
+        "269=2|270=9.95|271=3|272=20260105|273=09:00:00.123456|269=4|270=9.95|269=7|270=9.95|269=8|270=9.95|269=B|271=3|"
+    ]
+    assert client.publish(trade(991, 5, 1), level(Side.BUY, 991, 0), level(Side.BUY, 990, 4)) == [
+        "35=X|262=M1|268=7|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=9.91|271=5|272=20260105|273=09:00:00.123456|"
+        "279=2|269=0|55=ALFA|270=9.91|279=1|269=0|55=ALFA|270=9.90|271=4|346=1|279=0|269=4|55=ALFA|270=9.95|"
+        "279=0|269=7|55=ALFA|270=9.95|279=0|269=8|55=ALFA|270=9.91|279=0|269=B|55=ALFA|271=8|"
+    ]
+    assert client.publish(TradingDayStarted(NOW)) == [
+        "35=X|262=M1|268=4|279=2|269=4|55=ALFA|279=2|269=7|55=ALFA|279=2|269=8|55=ALFA|279=2|269=B|55=ALFA|"
+    ]
+
+
+def test_fix_4_2_has_milliseconds_and_volume_in_387() -> None:
+    client = Client(Version.FIX_4_2)
+    client.publish(trade(995, 3))
+    assert client.request("V", f"262=M1|263=1|264=1|267=1|269=2|{ALFA}") == [
+        "35=W|262=M1|55=ALFA|387=3|268=1|269=2|270=9.95|271=3|272=20260105|273=09:00:00.123|"
+    ]
+    assert client.publish(trade(991, 5, 1)) == [
+        "35=X|262=M1|268=1|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=9.91|271=5|272=20260105|273=09:00:00.123|387=8|"
+    ]
+    assert client.request("V", f"262=M2|263=0|264=1|267=1|269=B|{ALFA}") == [
+        "35=Y|262=M2|281=8|58=MD_UNSUPPORTED_ENTRY_TYPE: MDEntryType(269) is not supported (B; allowed: 0 1 2 4 7 8)|"
+    ]
+
+
+def test_fix_5_0_chains_book_sequence_numbers_across_filtered_updates() -> None:
+    client = Client(Version.FIX_5_0_SP2)
+    client.publish(level(Side.BUY, 990, 10))
+    assert client.request("V", f"262=M1|263=1|264=1|{BOOK}{ALFA}") == [
+        "35=W|1180=ALFA|1181=1|262=M1|55=ALFA|779=20260105-09:00:00.123456|268=1|269=0|270=9.90|271=10|346=1|"
+    ]
+    assert client.publish(level(Side.BUY, 980, 1)) == []
+    assert client.publish(level(Side.BUY, 990, 4)) == [
+        "35=X|1180=ALFA|1181=3|1350=1|262=M1|268=1|279=1|269=0|55=ALFA|270=9.90|271=4|346=1|"
+    ]
+
+
+@pytest.mark.parametrize("version", [Version.FIX_4_4, Version.FIX_5_0_SP2])
+def test_extended_dialect_has_the_aggressor_side(version: Version, tmp_path: Path) -> None:
+    client = Client(version, own_dictionaries(version, Dialect.EXTENDED, tmp_path, Port.MARKET_DATA), entries_bytes=1)
+    client.request("V", f"262=M1|263=1|264=1|267=1|269=2|{ALFA}")
+    entry = "268=1|279=0|269=2|278=sym-1-7-T{}|55=ALFA|270=9.91|271=5|272=20260105|273=09:00:00.123456|"
+    assert client.publish(trade(991, 5, 0), trade(991, 5, 1)) == [
+        f"35=X|1180=ALFA|1181=2|1350=0|262=M1|{entry.format(0)}58=CONTINUED|2446=2|",
+        f"35=X|1180=ALFA|1181=2|1350=2|262=M1|{entry.format(1)}2446=2|",
+    ]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_group_members_are_in_the_order_of_the_stock_dictionary(version: Version) -> None:
+    def check(parts: Iterable[Part], stock: Members) -> None:
+        for group in (part for part in parts if part.parts):
+            ours, theirs = [member.tag for member in group.parts], stock[group.tag][1]
+            assert [tag for tag in ours if tag in theirs] == [tag for tag in theirs if tag in ours]
+
+    for message in messages(version, Dialect.EXTENDED):
+        if message.msg_type in ("W", "X", "y"):
+            check(message.parts, stock_of(version).messages[message.msg_type])
+
+
+@pytest.mark.parametrize("version", Version)
+def test_empty_book_has_a_snapshot_without_entries(version: Version) -> None:
+    client = Client(version)
+    sent = client.request("V", f"262=M1|263=0|264=0|{BOOK}146=3|55=BETA|55=ALFA|55=BETA|")
+    assert [(fields[55], entries) for fields, entries in map(parse_refresh, sent)] == [("BETA", []), ("ALFA", [])]
+    assert client.publish(level(Side.BUY, 990, 10)) == []
+    assert client.subscriber.subscriptions == 0
+
+
+def test_level_that_moves_into_view_is_sent() -> None:
+    client = Client()
+    client.publish(*(level(Side.BUY, price, 1) for price in range(991, 996)))
+    client.request("V", f"262=M1|263=1|264=3|265=1|{BOOK}{ALFA}")
+    assert client.publish(level(Side.BUY, 995, 0)) == [
+        "35=X|262=M1|268=2|279=2|269=0|55=ALFA|270=9.95|279=0|269=0|55=ALFA|270=9.92|271=1|346=1|"
+    ]
+    assert client.publish(level(Side.BUY, 996, 2)) == [
+        "35=X|262=M1|268=2|279=2|269=0|55=ALFA|270=9.92|279=0|269=0|55=ALFA|270=9.96|271=2|346=1|"
+    ]
+    assert client.publish(level(Side.BUY, 991, 9)) == []
+
+
+def test_full_refresh_is_sent_only_when_the_view_changes() -> None:
+    client = Client()
+    client.publish(level(Side.BUY, 990, 1))
+    client.request("V", f"262=M1|263=1|264=1|265=0|267=1|269=0|{ALFA}")
+    assert client.publish(level(Side.BUY, 980, 1), level(Side.SELL, 999, 1)) == []
+    assert client.publish(level(Side.BUY, 990, 0)) == ["35=W|262=M1|55=ALFA|268=1|269=0|270=9.80|271=1|346=1|"]
+
+
+def test_request_id_is_reusable_only_after_unsubscribe() -> None:
+    client = Client()
+    client.request("V", f"262=M1|263=1|264=1|{BOOK}{ALFA}")
+    beta = f"262=M1|263=1|264=1|{BOOK}146=1|55=BETA|"
+    assert client.request("V", beta) == [
+        "35=Y|262=M1|281=1|58=MD_DUPLICATE_REQUEST_ID: the request ID belongs to an active subscription (M1)|"
+    ]
+    assert len(client.publish(level(Side.BUY, 990, 1), level(Side.BUY, 990, 1, "BETA"))) == 1
+    assert client.request("V", "262=M1|263=2|") == []
+    assert client.request("V", beta) == ["35=W|262=M1|55=BETA|268=1|269=0|270=9.90|271=1|346=1|"]
+    assert client.publish(level(Side.BUY, 990, 2)) == []
+
+
+REJECTS = [
+    (f"263=1|264=1|{BOOK}146=2|55=ALFA|55=NONE|",
+     "281=0|58=MD_UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)"),
+    (f"263=1|264=1|{BOOK}146=0|", "281=0|58=MD_UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (absent)"),
+    (f"263=1|264=1|{BOOK}146=2|55=ALFA|55=BETA|",
+     "281=2|58=MD_TOO_MANY_SUBSCRIPTIONS: the session would have more than 1 subscriptions"),
+    (f"264=1|{BOOK}{ALFA}",
+     "281=4|58=MD_REQUEST_TYPE_MISSING: SubscriptionRequestType(263) is required (absent; allowed: 0 1 2)"),
+    (f"263=1|264=101|{BOOK}{ALFA}",
+     "281=5|58=MD_UNSUPPORTED_DEPTH: MarketDepth(264) is not supported (101; allowed: 0 to 100)"),
+    (f"263=1|264=-1|{BOOK}{ALFA}",
+     "281=5|58=MD_UNSUPPORTED_DEPTH: MarketDepth(264) is not supported (-1; allowed: 0 to 100)"),
+    (f"263=1|264=1|265=2|{BOOK}{ALFA}",
+     "281=6|58=MD_UNSUPPORTED_UPDATE_TYPE: MDUpdateType(265) is not supported (2; allowed: 0 1)"),
+    (f"263=1|264=1|266=N|{BOOK}{ALFA}",
+     "281=7|58=MD_UNSUPPORTED_AGGREGATION: AggregatedBook(266) is not supported (N; allowed: Y)"),
+    (f"263=1|264=1|546=1|{BOOK}{ALFA}",
+     "58=MD_UNSUPPORTED_TAG: the venue does not apply this filter or instruction (omit tag 546)"),
+    ("263=2|", "58=MD_UNKNOWN_REQUEST_ID: no active subscription has this request ID (M1)"),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("version", Version)
+def test_invalid_request_is_rejected_as_a_whole(version: Version) -> None:
+    client = Client(version, market_data_subscriptions=1)
+    for body, reject in REJECTS:
+        assert client.request("V", f"262=M1|{body}") == [f"35=Y|262=M1|{reject}|"]
+    assert client.publish(level(Side.BUY, 990, 1)) == []
+
+
+def test_snapshot_that_is_too_large_continues_in_increments() -> None:
+    client = Client(entries_bytes=80)
+    client.publish(level(Side.BUY, 990, 1), level(Side.SELL, 991, 2), level(Side.SELL, 992, 3), trade(990, 1))
+    assert client.request("V", f"262=M1|263=0|264=0|267=3|269=0|269=1|269=4|{ALFA}") == [
+        "35=W|262=M1|55=ALFA|268=3|269=0|270=9.90|271=1|346=1|269=1|270=9.91|271=2|346=1|269=4|270=9.90|58=CONTINUED|",
+        "35=X|262=M1|268=1|279=0|269=1|55=ALFA|270=9.92|271=3|346=1|",
+    ]
+
+
+def test_session_without_room_is_conflated_and_notified() -> None:
+    client = Client()
+    client.request("V", f"262=M1|263=1|264=0|{BOOK}146=2|55=ALFA|55=BETA|")
+    for quantity in range(1, 100):
+        assert client.publish(level(Side.BUY, 990, quantity), room_bytes=0) == []
+    assert client.read_due() == [
+        "35=B|148=MARKET_DATA_CONFLATED|33=1|"
+        "58=the session fell behind, so updates and trades were skipped; snapshots follow|",
+        "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=99|346=1|",
+    ]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_random_subscriptions_equal_the_book_after_every_update(version: Version) -> None:
+    rng, client = random.Random(1), Client(version, entries_bytes=300)
+    books: dict[str, RebuiltBook] = {}
+    for step in range(120):
+        middle, instrument = rng.randint(995, 1005), client.state.instruments["ALFA"]
+        records = [level(Side.BUY, price, 0) for price in instrument.bids.prices if price >= middle]
+        records += [level(Side.SELL, price, 0) for price in instrument.asks.prices if price <= middle]
+        for side, sign in ((Side.BUY, -1), (Side.SELL, 1)) * 3:
+            records.append(level(side, middle + sign * rng.randint(1, 12), rng.randint(0, 3)))
+        sent = client.publish(*records, room_bytes=rng.choice((1, 2**30, 2**30)))
+        if step % 15 == 0:
+            book = books[f"M{step}"] = RebuiltBook((0, 1, 3, 10)[step // 15 % 4])
+            sent += client.request("V", f"262=M{step}|263=1|264={book.depth}|265={int(step != 60)}|{BOOK}{ALFA}")
+        for fields, entries in map(parse_refresh, sent):
+            if fields[35] != "B":
+                books[fields[262]].apply(fields, entries)
+        for book in books.values():
+            for side, ladder in ((BID, instrument.bids), (OFFER, instrument.asks)):
+                expected = [(f"{it.price / 100:.2f}", str(it.quantity), 1) for it in ladder.top(book.depth)]
+                assert book.levels(side) == expected
+
+
+@pytest.mark.parametrize("version", Version)
+def test_security_status_follows_halts_until_unsubscribed(version: Version) -> None:
+    client = Client(version)
+    assert client.request("e", "324=S1|55=ALFA|263=1|") == ["35=f|324=S1|55=ALFA|325=N|326=17|"]
+    assert client.publish(level(Side.BUY, 990, 1)) == []
+    assert client.publish(PhaseChanged("ALFA", 7, NOW, TradingPhase.HALTED)) == ["35=f|324=S1|55=ALFA|325=Y|326=2|"]
+    assert client.request("e", "324=S1|55=ALFA|263=2|") == []
+    assert client.publish(PhaseChanged("ALFA", 8, NOW, TradingPhase.CONTINUOUS)) == []
+    assert client.request("e", "324=S2|55=NONE|263=0|") == [
+        "35=j|45=2|372=e|379=S2|380=2|58=MD_UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)|"
+    ]
+
+
+@pytest.mark.parametrize(("version", "rules"), [(Version.FIX_4_4, ""), (Version.FIX_5_0_SP2, "969=0.01|1140=1000|")])
+def test_security_list_is_fragmented_and_announces_new_instruments(version: Version, rules: str) -> None:
+    client = Client(version, entries_bytes=100)
+    terms = f"{rules}561=1|58=tick size 0.01; largest order 1000; quoted in USD|"
+    assert client.request("x", "320=L1|559=4|263=1|") == [
+        f"35=y|320=L1|322={NOW}-1|560=0|393=2|893=N|146=1|55=ALFA|{terms}",
+        f"35=y|320=L1|322={NOW}-2|560=0|393=2|893=Y|146=1|55=BETA|{terms}",
+    ]
+    assert client.publish(define("GAMA")) == [f"35=y|320=L1|322={NOW}-1|560=0|393=1|893=Y|146=1|55=GAMA|{terms}"]
+    assert client.request("x", "320=L2|559=0|55=BETA|") == [
+        f"35=y|320=L2|322={NOW}-1|560=0|393=1|893=Y|146=1|55=BETA|{terms}"
+    ]
+    client.market.listed["DLTA"] = "sym-1"
+    for body, result in (("559=1|", 1), ("559=0|55=NONE|", 2), ("559=4|", 4)):
+        assert client.request("x", f"320=L2|{body}") == [f"35=y|320=L2|322={NOW}-1|560={result}|393=0|893=Y|"]
+
+
+def test_snapshot_of_a_new_instrument_waits_for_the_feed() -> None:
+    client = Client()
+    client.market.listed["GAMA"] = "sym-1"
+    assert client.request("V", f"262=M1|263=0|264=0|{BOOK}146=1|55=GAMA|") == []
+    assert client.publish(define("GAMA")) == ["35=W|262=M1|55=GAMA|268=0|"]
+
+
+def test_notices_are_repeated_after_a_gap_fill() -> None:
+    client = Client()
+    client.market.stale = ["sym-1"]
+    assert client.read_due() == ["35=B|148=MARKET_DATA_STALE|33=1|58=ALFA BETA|"]
+    client.market.stale = []
+    assert client.read_due() == ["35=B|148=MARKET_DATA_CURRENT|33=1|58=ALFA BETA|"]
+    client.subscriber.on_gap_fill()
+    assert client.read_due() == ["35=B|148=MARKET_DATA_CURRENT|33=1|58=ALFA BETA|"]
