@@ -88,7 +88,7 @@ class Gateway:
             "market_data": self.market_data,
         }
         self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._feed_names, limits)
-        self.ports = {purpose: self._create_port(applications[purpose]) for purpose in entry.ports}
+        self.ports = {name: self._create_port(each) for name, each in applications.items() if name in entry.ports}
         """By session purpose."""
         for session in entry.served_sessions:
             self._add_session(session, entry.user_partitions[session.participant])

@@ -1,4 +1,4 @@
-"""The application on the market data port. It connects the feed to each session's Subscriber (decision 58)."""
+"""The application on the market data port. It connects the feed to each session's FixSubscriber (decision 58)."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,7 +15,7 @@ from gateway.fix.session.events import LoggedOn
 from gateway.limits import GatewayLimits
 from gateway.market_data.encoder import MarketDataEncoder
 from gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
-from gateway.market_data.subscriber import Market, Subscriber, render_reject
+from gateway.market_data.subscriber import FixSubscriber, Market, render_reject
 from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.venue_session import wire_format_of
 from gateway.operator_reader import OperatorReader
@@ -132,7 +132,7 @@ class MarketDataHandler(SessionHandler):
         owned: OwnedSession,
         encoder: MarketDataEncoder,
     ) -> None:
-        self.subscriber = Subscriber(application.market, encoder, application.limits)
+        self.subscriber = FixSubscriber(application.market, encoder, application.limits)
         self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned)
         self._application = application
         self._session = session
@@ -195,7 +195,7 @@ class MarketDataHandler(SessionHandler):
 class _SnapshotBacklog:
     """The ReportSource of a market data session. Its backlog is the snapshots and notices that are due."""
 
-    def __init__(self, subscriber: Subscriber, owned: OwnedSession) -> None:
+    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
         self._subscriber = subscriber
         self._owned = owned
 

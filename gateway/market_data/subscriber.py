@@ -74,7 +74,7 @@ class _Subscription:
     sequences: dict[str, int | None]
 
 
-class Subscriber:
+class FixSubscriber:
     """One session's subscriptions. After any call, send the result of `next_due` while `has_due` is true.
 
     Times are in nanoseconds UTC.

@@ -28,7 +28,7 @@ from gateway.fix.dictionary.version import Version
 from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.market_data.encoder import MarketDataEncoder
 from gateway.market_data.requests import RequestRejectedError
-from gateway.market_data.subscriber import Market, Subscriber, render_reject
+from gateway.market_data.subscriber import FixSubscriber, Market, render_reject
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.dictionary.message_table import Part, Port, messages
@@ -58,7 +58,7 @@ def trade(price: int, quantity: int, number: int = 0) -> BookChanged:
 
 
 class Client:
-    """A Subscriber on a market with ALFA and BETA. Its methods return the messages sent, as text."""
+    """A FixSubscriber on a market with ALFA and BETA. Its methods return the messages sent, as text."""
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class Client:
         self._format = select_wire_format(version.begin_string, Dialect.EXTENDED if extended else Dialect.STRICT, None)
         self._dictionaries = extended or stock_dictionaries(version)
         self._encoder = MarketDataEncoder(self._format, entries_bytes)
-        self.subscriber = Subscriber(self.market, self._encoder, replace(DEFAULT_GATEWAY_LIMITS, **limits))
+        self.subscriber = FixSubscriber(self.market, self._encoder, replace(DEFAULT_GATEWAY_LIMITS, **limits))
         self.publish(define("ALFA"), define("BETA"))
 
     def request(self, msg_type: str, body: str) -> list[str]:

@@ -33,6 +33,7 @@ def evaluate(config: Path, changes: dict, down: tuple[str, ...]) -> Health:
         } | {
             "sequencer": replace(sequencer_status(end), partitions=partitions),
             "gateway-1": process_status("gateway-1", end),
+            "gateway-md": process_status("gateway-1", end),
             "ledger": None if "ledger" in down else replace(STATUS, **{"position": end} | changes),
         }
         polled = {name: PollResult(status, "" if status else "is down", second) for name, status in statuses.items()}
