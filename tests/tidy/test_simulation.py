@@ -11,6 +11,7 @@ CLOCK_READERS = {
     # tests/simulation/hosting.py replaces `time` in these modules.
     "exchange.decoding.driver",
     "exchange.hosting.clock_driver",
+    "exchange.market_data.feed",
     "gateway.clock",
     "gateway.reports.dispatcher",
     "gateway.transport.fix_connection",
