@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from exchange.hosting.history import open_history
 from exchange.records.positions import End, Position
@@ -20,6 +20,18 @@ from operations.monitoring.status_poller import StatusPoller, select_statuses
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """Error hint. The default data directory depends on the working directory, so it is easy to use the wrong one."""
+
+
+class VenueLayout(Protocol):
+    """The part of a Venue that finding an order or an instrument in the log requires."""
+
+    @property
+    def file(self) -> Path | str:
+        """The name of the venue in error messages."""
+
+    @property
+    def symbol_partitions(self) -> tuple[str, ...]:
+        """The names of the partitions that hold order books."""
 
 
 def read_log(data_dir: Path) -> History:
@@ -75,7 +87,7 @@ def check_partition(venue: Venue, name: str) -> None:
         raise UsageError(f"{venue.file}: no partition {name}; allowed: {', '.join(venue.partitions)}")
 
 
-def parse_order_id(venue: Venue, order_id: str) -> tuple[str, Position]:
+def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
     """Split an OrderID(37) into symbol partition and position. Raise UsageError if it is invalid for this venue."""
     partition = order_id.rpartition("-")[0]
     position = order_position(order_id.encode("utf-8", "replace"), partition)
@@ -92,7 +104,7 @@ class Listing(NamedTuple):
     units: Units
 
 
-def listings(venue: Venue, log: History) -> dict[str, Listing]:
+def listings(venue: VenueLayout, log: History) -> dict[str, Listing]:
     """Return every instrument in the published reference data, by symbol."""
     return {
         added.symbol: Listing(partition, added.units)

@@ -24,10 +24,9 @@ from exchange.symbol_partition.book.order_book import BookSide, Order
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.reasons import kind_and_reason
 from operations.audit.replay import Progress
-from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import price_text, quantity_text
-from operations.history.venue_log import listings, read_log
+from operations.history.venue_log import VenueLayout, listings, read_log
 
 _REPORT_EVERY = 4_096
 """Blocks between progress updates."""
@@ -52,7 +51,7 @@ class BookView(Struct, frozen=True):
 
 
 def view_book(
-    venue: Venue, data_dir: Path, settled: Mapping[str, End], symbol: str, as_of: int | None, progress: Progress
+    venue: VenueLayout, data_dir: Path, settled: Mapping[str, End], symbol: str, as_of: int | None, progress: Progress
 ) -> BookView:
     """Return the book of `symbol` at the partition end `as_of`, by default the settled end (see `settled_ends`).
 

@@ -53,11 +53,10 @@ from exchange.records.trading.user_feed import Fill, cause_of, decode_user_feed,
 from exchange.streams.api import History, HistoryRemovedError, RecordsLostError
 from exchange.symbol_partition.user_partitioner import split_trade
 from operations.audit.replay import Progress
-from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from operations.history.time_search import find_by_time
-from operations.history.venue_log import listings, parse_order_id, read_log
+from operations.history.venue_log import VenueLayout, listings, parse_order_id, read_log
 
 _HEADINGS = (
     "partition",
@@ -122,9 +121,18 @@ class TraceEntry(NamedTuple):
         request = None if self.request is None else self.request._asdict()
         return {"partition": self.partition, "exec_id": self.exec_id, "request": request, **record_to_json(self.record)}
 
+    def describe(self, units: Units | None) -> dict[str, str]:
+        """Return the main fields of the subject as printable text, with prices and quantities in `units`."""
+        subject = self.subject
+        fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
+        if subject.kind.name.lower() != self.kind:
+            fields["kind"] = subject.kind.name.lower()
+        shown = _RESPONSE_FIELDS if isinstance(subject, TapeRecord) else _REQUEST_FIELDS
+        return {name: _text(name, fields[name], units) for name in shown if fields.get(name) not in (None, "")}
+
 
 def trace_order(
-    venue: Venue, data_dir: Path, settled: Mapping[str, End], order_id: str, progress: Progress
+    venue: VenueLayout, data_dir: Path, settled: Mapping[str, End], order_id: str, progress: Progress
 ) -> tuple[list[TraceEntry], Units | None]:
     """Return the settled records about an order, and its instrument's units (None if the symbol is unknown).
 
@@ -302,15 +310,10 @@ def _columns_that_fit(columns: list[tuple[str, ...]], width: int) -> list[tuple[
 
 
 def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, ...]]:
-    for partition, record, kind, exec_id, request, subject in traced:
+    for entry in traced:
+        partition, record, kind, exec_id, request, _ = entry
         location = f"{record.stream}[{record.stream_position}]"
-        fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
-        if subject.kind.name.lower() != kind:
-            fields["kind"] = subject.kind.name.lower()
-        shown = _RESPONSE_FIELDS if isinstance(subject, TapeRecord) else _REQUEST_FIELDS
-        details = " ".join(
-            f"{name}={_text(name, fields[name], units)}" for name in shown if fields.get(name) not in (None, "")
-        )
+        details = " ".join(f"{name}={text}" for name, text in entry.describe(units).items())
         yield (
             partition, str(record.position), location, time_text(record.sequencing_time), kind, exec_id or "-",
             *(("-", "-", "-") if request is None else map(str, request)), details,

@@ -1,0 +1,91 @@
+"""The console's queries of the log, their results, and the child processes that run them (decision 60)."""
+
+import asyncio
+import contextlib
+import os
+import sys
+
+import msgspec
+from msgspec import Struct
+
+from exchange.hosting.parent_death import SUPERVISOR_PID
+from exchange.hosting.process_config import ProcessConfig
+from operations.console.limits import ConsoleLimits
+
+_ENTRY_MODULE = "operations.console.run_log_query"
+
+
+class TraceQuery(Struct, frozen=True, tag="trace"):
+    """Asks for the records that one order caused."""
+
+    order_id: str
+
+
+class BookQuery(Struct, frozen=True, tag="book"):
+    """Asks for the best `depth` levels (0 for all) before a partition position, by default the settled end."""
+
+    symbol: str
+    position: int | None = None
+    depth: int = 20
+
+
+class OrdersQuery(Struct, frozen=True, tag="orders"):
+    """Asks for the latest accepted orders."""
+
+
+LogQuery = TraceQuery | BookQuery | OrdersQuery
+
+
+class QueryError(Exception):
+    """A query that has no result, with the error code of the response."""
+
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+        self.message = message
+
+
+class LogQueryRunner:
+    """Runs each query in a new process, because a replay would block the monitor's event loop for seconds."""
+
+    def __init__(self) -> None:
+        self._running = 0
+
+    async def run(self, config: ProcessConfig, query: LogQuery) -> bytes:
+        """Return the result as JSON. Raises QueryError."""
+        limits = config.limits.select(ConsoleLimits)
+        if self._running >= limits.console_queries:
+            raise QueryError("overloaded", f"{self._running} log queries are running (limits.console_queries); retry")
+        self._running += 1
+        try:
+            async with asyncio.timeout(limits.console_query_timeout_ms / 1000):
+                return await _run_child(config, query)
+        except TimeoutError as error:
+            limit = f"{limits.console_query_timeout_ms} ms (limits.console_query_timeout_ms)"
+            raise QueryError("timeout", f"the query took over {limit}; use the command line instead") from error
+        finally:
+            self._running -= 1
+
+
+async def _run_child(config: ProcessConfig, query: LogQuery) -> bytes:
+    child = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-m", _ENTRY_MODULE, str(config.path)),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        env=os.environ | {SUPERVISOR_PID: str(os.getpid())},
+    )
+    try:
+        with contextlib.suppress(ProcessLookupError):
+            os.setpriority(os.PRIO_PROCESS, child.pid, 19)
+        output, _ = await child.communicate(msgspec.json.encode(query))
+    finally:
+        if child.returncode is None:
+            child.kill()
+            await child.wait()
+    if child.returncode == 0:
+        return output
+    try:
+        code, message = msgspec.json.decode(output, type=tuple[str, str])
+    except msgspec.DecodeError:
+        code, message = "internal_error", f"the query exited with code {child.returncode}; see the monitor's log"
+    raise QueryError(code, message)

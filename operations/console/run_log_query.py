@@ -1,0 +1,152 @@
+"""Runs one query of the log: `python -m operations.console.run_log_query MONITOR_CONFIG.json`.
+
+Reads a LogQuery from stdin and prints its result. On failure, it prints `[code, message]` and exits with 1.
+"""
+
+import asyncio
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from exchange.hosting.parent_death import exit_with_supervisor
+from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.records.codec import try_decode
+from exchange.records.partitions import PartitionKind
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.records.registry import decode_record
+from exchange.records.trading import trade_tape
+from exchange.streams.api import History, LogError
+from exchange.telemetry.reasons import reason_of
+from exchange.telemetry.status import SequencerStatus
+from operations.console.log_queries import BookQuery, LogQuery, QueryError, TraceQuery
+from operations.console.operator_responses import BookLevel, OrderList, OrderRow, PastBook, Trace, TraceRow
+from operations.errors import CheckFailedError, UnreachableError, UsageError
+from operations.history.record_text import price_text, printable, quantity_text, time_text
+from operations.history.venue_log import listings, read_log
+from operations.inspection.book import view_book
+from operations.inspection.trace import trace_order
+from operations.monitoring.status_poller import poll_statuses
+
+_LATEST_ORDERS = 25
+_SEARCHED_TAPE_RECORDS = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class _SettledLog:
+    """A venue's log up to its settled ends. It is also the venue's VenueLayout."""
+
+    file: str
+    symbol_partitions: tuple[str, ...]
+    data_dir: Path
+    ends: dict[str, End]
+
+    def trace(self, query: TraceQuery) -> Trace:
+        entries, units = trace_order(self, self.data_dir, self.ends, query.order_id, _ignore_progress)
+        rows = [
+            TraceRow(
+                partition=entry.partition,
+                position=entry.record.position,
+                stream=entry.record.stream,
+                time=time_text(entry.record.sequencing_time),
+                kind=entry.kind,
+                exec_id=entry.exec_id,
+                session=entry.request and entry.request.session,
+                msg_seq_num=entry.request and entry.request.msg_seq_num,
+                details=entry.describe(units),
+            )
+            for entry in entries
+        ]
+        return Trace(query.order_id, rows)
+
+    def replay_book(self, query: BookQuery) -> PastBook:
+        log = read_log(self.data_dir)
+        listing = listings(self, log).get(query.symbol)
+        if listing and query.position is not None and query.position > (end := self.ends[listing.partition]):
+            allowed = f"allowed: 0 to {end}"
+            raise UsageError(f"position: {query.position} is beyond the end of {listing.partition}; {allowed}")
+        view = view_book(self, self.data_dir, self.ends, query.symbol, query.position, _ignore_progress)
+        assert listing is not None  # view_book rejects an unknown symbol
+        last = next(log.records(listing.partition, Position(max(view.position - 1, 0)), view.position), None)
+        bids, asks = (
+            [BookLevel(level.price, level.quantity, level.orders) for level in side[: query.depth or None]]
+            for side in (view.bids, view.asks)
+        )
+        return PastBook(
+            symbol=view.symbol,
+            partition=listing.partition,
+            position=view.position,
+            end=self.ends[listing.partition],
+            time=None if last is None else time_text(last.sequencing_time),
+            status="halted" if view.halted else "continuous",
+            bids=bids,
+            asks=asks,
+        )
+
+    def list_orders(self) -> OrderList:
+        log = read_log(self.data_dir)
+        orders = [order for partition in self.symbol_partitions for order in self._read_orders(log, partition)]
+        return OrderList(sorted(orders, key=lambda order: order.time)[::-1][:_LATEST_ORDERS])
+
+    def _read_orders(self, log: History, partition: str) -> Iterator[OrderRow]:
+        first = max(0, log.partitions[partition].stream_ends.get(trade_tape.STREAM, 0) - _SEARCHED_TAPE_RECORDS)
+        for record in log.stream_records(partition, trade_tape.STREAM, StreamPosition(first)):
+            order = try_decode(decode_record, record.payload)
+            if isinstance(order, trade_tape.OrderAccepted) and record.position < self.ends[partition]:
+                attributes = order.attributes
+                yield OrderRow(
+                    order_id=f"{partition}-{order.order_position}",
+                    time=time_text(order.transact_time),
+                    session=order.session,
+                    cl_ord_id=printable(order.cl_ord_id),
+                    symbol=attributes.symbol,
+                    side=attributes.side.name.lower(),
+                    quantity=quantity_text(attributes.quantity, order.units),
+                    price=None if attributes.price is None else price_text(attributes.price, order.units),
+                )
+
+
+def _ignore_progress(_partition: str, _done: int, _total: int) -> None:
+    pass
+
+
+def _open_log(config: ProcessConfig) -> _SettledLog:
+    statuses = asyncio.run(poll_statuses(Path(config.run_dir), config.sequencers, SequencerStatus))
+    level = f"committed:{config.settle_level}"
+    ends = {row.name: End(row.levels[level]) for status in statuses.values() for row in status.partitions}
+    for home in config.partitions:
+        if home.name not in ends:
+            raise UnreachableError(f"{home.sequencer} does not respond, so the settled end of {home.name} is unknown")
+    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), Path(config.data_dir), ends)
+
+
+def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList:
+    """Run a query in this process. Raises QueryError."""
+    try:
+        log = _open_log(config)
+        if isinstance(query, TraceQuery):
+            return log.trace(query)
+        return log.replay_book(query) if isinstance(query, BookQuery) else log.list_orders()
+    except UsageError as error:
+        raise QueryError("invalid_request", printable(str(error))) from error
+    except UnreachableError as error:
+        raise QueryError("not_ready", str(error)) from error
+    except (CheckFailedError, LogError) as error:  # no such order, or removed or damaged history
+        raise QueryError("not_found", reason_of(error)) from error
+
+
+def _main() -> int:
+    exit_with_supervisor()
+    query = msgspec.json.decode(sys.stdin.buffer.read(), type=LogQuery)
+    try:
+        sys.stdout.buffer.write(msgspec.json.encode(run_query(load_process_config(Path(sys.argv[1])), query)))
+    except QueryError as error:
+        sys.stdout.buffer.write(msgspec.json.encode((error.code, error.message)))
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(_main())

@@ -1,0 +1,84 @@
+// The page: routing, the header and the token prompt.
+//
+// A route is #/VIEW?QUERY. A view is a function of (root, query, signal) that stops its work when the signal aborts.
+
+import { get, poll, token } from "./api.js";
+import { el, patch } from "./dom.js";
+import { timeOfDay, words } from "./format.js";
+import { field, form, panel, status } from "./widgets.js";
+import { showHistory } from "./views/history.js";
+import { showLedger } from "./views/ledger.js";
+import { showMarket } from "./views/market.js";
+import { HEALTH_LEVELS, showPipeline } from "./views/pipeline.js";
+import { showSessions } from "./views/sessions.js";
+import { showTrace } from "./views/trace.js";
+
+const VIEWS = new Map([
+  ["market", showMarket],
+  ["pipeline", showPipeline],
+  ["sessions", showSessions],
+  ["trace", showTrace],
+  ["ledger", showLedger],
+  ["history", showHistory],
+]);
+const main = document.querySelector("main");
+let view = new AbortController();
+
+function openView(name) {
+  view.abort();
+  view = new AbortController();
+  const root = el(`div.view.${name}`);
+  main.replaceChildren(root);
+  return root;
+}
+
+function route() {
+  const [, path, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/);
+  const name = VIEWS.has(path) ? path : "market";
+  document.title = `${words(name)} · Ordinal`;
+  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#/${name}` ? "page" : null;
+  VIEWS.get(name)(openView(name), new URLSearchParams(query), view.signal);
+}
+
+function promptForToken({ detail: error }) {
+  const wasRejected = token.get() !== null;
+  token.clear();
+  const input = el("input", { type: "password", required: "", pattern: "[ -~]+", autocomplete: "off" });
+  const submit = () => {
+    token.set(input.value.trim());
+    route();
+  };
+  const body = form(
+    submit,
+    el("p", "This view shows private data. Enter a token that has admin permission. Only this tab keeps it."),
+    field("Token", input),
+    el("button.primary", "Unlock"),
+    wasRejected && el("p.down", { role: "alert" }, `Rejected: ${error.message}`),
+  );
+  openView("locked").append(panel("token", "Token required", body));
+  input.focus();
+}
+
+function showConnection(level, text, isOffline) {
+  patch(document.getElementById("health"), status(level, text));
+  document.getElementById("offline").hidden = !isOffline;
+  main.classList.toggle("outdated", isOffline);
+}
+
+
+async function refreshHeader() {
+  const pipeline = await get("pipeline", {}, forever);
+  patch(document.getElementById("venue"), pipeline.venue);
+  showConnection(HEALTH_LEVELS[pipeline.health], pipeline.health === "ok" ? "Healthy" : words(pipeline.health), false);
+}
+
+function tick() {
+  patch(document.getElementById("clock"), `${timeOfDay(new Date().toISOString())} UTC`);
+}
+
+const forever = new AbortController().signal;
+addEventListener("hashchange", route);
+addEventListener("unauthorized", promptForToken);
+setInterval(tick, 250);
+poll(refreshHeader, () => showConnection("error", "Disconnected", true), 1000, forever);
+route();

@@ -1,0 +1,146 @@
+// The price and volume chart, drawn with uPlot. Rising candles are hollow and falling ones are filled.
+
+import { compact, decimalsOf, grouped, like } from "./format.js";
+
+const MIN_SLOTS = 30; // a young market fills the width sooner with few, wide slots
+const MIN_SLOT_PX = 8;
+const PRICE_AXIS_PX = 64;
+const VOLUME_SHARE = 0.18;
+const TIME_STEPS_S = [5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 21600, 43200, 86400, 172800];
+
+export class Chart {
+  #candles = [];
+  #seconds = 1;
+  #tick = "1";
+  #plot;
+
+  /** Fill `container` until `signal` aborts. `onCursor` gets the candle under the pointer, or the latest one. */
+  constructor(container, onCursor, signal) {
+    this.container = container;
+    this.onCursor = onCursor;
+    this.#plot = new uPlot(this.#options(), [[], [], []], container);
+    const observer = new ResizeObserver(() => {
+      this.#plot.setSize({ width: container.clientWidth, height: container.clientHeight });
+      this.#refresh();
+    });
+    observer.observe(container);
+    matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.#refresh(), { signal });
+    signal.addEventListener("abort", () => {
+      observer.disconnect();
+      this.#plot.destroy();
+    });
+  }
+
+  /** The number of candles that fit. */
+  get capacity() {
+    return Math.max(MIN_SLOTS, Math.floor((this.container.clientWidth - PRICE_AXIS_PX) / MIN_SLOT_PX));
+  }
+
+  /** Show candles of the REST API, each `seconds` long, for an instrument with the tick size `tick`. */
+  show(candles, seconds, tick) {
+    const timed = candles.map((candle) => ({ ...candle, x: Date.parse(candle.start) / 1000 }));
+    this.#candles = timed.filter(({ x }) => x > timed.at(-1).x - this.capacity * seconds);
+    this.#seconds = seconds;
+    this.#tick = tick;
+    this.#refresh();
+  }
+
+  #refresh() {
+    this.#plot.setData(["x", "close", "volume"].map((name) => this.#candles.map((candle) => Number(candle[name]))));
+    this.#reportCursor();
+  }
+
+  #reportCursor() {
+    this.onCursor(this.#candles[this.#plot?.cursor.idx] ?? this.#candles.at(-1));
+  }
+
+  #colour(name) {
+    return getComputedStyle(this.container).getPropertyValue(`--${name}`);
+  }
+
+  #options() {
+    const axis = {
+      font: `11px ${getComputedStyle(document.body).fontFamily}`,
+      stroke: () => this.#colour("muted"),
+      grid: { stroke: () => this.#colour("grid"), width: 1 },
+      ticks: { show: false },
+    };
+    const timeText = (x, step) => new Date(x * 1000).toISOString().slice(...(step < 60 ? [11, 19] : step < 86400 ? [11, 16] : [5, 10]));
+    const priceSteps = () => [0, 1, 2, 3, 4, 5, 6, 7, 8].flatMap((power) => [1, 2, 5].map((n) => Number((n * 10 ** power * this.#tick).toFixed(decimalsOf(this.#tick)))));
+    const hidden = { paths: () => null, points: { show: false } };
+    return {
+      width: 0,
+      height: 0,
+      padding: [8, 0, 0, 0],
+      legend: { show: false },
+      cursor: { y: false, points: { show: false }, drag: { x: false } },
+      scales: {
+        x: { time: false, range: () => this.#timeRange() },
+        y: { range: () => this.#priceRange() },
+        volume: { range: (_, __, largest) => [0, (largest || 1) / VOLUME_SHARE] },
+      },
+      series: [{}, hidden, { ...hidden, scale: "volume" }],
+      axes: [
+        { ...axis, size: 28, space: 90, incrs: TIME_STEPS_S, values: (_, xs, __, ___, step) => xs.map((x) => timeText(x, step)) },
+        { ...axis, side: 1, size: PRICE_AXIS_PX, space: 48, incrs: priceSteps, values: (_, ys) => ys.map((y) => like(y, this.#tick)) },
+      ],
+      hooks: { draw: [(plot) => this.#draw(plot)], setCursor: [() => this.#reportCursor()] },
+    };
+  }
+
+  #timeRange() {
+    if (!this.#candles.length) return [null, null];
+    const [first, last] = [this.#candles[0].x, this.#candles.at(-1).x];
+    return [Math.min(first, last - MIN_SLOTS * this.#seconds) - this.#seconds, last + 2 * this.#seconds];
+  }
+
+  /** Leave room for the volume bars below the lowest price. */
+  #priceRange() {
+    if (!this.#candles.length) return [null, null];
+    const low = Math.min(...this.#candles.map((candle) => candle.low));
+    const high = Math.max(...this.#candles.map((candle) => candle.high));
+    const [middle, span] = [(low + high) / 2, Math.max(high - low, 10 * this.#tick)];
+    return [middle - 0.88 * span, middle + 0.6 * span];
+  }
+
+  #draw(plot) {
+    if (!this.#candles.length) return;
+    const { ctx, bbox } = plot;
+    const pixel = Math.max(1, Math.round(uPlot.pxRatio));
+    const at = (value, scale) => Math.round(plot.valToPos(Number(value), scale, true));
+    const slot = plot.valToPos(this.#seconds, "x", true) - plot.valToPos(0, "x", true);
+    const half = Math.max(pixel, Math.min(7 * pixel, Math.floor(0.34 * slot)));
+    const colours = Object.fromEntries(["up", "down", "panel"].map((name) => [name, this.#colour(name)]));
+    ctx.save();
+    for (const candle of this.#candles) {
+      const [open, high, low, close] = ["open", "high", "low", "close"].map((name) => at(candle[name], "y"));
+      const [x, volume, rises] = [at(candle.x, "x"), at(candle.volume, "volume"), candle.close - candle.open >= 0];
+      const [left, width, top, height] = [x - half, 2 * half + pixel, Math.min(open, close), Math.abs(open - close) + pixel];
+      ctx.fillStyle = rises ? colours.up : colours.down;
+      ctx.globalAlpha = 0.35;
+      ctx.fillRect(left, volume, width, bbox.top + bbox.height - volume);
+      ctx.globalAlpha = 1;
+      ctx.fillRect(x, high, pixel, low - high);
+      ctx.fillRect(left, top, width, height);
+      ctx.fillStyle = colours.panel;
+      if (rises && height > 2 * pixel) ctx.fillRect(left + pixel, top + pixel, width - 2 * pixel, height - 2 * pixel);
+    }
+    this.#drawLabels(plot, at, pixel);
+    ctx.restore();
+  }
+
+  /** Mark the last price and the largest volume. */
+  #drawLabels({ ctx, bbox }, at, pixel) {
+    const { close } = this.#candles.at(-1);
+    const [y, right, scale] = [at(close, "y"), bbox.left + bbox.width, uPlot.pxRatio];
+    ctx.font = `${11 * scale}px ${getComputedStyle(document.body).fontFamily}`;
+    Object.assign(ctx, { textAlign: "left", textBaseline: "middle", fillStyle: this.#colour("muted") });
+    const largest = Math.max(...this.#candles.map((candle) => candle.volume));
+    ctx.fillText(`Volume, up to ${compact(largest)}`, bbox.left + 12 * scale, at(largest, "volume") - 10 * scale);
+    ctx.fillStyle = this.#colour("accent");
+    for (let x = bbox.left; x < right; x += 5 * pixel) ctx.fillRect(x, y, 2 * pixel, pixel);
+    ctx.fillRect(right, y - 9 * scale, (PRICE_AXIS_PX - 6) * scale, 19 * scale);
+    ctx.fillStyle = this.#colour("panel");
+    ctx.fillText(grouped(close), right + 5 * scale, y + scale);
+  }
+}

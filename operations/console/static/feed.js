@@ -1,0 +1,76 @@
+// One instrument's market data, kept current over the WebSocket (docs/members/market-data-http.md).
+
+const KEPT_TRADES = 50;
+const SILENCE_MS = 5000; // the server sends a heartbeat every second
+const FIRST_RETRY_MS = 250;
+const MAX_RETRY_MS = 5000;
+
+/**
+ * Subscribe until `signal` aborts, and call `onChange` with {connected, error, book} after every change.
+ * `book` is null until the first snapshot. A gap, an error or silence starts a new connection and a new snapshot.
+ */
+export function subscribe(symbol, depth, onChange, signal) {
+  const state = { connected: false, error: null, book: null };
+  let socket, timer, sequence;
+  let retryMs = FIRST_RETRY_MS;
+
+  function connect() {
+    const url = new URL("api/v1/stream", document.baseURI);
+    socket = new WebSocket(url.href.replace(/^http/, "ws"));
+    sequence = 0;
+    socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth }));
+    socket.onmessage = ({ data }) => receive(JSON.parse(data));
+    socket.onclose = reconnect;
+    timer = setTimeout(reconnect, SILENCE_MS);
+  }
+
+  function close() {
+    clearTimeout(timer);
+    socket.onmessage = socket.onclose = null;
+    if (socket.readyState === WebSocket.CONNECTING) socket.onopen = ({ target }) => target.close();
+    else socket.close();
+  }
+
+  function reconnect() {
+    close();
+    timer = setTimeout(connect, retryMs * (0.75 + Math.random() / 2));
+    retryMs = Math.min(2 * retryMs, MAX_RETRY_MS);
+    state.connected = false;
+    onChange(state);
+  }
+
+  function receive(message) {
+    if (message.sequence !== ++sequence) return reconnect();
+    clearTimeout(timer);
+    timer = setTimeout(reconnect, SILENCE_MS);
+    if (message.type === "error") {
+      state.error = message.message;
+      return reconnect();
+    }
+    if (message.type === "snapshot") {
+      Object.assign(state, { connected: true, error: null, book: message });
+      retryMs = FIRST_RETRY_MS;
+    } else if (message.type === "update") {
+      if (message.previous_book_sequence !== state.book?.book_sequence) return reconnect();
+      applyUpdate(state.book, message);
+    } else if (message.type === "heartbeat" && state.book) {
+      state.book.stale = message.stale_symbols.includes(symbol);
+    }
+    onChange(state);
+  }
+
+  signal.addEventListener("abort", close);
+  connect();
+}
+
+function applyUpdate(book, { changes, trades, book_sequence, position, time, status, statistics }) {
+  for (const { action, side, price, quantity, orders } of changes) {
+    const name = side === "buy" ? "bids" : "asks";
+    book[name] = book[name].filter((level) => level.price !== price);
+    if (action !== "delete") book[name].push({ price, quantity, orders });
+  }
+  book.bids.sort((a, b) => b.price - a.price);
+  book.asks.sort((a, b) => a.price - b.price);
+  book.trades = [...book.trades, ...trades].slice(-KEPT_TRADES);
+  Object.assign(book, { book_sequence, position, time, status, statistics });
+}

@@ -1,0 +1,35 @@
+// Formatting of numbers and times. Decimal text from the venue is never rounded.
+
+/** Add thousands separators to a number or decimal text. */
+export function grouped(value) {
+  return value == null ? null : String(value).replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ","));
+}
+
+export function decimalsOf(text) {
+  return text.split(".")[1]?.length ?? 0;
+}
+
+/** Format a computed number with the decimals of `example`, which is decimal text. */
+export function like(value, example) {
+  return grouped(value.toFixed(decimalsOf(example)));
+}
+
+/** Return the time of day of an ISO 8601 UTC time, with `digits` decimals. */
+export function timeOfDay(time, digits = 0) {
+  return time.slice(11, digits ? 20 + digits : 19);
+}
+
+export function dateAndTime(time, digits = 0) {
+  return `${time.slice(0, 10)} ${timeOfDay(time, digits)}`;
+}
+
+/** Turn `order_entry` into "Order entry". */
+export function words(name) {
+  return name[0].toUpperCase() + name.slice(1).replaceAll("_", " ");
+}
+
+const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+export function compact(value) {
+  return value == null ? "–" : COMPACT.format(Math.round(value));
+}

@@ -1,0 +1,213 @@
+// Market: instruments, chart, depth ladder, and time and sales.
+
+import { get, poll } from "../api.js";
+import { Chart } from "../chart.js";
+import { el, patch } from "../dom.js";
+import { subscribe } from "../feed.js";
+import { dateAndTime, grouped, like, timeOfDay } from "../format.js";
+import { ladder } from "../ladder.js";
+import { errorNotice, facts, notice, panel, scroller, status, table } from "../widgets.js";
+
+const INTERVALS_S = { "1s": 1, "5s": 5, "1m": 60, "5m": 300, "1h": 3600 };
+const FEED_DEPTH = 20;
+const LADDER_ROW_PX = 22;
+const YOUNG_CANDLES = 24;
+let chosenInterval = null; // outlives the view
+
+export function showMarket(root, query, signal) {
+  let screen = null;
+  patch(root, notice("Loading market data…"));
+
+  async function refresh() {
+    const { instruments } = await get("instruments", {}, signal);
+    if (!instruments.length) return patch(root, notice("No instruments", "This venue lists no instruments yet."));
+    screen ??= new MarketScreen(root, query.get("symbol"), signal);
+    screen.showInstruments(instruments);
+  }
+
+  function showError(error) {
+    if (screen) return; // the feed's status and the page's banner show the outage
+    if (error.status === 404) patch(root, notice("This venue publishes no market data", error.message));
+    else patch(root, notice("Waiting for market data…", error.message));
+  }
+
+  poll(refresh, showError, 1000, signal);
+}
+
+class MarketScreen {
+  #instruments = [];
+  #instrument = null;
+  #feed = null;
+  #subscription = new AbortController();
+  #wanted;
+  #interval = null;
+  #chartKey = null;
+  #parts = {
+    list: el("div.instrument-list"),
+    statistics: el("div"),
+    quote: el("div.quote"),
+    intervals: el("div.segments", { role: "group", "aria-label": "Interval" }),
+    candle: el("div.candle"),
+    plot: el("div.plot", { role: "img", "aria-label": "Price and volume chart" }),
+    overlay: el("div.overlay"),
+    feed: el("span.feed"),
+    ladder: el("div.ladder-area"),
+    trades: scroller(),
+  };
+
+  constructor(root, symbol, signal) {
+    const parts = this.#parts;
+    this.#wanted = symbol;
+    root.replaceChildren(
+      panel("instruments", "Instruments", parts.list),
+      el("section.panel.chart", { "aria-label": "Chart" }, parts.quote, el("div.toolbar", parts.candle, parts.intervals), el("div.canvas", parts.plot, parts.overlay)),
+      panel("book", "Order book", parts.ladder, parts.feed),
+      panel("trades", "Time and sales", parts.trades),
+      panel("statistics", "Day statistics", parts.statistics),
+    );
+    this.chart = new Chart(parts.plot, (candle) => patch(parts.candle, candle && describeCandle(candle)), signal);
+    parts.list.addEventListener("click", ({ target }) => {
+      const symbol = target.closest("button")?.value;
+      if (symbol === undefined) return;
+      this.#wanted = symbol;
+      history.replaceState(null, "", `#/market?${new URLSearchParams({ symbol })}`);
+      this.showInstruments(this.#instruments);
+    });
+    parts.intervals.addEventListener("click", ({ target }) => {
+      this.#interval = chosenInterval = target.value ?? this.#interval;
+      this.#render();
+    });
+    signal.addEventListener("abort", () => this.#subscription.abort());
+  }
+
+  /** Until the user chooses an instrument, show the first one that has traded. */
+  showInstruments(instruments) {
+    this.#instruments = instruments;
+    const wanted = instruments.find(({ symbol }) => symbol === this.#wanted);
+    const next = wanted ?? instruments.find(hasTraded) ?? instruments.find((it) => it.bid || it.ask) ?? instruments[0];
+    if (hasTraded(next)) this.#wanted = next.symbol;
+    const isNew = next.symbol !== this.#instrument?.symbol;
+    this.#instrument = next;
+    if (isNew) this.#subscribe(next.symbol);
+    this.#render();
+  }
+
+  #subscribe(symbol) {
+    this.#subscription.abort();
+    this.#subscription = new AbortController();
+    [this.#feed, this.#interval, this.#chartKey] = [null, chosenInterval, null];
+    this.chart.show([], 1, "1");
+    patch(this.#parts.overlay, notice("Loading…"));
+    const onChange = (feed) => {
+      this.#feed = feed;
+      this.#render();
+    };
+    const { signal } = this.#subscription;
+    subscribe(symbol, FEED_DEPTH, onChange, signal);
+    const showError = (error) => error.status && patch(this.#parts.overlay, errorNotice(error));
+    poll(() => this.#refreshChart(signal), showError, 200, signal);
+  }
+
+  /** Fetch the candles if a trade, the interval or the width has changed them. */
+  async #refreshChart(signal) {
+    if (!this.#feed?.connected) return;
+    const { symbol, tick } = this.#instrument;
+    const [interval, limit] = [this.#interval ?? "5s", this.chart.capacity];
+    const key = [interval, limit, this.#feed.book.trades.at(-1)?.id].join();
+    if (key === this.#chartKey) return;
+    const { candles } = await get("candles", { symbol, interval, limit }, signal);
+    this.#interval ??= candles.length < YOUNG_CANDLES ? "1s" : "5s";
+    if (this.#interval !== interval) return;
+    this.#chartKey = key;
+    this.chart.show(candles, INTERVALS_S[interval], tick);
+    patch(this.#parts.overlay, !candles.length && notice("No trades yet", `The chart starts with the first trade in ${symbol}.`));
+    this.#render();
+  }
+
+  #render() {
+    if (document.hidden) return;
+    const [parts, book] = [this.#parts, this.#feed?.book];
+    // The feed is ahead of the polled list.
+    const current = { ...this.#instrument, ...(book && { ...book, bid: book.bids[0], ask: book.asks[0] }) };
+    patch(parts.list, this.#instruments.map((it) => (it === this.#instrument ? instrumentRow(current, true) : instrumentRow(it, false))));
+    patch(parts.quote, quote(current));
+    patch(parts.statistics, dayStatistics(current));
+    patch(parts.intervals, Object.keys(INTERVALS_S).map((name) => el("button", { value: name, "aria-pressed": String(name === this.#interval) }, name)));
+    patch(parts.feed, feedStatus(this.#feed));
+    const depth = Math.min(FEED_DEPTH, Math.floor((parts.ladder.clientHeight / LADDER_ROW_PX - 2.6) / 2));
+    patch(parts.ladder, book ? ladder(book, depth) : notice("Loading…", this.#feed?.error));
+    patch(parts.trades, book ? tradeTable(book.trades) : notice("Loading…"));
+    for (const part of [parts.ladder, parts.trades]) part.classList.toggle("outdated", Boolean(book && (book.stale || !this.#feed.connected)));
+  }
+}
+
+function hasTraded({ statistics }) {
+  return statistics?.last != null;
+}
+
+function feedStatus(feed) {
+  if (!feed?.connected) return feed ? status("error", "Reconnecting") : status("idle", "Connecting");
+  return feed.book.stale ? status("warning", "Stale") : status("ok", "Live");
+}
+
+function tradingStatus(instrument) {
+  if (instrument.stale) return status("warning", "Stale");
+  return instrument.status === "halted" ? status("error", "Halted") : status("ok", "Trading");
+}
+
+/** The change since the day's first trade. */
+function change(instrument, withAmount) {
+  if (!hasTraded(instrument)) return el("span.change.muted", "No trades");
+  const { open, last } = instrument.statistics;
+  const [direction, sign] = [["down", "−"], ["muted", ""], ["up", "+"]][Math.sign(last - open) + 1];
+  const size = Math.abs(last - open);
+  const percent = Number(open) ? `${sign}${((100 * size) / Math.abs(open)).toFixed(2)}%` : "–";
+  return el(`span.change.${direction}`, withAmount ? `${sign}${like(size, last)} (${percent})` : percent);
+}
+
+function instrumentRow(instrument, isSelected) {
+  return el(
+    "button.instrument",
+    { value: instrument.symbol, "aria-pressed": String(isSelected) },
+    el("b", instrument.symbol),
+    el("span.last", grouped(instrument.statistics?.last) ?? "–"),
+    tradingStatus(instrument),
+    change(instrument, false),
+  );
+}
+
+function quote(instrument) {
+  const level = (best) => best && [grouped(best.price), el("span.muted", ` × ${grouped(best.quantity)}`)];
+  return [
+    el("div.name", el("h1", instrument.symbol), tradingStatus(instrument)),
+    el("div.price", el("span.last", grouped(instrument.statistics?.last) ?? "–"), change(instrument, true)),
+    facts([["Bid", level(instrument.bid)], ["Ask", level(instrument.ask)]]),
+  ];
+}
+
+function dayStatistics({ statistics, tick, lot, partition, position }) {
+  const rows = { Open: "open", High: "high", Low: "low", Last: "last", Volume: "volume", Trades: "trades" };
+  return [
+    facts(Object.entries(rows).map(([term, name]) => [term, grouped(statistics?.[name])])),
+    facts([["Tick size", tick], ["Lot size", lot], ["Partition", partition], ["Log position", grouped(position)]]),
+  ];
+}
+
+function describeCandle(candle) {
+  const values = ["open", "high", "low", "close", "volume"].map((name) =>
+    el("span", el("abbr", { title: name }, name[0].toUpperCase()), grouped(candle[name])),
+  );
+  return [el("span.muted", { title: dateAndTime(candle.start) }, timeOfDay(candle.start)), values];
+}
+
+function tradeTable(trades) {
+  if (!trades.length) return notice("No trades yet");
+  const side = ({ aggressor }) => (aggressor === "buy" ? "up" : "down");
+  const columns = [
+    ["Time", (trade) => timeOfDay(trade.time), "muted"],
+    ["Price", (trade) => el(`span.${side(trade)}`, grouped(trade.price)), "number"],
+    ["Size", (trade) => grouped(trade.quantity), "number"],
+    ["Taker", (trade) => el(`span.${side(trade)}`, trade.aggressor === "buy" ? "Buy" : "Sell"), "number"],
+  ];
+  return table(columns, trades.toReversed(), "dense");
+}

@@ -1,0 +1,160 @@
+// Pipeline: the venue's stages as a live diagram, with health reasons, recent events and processes.
+
+import { get, poll } from "../api.js";
+import { el, patch } from "../dom.js";
+import { compact, timeOfDay, words } from "../format.js";
+import { mark, notice, panel, scroller, status, table } from "../widgets.js";
+
+export const HEALTH_LEVELS = { ok: "ok", degraded: "warning", failed: "error", down: "error" };
+const EVENT_LEVELS = { info: "ok", warning: "warning", error: "error" };
+const RECENT_MS = 30_000; // how long a restarted process stays highlighted
+
+// The known stages in reading order. Others, such as projections and auditors, go below the decoders.
+const STAGES = new Map(
+  [
+    ["gateway", 1, 2, "Gateways", "FIX requests in", "In flight"],
+    ["clock:symbol", 2, 3, "Clocks", "Sequence time as records"],
+    ["symbol", 2, 2, "Symbol partitions", "Orders and the trade tape", "Unsettled"],
+    ["matcher:symbol", 2, 1, "Matchers", "Both replicas write the tape"],
+    ["marketdata:symbol", 3, 1, "Market data", "Anonymous depth and trades"],
+    ["partitioner:symbol", 3, 2, "User partitioners", "Split the tape by participant"],
+    ["user", 4, 2, "User partitions", "Each participant's reports", "Unsettled"],
+    ["reports", 5, 2, "Gateways", "FIX reports and drop copies out", ""],
+    ["clearer:symbol", 3, 3, "Clearing partitioners", "Forward settled trades"],
+    ["clock:clearing", 3, 4, "Clearing clocks", "Sequence time as records"],
+    ["clearing", 4, 3, "Clearing partition", "Operations and transactions", "Unsettled"],
+    ["transactor:clearing", 4, 4, "Transactors", "Book trades and transfers"],
+    ["risk:clearing", 5, 4, "Risk", "Allocates credit budgets"],
+    ["ledger", 5, 3, "Ledger service", "Balances and the ledger API", "In flight"],
+    ["log", 1, 3, "Log", "Stores every partition", "Lag"],
+  ].map(([id, column, row, title, purpose, lagTitle = "Lag"]) => [id, { column, row, title, purpose, lagTitle }]),
+);
+const PARTITION_STAGES = ["symbol", "user", "clearing"];
+
+export function showPipeline(root, _query, signal) {
+  const wires = document.createElementNS("http://www.w3.org/2000/svg", "svg");
+  const [cards, problems, events, processes] = [el("div.stages"), scroller(), scroller(), scroller()];
+  const health = el("span");
+  wires.ariaHidden = "true";
+  root.append(
+    panel("diagram", "Pipeline", el("div.board", wires, cards), el("span.hint", "Rates are per second. Both replicas of a pair are always active.")),
+    panel("problems", "Health", problems, health),
+    panel("events", "Recent events", events),
+    panel("processes", "Processes", processes),
+  );
+  patch(cards, notice("Loading…"));
+  let stages = [];
+  const observer = new ResizeObserver(() => drawWires(wires, cards, stages));
+  observer.observe(cards);
+  signal.addEventListener("abort", () => observer.disconnect());
+
+  async function refresh() {
+    const pipeline = await get("pipeline", {}, signal);
+    stages = place(pipeline.stages);
+    patch(cards, stages.map((stage) => card(stage, pipeline)));
+    drawWires(wires, cards, stages);
+    patch(health, status(HEALTH_LEVELS[pipeline.health], pipeline.health));
+    patch(problems, problemList(pipeline.problems));
+    patch(events, eventList(pipeline.events));
+    patch(processes, processTable(pipeline.processes));
+  }
+
+  poll(refresh, () => {}, 500, signal); // the page's banner shows an outage
+}
+
+/** Give each stage a grid cell, and close up the rows and columns that this venue does not use. */
+function place(stages) {
+  const order = [...STAGES.keys()];
+  const known = stages.filter(({ id }) => STAGES.has(id)).sort((a, b) => order.indexOf(a.id) - order.indexOf(b.id));
+  const others = stages.filter(({ id }) => !STAGES.has(id));
+  const placed = [
+    ...known.map((stage) => ({ ...stage, ...STAGES.get(stage.id) })),
+    ...others.map((stage, index) => {
+      const purpose = [`Reads ${stage.inputs}`, ...stage.outputs.map((id) => `writes ${id}`)].join(", ");
+      return { ...stage, column: 3, row: 5 + index, title: words(stage.id.split(":")[0]), purpose, lagTitle: "Lag" };
+    }),
+  ];
+  const rank = (key, value) => new Set(placed.map((stage) => stage[key]).filter((it) => it <= value)).size;
+  return placed.map((stage) => ({ ...stage, column: rank("column", stage.column), row: rank("row", stage.row) }));
+}
+
+function card(stage, pipeline) {
+  const isPartition = PARTITION_STAGES.includes(stage.id);
+  const hasLag = stage.components.some(({ lag }) => lag !== null);
+  const name = ({ name, partition, tag }) => (partition ? [partition, tag && el("span.tag", tag)] : name);
+  const components = stage.components.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  const rows = components.map((component) => {
+    const { restarts = 0 } = pipeline.processes.find(({ name }) => name === component.process) ?? {};
+    const isRecent = pipeline.events.some(({ process, time }) => process === component.process && Date.now() - Date.parse(time) < RECENT_MS);
+    return el(
+      `tr.${component.state}.${isRecent ? "recent" : ""}`,
+      { "data-name": component.name, title: component.reason || `Runs in ${component.process}` },
+      el("th", { scope: "row" }, mark(HEALTH_LEVELS[component.state]), name(component), restarts > 0 && el("span.restarts", { title: "Restarts" }, `↻${restarts}`)),
+      el("td.number", component.state === "down" ? "down" : compact(component.rate)),
+      el("td.number.muted", hasLag && compact(component.lag)),
+    );
+  });
+  const headings = [el("td"), el("th.number", stage.id === "log" ? "Bytes/s" : "Rate"), el("th.number", hasLag && stage.lagTitle)];
+  return el(
+    `article.stage.${isPartition ? "partition" : ""}`,
+    { "data-stage": stage.id, style: `--column: ${stage.column}; --row: ${stage.row}` },
+    el("h3", stage.title),
+    el("p", stage.purpose),
+    el("table", el("thead", el("tr", headings)), el("tbody", rows)),
+  );
+}
+
+/** Draw an arrow for each input and output, between stages in the same or adjacent columns. */
+function drawWires(svg, cards, stages) {
+  const boxes = new Map(stages.map((stage, index) => [stage.id, { ...stage, box: cards.children[index] }]));
+  const links = stages.flatMap((stage) => [
+    ...stage.inputs.map((id) => [boxes.get(id), boxes.get(stage.id), stage]),
+    ...stage.outputs.map((id) => [boxes.get(stage.id), boxes.get(id), stage]),
+  ]);
+  const drawn = links.filter(([from, to]) => from && to && Math.abs(from.column - to.column) <= 1);
+  patch(
+    svg,
+    drawn.map(([from, to, { components }]) => {
+      const path = document.createElementNS(svg.namespaceURI, "path");
+      path.setAttribute("d", route(from, to));
+      path.setAttribute("class", components.every(({ state }) => state === "down") ? "broken" : components.some(({ rate }) => rate > 0) ? "flowing" : "");
+      return path;
+    }),
+  );
+}
+
+/** Return a path with an arrowhead. The two directions between a pair of stages run side by side. */
+function route(from, to) {
+  const [a, b] = [from.box, to.box];
+  if (from.column === to.column) {
+    const way = Math.sign(to.row - from.row);
+    const isTwoWay = [from, to].some(({ inputs, outputs }) => inputs.some((id) => outputs.includes(id)));
+    const x = a.offsetLeft + a.offsetWidth / 2 + (isTwoWay ? 10 * way : 0);
+    const [start, end] = way > 0 ? [a.offsetTop + a.offsetHeight, b.offsetTop] : [a.offsetTop, b.offsetTop + b.offsetHeight];
+    return `M${x} ${start}V${end - way}m-4 ${-5 * way}l4 ${5 * way}l4 ${-5 * way}`;
+  }
+  const way = Math.sign(to.column - from.column);
+  const [start, end] = way > 0 ? [a.offsetLeft + a.offsetWidth, b.offsetLeft] : [a.offsetLeft, b.offsetLeft + b.offsetWidth];
+  const [y1, y2] = [a, b].map((box) => box.offsetTop + 30);
+  return `M${start} ${y1}H${(start + end) / 2}V${y2}H${end - way}m${-5 * way} -4l${5 * way} 4l${-5 * way} 4`;
+}
+
+function problemList(problems) {
+  const rows = Object.entries(problems).map(([name, reason]) => el("li", mark("warning"), el("span", el("b", name), " ", reason)));
+  return rows.length ? el("ul.lines", rows) : notice("All checks pass", "Every component is connected, caught up and current.");
+}
+
+function eventList(events) {
+  const rows = events.map(({ time, severity, message }) => el("li", el("time.muted", timeOfDay(time)), mark(EVENT_LEVELS[severity]), el("span", message)));
+  return rows.length ? el("ul.lines", rows) : notice("No events yet");
+}
+
+function processTable(processes) {
+  const columns = [
+    ["Process", (process) => process.name],
+    ["State", (process) => (process.running ? status("ok", "Running") : status("error", "Down"))],
+    ["Restarts", (process) => process.restarts, "number"],
+    ["Last exit", (process) => process.last_exit, "muted"],
+  ];
+  return table(columns, processes.toSorted((a, b) => b.restarts - a.restarts), "dense");
+}
