@@ -23,3 +23,7 @@ class HttpLimits:
     """Messages and pings from one client in a second. More close the connection."""
     websocket_buffer_bytes: int = 1024 * 1024
     """Unsent messages of one connection, not counting one snapshot. More close the connection."""
+    console_queries: int = 2
+    """Order traces and replays that the console runs at once, each in its own process. A further one is rejected."""
+    console_query_timeout_ms: int = 30_000
+    """Time after which such a process is killed."""

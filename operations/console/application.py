@@ -12,6 +12,7 @@ from exchange.telemetry.health import FAILED
 from operations.config.http_limits import HttpLimits
 from operations.console.access import check_access
 from operations.console.errors import send_errors
+from operations.console.operator_routes import list_console_routes
 from operations.console.public.server import PublicApi
 from operations.console.public.source import MarketDataSource
 from operations.monitoring.monitor import Monitor
@@ -43,6 +44,7 @@ def build_application(monitor: Monitor, source: MarketDataSource) -> web.Applica
             web.get("/", _serve_index),
             web.static("/static", _STATIC),
             *PublicApi(source, monitor.config.limits.select(HttpLimits)).list_routes(),
+            *list_console_routes(monitor),
         ]
     )
     return application

@@ -18,6 +18,7 @@ HTTP_STATUSES = {
     "overloaded": 429,
     "internal_error": 500,
     "not_ready": 503,
+    "query_timeout": 504,
 }
 """The HTTP status of each code of the public API. Any other code has its status in the ledger API."""
 

@@ -1,48 +1,42 @@
-"""The console's queries of the log, their results, and the child processes that run them (decision 60)."""
+"""The console's queries of the log, and the child processes that run them (decision 60)."""
 
 import asyncio
 import contextlib
 import os
 import sys
+from typing import Annotated, TypeVar
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from exchange.hosting.parent_death import SUPERVISOR_PID
 from exchange.hosting.process_config import ProcessConfig
-from operations.console.limits import ConsoleLimits
+from operations.config.http_limits import HttpLimits
+from operations.ledger.api.errors import ApiError
 
 _ENTRY_MODULE = "operations.console.run_log_query"
+_Result = TypeVar("_Result")
 
 
-class TraceQuery(Struct, frozen=True, tag="trace"):
+class TraceQuery(Struct, frozen=True, forbid_unknown_fields=True, tag="trace"):
     """Asks for the records that one order caused."""
 
     order_id: str
 
 
-class BookQuery(Struct, frozen=True, tag="book"):
-    """Asks for the best `depth` levels (0 for all) before a partition position, by default the settled end."""
+class BookQuery(Struct, frozen=True, forbid_unknown_fields=True, tag="book"):
+    """Asks for the best `depth` levels before a partition position, by default the settled end."""
 
     symbol: str
-    position: int | None = None
-    depth: int = 20
+    position: Annotated[int, Meta(ge=0, le=2**53)] | None = None
+    depth: Annotated[int, Meta(ge=1, le=1_000)] = 20
 
 
-class OrdersQuery(Struct, frozen=True, tag="orders"):
+class OrdersQuery(Struct, frozen=True, forbid_unknown_fields=True, tag="orders"):
     """Asks for the latest accepted orders."""
 
 
 LogQuery = TraceQuery | BookQuery | OrdersQuery
-
-
-class QueryError(Exception):
-    """A query that has no result, with the error code of the response."""
-
-    def __init__(self, code: str, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-        self.message = message
 
 
 class LogQueryRunner:
@@ -51,18 +45,18 @@ class LogQueryRunner:
     def __init__(self) -> None:
         self._running = 0
 
-    async def run(self, config: ProcessConfig, query: LogQuery) -> bytes:
-        """Return the result as JSON. Raises QueryError."""
-        limits = config.limits.select(ConsoleLimits)
+    async def run(self, config: ProcessConfig, query: LogQuery, result: type[_Result]) -> _Result:
+        """Return the result of a query. Raises ApiError."""
+        limits = config.limits.select(HttpLimits)
         if self._running >= limits.console_queries:
-            raise QueryError("overloaded", f"{self._running} log queries are running (limits.console_queries); retry")
+            raise ApiError("overloaded", f"{self._running} log queries are running (limits.console_queries); retry")
         self._running += 1
         try:
             async with asyncio.timeout(limits.console_query_timeout_ms / 1000):
-                return await _run_child(config, query)
+                return msgspec.json.decode(await _run_child(config, query), type=result)
         except TimeoutError as error:
             limit = f"{limits.console_query_timeout_ms} ms (limits.console_query_timeout_ms)"
-            raise QueryError("timeout", f"the query took over {limit}; use the command line instead") from error
+            raise ApiError("query_timeout", f"the query took over {limit}; use the command line instead") from error
         finally:
             self._running -= 1
 
@@ -88,4 +82,4 @@ async def _run_child(config: ProcessConfig, query: LogQuery) -> bytes:
         code, message = msgspec.json.decode(output, type=tuple[str, str])
     except msgspec.DecodeError:
         code, message = "internal_error", f"the query exited with code {child.returncode}; see the monitor's log"
-    raise QueryError(code, message)
+    raise ApiError(code, message)

@@ -68,10 +68,11 @@ class TraceRow(Struct, frozen=True):
 
 
 class Trace(Struct, frozen=True):
-    """The settled records about an order, in sequencing order."""
+    """The settled records about an order, in sequencing order. `omitted` counts those after the first 1,000."""
 
     order_id: str
     records: list[TraceRow]
+    omitted: int
 
 
 class BookLevel(Struct, frozen=True):

@@ -21,15 +21,17 @@ from exchange.records.trading import trade_tape
 from exchange.streams.api import History, LogError
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import SequencerStatus
-from operations.console.log_queries import BookQuery, LogQuery, QueryError, TraceQuery
+from operations.console.log_queries import BookQuery, LogQuery, TraceQuery
 from operations.console.operator_responses import BookLevel, OrderList, OrderRow, PastBook, Trace, TraceRow
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.record_text import price_text, printable, quantity_text, time_text
 from operations.history.venue_log import listings, read_log
 from operations.inspection.book import view_book
 from operations.inspection.trace import trace_order
+from operations.ledger.api.errors import ApiError
 from operations.monitoring.status_poller import poll_statuses
 
+_TRACED_RECORDS = 1_000
 _LATEST_ORDERS = 25
 _SEARCHED_TAPE_RECORDS = 1_000
 
@@ -57,9 +59,9 @@ class _SettledLog:
                 msg_seq_num=entry.request and entry.request.msg_seq_num,
                 details=entry.describe(units),
             )
-            for entry in entries
+            for entry in entries[:_TRACED_RECORDS]
         ]
-        return Trace(query.order_id, rows)
+        return Trace(query.order_id, rows, len(entries) - len(rows))
 
     def replay_book(self, query: BookQuery) -> PastBook:
         log = read_log(self.data_dir)
@@ -71,7 +73,7 @@ class _SettledLog:
         assert listing is not None  # view_book rejects an unknown symbol
         last = next(log.records(listing.partition, Position(max(view.position - 1, 0)), view.position), None)
         bids, asks = (
-            [BookLevel(level.price, level.quantity, level.orders) for level in side[: query.depth or None]]
+            [BookLevel(level.price, level.quantity, level.orders) for level in side[: query.depth]]
             for side in (view.bids, view.asks)
         )
         return PastBook(
@@ -123,18 +125,18 @@ def _open_log(config: ProcessConfig) -> _SettledLog:
 
 
 def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList:
-    """Run a query in this process. Raises QueryError."""
+    """Run a query in this process. Raises ApiError."""
     try:
         log = _open_log(config)
         if isinstance(query, TraceQuery):
             return log.trace(query)
         return log.replay_book(query) if isinstance(query, BookQuery) else log.list_orders()
     except UsageError as error:
-        raise QueryError("invalid_request", printable(str(error))) from error
+        raise ApiError("invalid_request", printable(str(error))) from error
     except UnreachableError as error:
-        raise QueryError("not_ready", str(error)) from error
+        raise ApiError("not_ready", str(error)) from error
     except (CheckFailedError, LogError) as error:  # no such order, or removed or damaged history
-        raise QueryError("not_found", reason_of(error)) from error
+        raise ApiError("not_found", reason_of(error)) from error
 
 
 def _main() -> int:
@@ -142,7 +144,7 @@ def _main() -> int:
     query = msgspec.json.decode(sys.stdin.buffer.read(), type=LogQuery)
     try:
         sys.stdout.buffer.write(msgspec.json.encode(run_query(load_process_config(Path(sys.argv[1])), query)))
-    except QueryError as error:
+    except ApiError as error:
         sys.stdout.buffer.write(msgspec.json.encode((error.code, error.message)))
         return 1
     return 0

@@ -6,6 +6,7 @@ Polling runs in the background and requests are served from the latest results, 
 import asyncio
 import time
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry, generate_latest
@@ -17,6 +18,7 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import MonitorStatus
 from operations.monitoring.health import NODE, HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
+from operations.monitoring.pipeline import Pipeline, PipelineObserver
 from operations.monitoring.status_poller import INTERVAL_S, PollResult, StatusPoller
 
 log = logger()
@@ -34,6 +36,8 @@ class Monitor:
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
         self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        self._observer = PipelineObserver()
+        self.pipeline = Pipeline(config.venue, datetime.now(UTC), self._health.status, {}, [], [], [])
 
     async def poll_once(self) -> None:
         """Poll every process once, so that the first health result is based on real data."""
@@ -67,6 +71,9 @@ class Monitor:
             emit("health changed", was=self._health.status, now=health.status, reasons=reasons)
         self._health = health
         self._collector.observe(self._poller.latest, health)
+        self.pipeline = self._observer.observe(
+            self.config, self._evaluator.gateways, self.polled, health, datetime.now(UTC)
+        )
 
     @property
     def health(self) -> Health:

@@ -4,16 +4,16 @@ The document is public, so it names no participant, session or order.
 """
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import PartitionKind
-from exchange.records.trading.order_entry import order_stream
 from exchange.telemetry.health import Health
 from exchange.telemetry.status import GatewayStatus, LedgerStatus, ProcessStatus, SequencerStatus
 from operations.monitoring.events import Event, EventLog, ProcessRow
@@ -22,6 +22,7 @@ from operations.monitoring.status_poller import PollResult, select_statuses
 
 _RATE_SAMPLES = 5
 """Polls over which a rate is averaged."""
+_NO_ROLE = Role("")
 _STAGES = {PartitionKind.SYMBOL: "symbol", PartitionKind.USER: "user", PartitionKind.CLEARING: "clearing"}
 """The id of the stage that holds the partitions of each kind."""
 
@@ -29,9 +30,9 @@ _STAGES = {PartitionKind.SYMBOL: "symbol", PartitionKind.USER: "user", Partition
 class Component(Struct, frozen=True):
     """A partition, replica or process. `name` is that of its health check, and `reason` is empty if it is healthy.
 
-    `rate` is in records per second, or log bytes for a sequencer or committer. `lag` is in the same unit: input not
-    yet applied by a replica, records not yet settled in a partition, or operations in flight in a ledger service.
-    Both are null if unknown.
+    `rate` is per second, and counts records, FIX messages (gateways), transactions (ledger services) or log bytes
+    (sequencers and committers). `lag` counts what is not yet applied, settled, answered or synced. Either is null if
+    it is unknown or does not apply.
     """
 
     name: str
@@ -57,6 +58,7 @@ class Pipeline(Struct, frozen=True):
     """The state of the venue at the latest poll. `problems` has the reason of every failing health check, by name."""
 
     venue: str
+    time: datetime
     health: str
     problems: dict[str, str]
     stages: list[Stage]
@@ -69,10 +71,15 @@ class PipelineObserver:
 
     def __init__(self) -> None:
         self._events = EventLog()
-        self._samples: dict[str, deque[tuple[int, int]]] = {}
+        self._samples: dict[Hashable, deque[tuple[int, int]]] = {}
 
     def observe(
-        self, config: ProcessConfig, gateways: Iterable[str], polled: Mapping[str, PollResult], health: Health, now: datetime
+        self,
+        config: ProcessConfig,
+        gateways: Sequence[str],
+        polled: Mapping[str, PollResult],
+        health: Health,
+        now: datetime,
     ) -> Pipeline:
         """Return the document for one round of polls."""
         assert config.monitor is not None
@@ -80,7 +87,7 @@ class PipelineObserver:
         stages = _StageBuilder(config, polled, health, self._samples).build(gateways)
         problems = {check.name: check.reason for check in health.checks if check.reason}
         processes, events = list(self._events.processes.values()), list(self._events.events)
-        return Pipeline(config.venue, health.status, problems, stages, processes, events)
+        return Pipeline(config.venue, now, health.status, problems, stages, processes, events)
 
 
 class _StageBuilder:
@@ -91,26 +98,30 @@ class _StageBuilder:
         config: ProcessConfig,
         polled: Mapping[str, PollResult],
         health: Health,
-        samples: dict[str, deque[tuple[int, int]]],
+        samples: dict[Hashable, deque[tuple[int, int]]],
     ) -> None:
         self._config = config
         self._polled = polled
         self._checks = {check.name: check for check in health.checks}
         self._samples = samples
         self._sequencers = select_statuses(polled, SequencerStatus)
-        self._stream_rates = list(self._measure_order_streams())
 
-    def build(self, gateways: Iterable[str]) -> list[Stage]:
+    def build(self, gateways: Sequence[str]) -> list[Stage]:
         assert self._config.monitor is not None
         stages = [
-            Stage("gateway", [], ["symbol"], [self._describe_order_entry(name) for name in gateways]),
+            Stage("gateway", [], ["symbol"], [self._describe_gateway(name, inbound=True) for name in gateways]),
             *(Stage(name, [], [], list(self._describe_partitions(kind))) for kind, name in _STAGES.items()),
             *self._build_decoder_stages(self._config.monitor.decoder_roles),
-            Stage("reports", ["user"], [], [self._describe_reports(name) for name in gateways]),
+            Stage("reports", ["user"], [], [self._describe_gateway(name, inbound=False) for name in gateways]),
             Stage("ledger", ["clearing"], ["clearing"], list(map(self._describe_ledger, self._config.monitor.ledgers))),
             Stage("log", [], [], list(self._describe_logs())),
         ]
-        return [stage for stage in stages if stage.components]
+        ids = {stage.id for stage in stages if stage.components}
+        return [
+            replace(stage, inputs=[it for it in stage.inputs if it in ids], outputs=[it for it in stage.outputs if it in ids])
+            for stage in stages
+            if stage.components
+        ]
 
     def _build_decoder_stages(self, roles: Mapping[str, tuple[str, ...]]) -> Iterable[Stage]:
         """Return a stage `KIND:INPUT` for each kind of decoder, clock or auditor and each kind of input partition."""
@@ -131,7 +142,7 @@ class _StageBuilder:
             status = self._polled[process].status
             decoder = find_decoder_status(status, role)
             lag = None if decoder is None or role.kind == CLOCK else max(0, decoder.input_end - decoder.position)
-            rate = self._measure_rate(str(role), status, decoder and decoder.position)
+            rate = self._measure_rate(str(role), status, decoder.position if decoder else None)
             stages[stage_id].components.append(self._describe(str(role), process, rate, lag, role))
         return stages.values()
 
@@ -144,26 +155,17 @@ class _StageBuilder:
                 lag = None if end is None else end - levels.get(f"committed:{self._config.settle_level}", 0)
                 yield self._describe(home.name, home.sequencer, self._measure_rate(home.name, status, end), lag)
 
-    def _describe_order_entry(self, name: str) -> Component:
-        """Count the records that the sequencers appended to the order streams of the gateway's connected sessions."""
-        gateway = self._polled[name].status
-        if not isinstance(gateway, GatewayStatus):
-            return self._describe(name, name, None, None)
-        streams = {order_stream(row.participant, row.name) for row in gateway.sessions if row.connected}
-        rate = sum(rate for stream, rate in self._stream_rates if stream in streams)
-        return self._describe(name, name, round(rate, 1), sum(row.in_flight for row in gateway.sessions))
-
-    def _measure_order_streams(self) -> Iterator[tuple[str, float]]:
-        for status in self._sequencers.values():
-            for partition, streams in status.appended.items():
-                for stream, counts in streams.items():
-                    if stream.startswith("orders/"):
-                        yield stream, self._measure_rate(f"{partition} {stream}", status, sum(counts.values())) or 0
-
-    def _describe_reports(self, name: str) -> Component:
+    def _describe_gateway(self, name: str, inbound: bool) -> Component:
+        """Count FIX messages by the sessions' sequence numbers, each of which may be reset separately."""
         status = self._polled[name].status
-        read = sum(row.position for row in status.user_partitions.values()) if isinstance(status, GatewayStatus) else None
-        return self._describe(name, name, self._measure_rate(name, status, read), None)
+        if not isinstance(status, GatewayStatus):
+            return self._describe(name, name, None, None)
+        rate = 0.0
+        for row in status.sessions:
+            number = (row.next_in if inbound else row.next_out) if row.connected else None
+            rate += self._measure_rate((name, row.name, inbound), status, number) or 0
+        in_flight = sum(row.in_flight for row in status.sessions) if inbound else None
+        return self._describe(name, name, round(rate, 1), in_flight)
 
     def _describe_ledger(self, name: str) -> Component:
         status = self._polled[name].status
@@ -176,22 +178,22 @@ class _StageBuilder:
             status = self._sequencers.get(name)
             check = self._checks.get(f"{name} log")
             reason = f"{name} {self._polled[name].reason}" if status is None else check.reason if check else ""
-            rate = self._measure_rate(name, status, status and status.log.bytes)
+            rate = self._measure_rate(name, status, status.log.bytes if status else None)
             yield Component(name, name, None, None, "down" if reason else "ok", reason, rate, None)
         for name, committer in self._config.committers.items():
             status = self._sequencers.get(committer.sequencer)
-            link = status and status.committers.get(name)
-            rate = self._measure_rate(name, status, link and link.position)
-            yield self._describe(name, name, rate, link and max(0, link.end - link.position))
+            link = status.committers.get(name) if status else None
+            rate = self._measure_rate(name, status, link.position if link else None)
+            yield self._describe(name, name, rate, max(0, link.end - link.position) if link else None)
 
     def _describe(
-        self, name: str, process: str, rate: float | None, lag: int | None, role: Role | None = None
+        self, name: str, process: str, rate: float | None, lag: int | None, role: Role = _NO_ROLE
     ) -> Component:
         check = self._checks[name]
         state: Literal["ok", "degraded", "down"] = "down" if not check.alive else "degraded" if check.reason else "ok"
-        return Component(name, process, role and role.partition, role and role.tag, state, check.reason, rate, lag)
+        return Component(name, process, role.partition, role.tag, state, check.reason, rate, lag)
 
-    def _measure_rate(self, key: str, status: ProcessStatus | None, count: int | None) -> float | None:
+    def _measure_rate(self, key: Hashable, status: ProcessStatus | None, count: int | None) -> float | None:
         """Return the growth of `count` per second. A count that decreases, as after a restart, begins a new series."""
         samples = self._samples.setdefault(key, deque(maxlen=_RATE_SAMPLES))
         if status is None or count is None or (samples and count < samples[-1][1]):

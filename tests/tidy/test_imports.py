@@ -19,11 +19,13 @@ SANS_IO_MODULES = (
     "exchange.streams.local.stream_writer",
     "exchange.streams.local.appender",
     "gateway.fix",
+    "operations.monitoring.events",
     "operations.monitoring.health",
     "operations.monitoring.metrics",
     "operations.order_flow.bots.market",
     "operations.order_flow.bots.strategies",
     "operations.order_flow.bots.trader",
+    "operations.monitoring.pipeline",
     "operations.supervisor.restarts",
 )
 
@@ -71,6 +73,7 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
     "operations.fix_tools.rejects_page",
     "operations.audit.run_auditor",
     "operations.ledger.run_ledger",
+    "operations.console.run_log_query",
     "operations.console.run_monitor",
     "operations.order_flow.bots.run_bots",
     "operations.cli.console_script",

@@ -1,7 +1,9 @@
 // Requests to the monitor. Every function takes an AbortSignal that ends it when its view is closed.
 
 const TOKEN_KEY = "ordinal-token";
+const TOKEN_CODES = ["unauthorized", "forbidden"];
 const TIMEOUT_MS = 5000;
+const RETRY_MS = 1000;
 
 /** A failed request. `status` is 0 if the venue did not respond. */
 export class ApiError extends Error {
@@ -32,8 +34,9 @@ export async function get(path, query, signal) {
     throw new ApiError(0, "unreachable", "The venue does not respond.");
   }
   if (response.ok) return body;
+  if (body.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
   const error = new ApiError(response.status, body.code, body.message);
-  if (isPrivate && [401, 403].includes(error.status)) dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
+  if (TOKEN_CODES.includes(error.code)) dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
   throw error;
 }
 
@@ -52,6 +55,10 @@ export async function attempt(task, onError, signal) {
 export async function poll(task, onError, intervalMs, signal) {
   while (!signal.aborted) {
     if (!document.hidden) await attempt(task, onError, signal);
-    await new Promise((resolve) => setTimeout(resolve, intervalMs));
+    await sleep(intervalMs);
   }
+}
+
+function sleep(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
 }

@@ -5,7 +5,8 @@ import { compact, decimalsOf, grouped, like } from "./format.js";
 const MIN_SLOTS = 30; // a young market fills the width sooner with few, wide slots
 const MIN_SLOT_PX = 8;
 const PRICE_AXIS_PX = 64;
-const VOLUME_SHARE = 0.18;
+const VOLUME_SHARE = 0.2; // of the height
+const TICK_STEPS = [0, 1, 2, 3, 4, 5, 6, 7, 8].flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));
 const TIME_STEPS_S = [5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 21600, 43200, 86400, 172800];
 
 export class Chart {
@@ -42,6 +43,8 @@ export class Chart {
     this.#candles = timed.filter(({ x }) => x > timed.at(-1).x - this.capacity * seconds);
     this.#seconds = seconds;
     this.#tick = tick;
+    // Short candles are mostly single trades, which a line joins.
+    this.#plot.series[1].width = seconds === 1 ? 1 : 0;
     this.#refresh();
   }
 
@@ -65,9 +68,8 @@ export class Chart {
       grid: { stroke: () => this.#colour("grid"), width: 1 },
       ticks: { show: false },
     };
-    const timeText = (x, step) => new Date(x * 1000).toISOString().slice(...(step < 60 ? [11, 19] : step < 86400 ? [11, 16] : [5, 10]));
-    const priceSteps = () => [0, 1, 2, 3, 4, 5, 6, 7, 8].flatMap((power) => [1, 2, 5].map((n) => Number((n * 10 ** power * this.#tick).toFixed(decimalsOf(this.#tick)))));
-    const hidden = { paths: () => null, points: { show: false } };
+    const points = { show: false };
+    const closes = { points, stroke: () => this.#colour("wire"), width: 1 };
     return {
       width: 0,
       height: 0,
@@ -77,15 +79,29 @@ export class Chart {
       scales: {
         x: { time: false, range: () => this.#timeRange() },
         y: { range: () => this.#priceRange() },
-        volume: { range: (_, __, largest) => [0, (largest || 1) / VOLUME_SHARE] },
+        volume: { range: (_, __, largest) => [0, (1.35 * (largest || 1)) / VOLUME_SHARE] },
       },
-      series: [{}, hidden, { ...hidden, scale: "volume" }],
+      series: [{}, closes, { points, paths: () => null, scale: "volume" }],
       axes: [
         { ...axis, size: 28, space: 90, incrs: TIME_STEPS_S, values: (_, xs, __, ___, step) => xs.map((x) => timeText(x, step)) },
-        { ...axis, side: 1, size: PRICE_AXIS_PX, space: 48, incrs: priceSteps, values: (_, ys) => ys.map((y) => like(y, this.#tick)) },
+        {
+          ...axis,
+          side: 1,
+          size: PRICE_AXIS_PX,
+          space: 40,
+          incrs: () => TICK_STEPS.map((ticks) => Number((ticks * this.#tick).toFixed(decimalsOf(this.#tick)))),
+          values: (plot, prices) => prices.map((price) => this.#priceLabel(plot, price)),
+        },
       ],
       hooks: { draw: [(plot) => this.#draw(plot)], setCursor: [() => this.#reportCursor()] },
     };
+  }
+
+  /** Omit a label that would be beside the volume bars or under the last price. */
+  #priceLabel(plot, price) {
+    const [y, lastY] = [price, Number(this.#candles.at(-1)?.close)].map((value) => plot.valToPos(value, "y"));
+    const floor = ((1 - VOLUME_SHARE) * plot.bbox.height) / uPlot.pxRatio;
+    return y > floor - 6 || Math.abs(y - lastY) < 16 ? "" : like(price, this.#tick);
   }
 
   #timeRange() {
@@ -100,7 +116,7 @@ export class Chart {
     const low = Math.min(...this.#candles.map((candle) => candle.low));
     const high = Math.max(...this.#candles.map((candle) => candle.high));
     const [middle, span] = [(low + high) / 2, Math.max(high - low, 10 * this.#tick)];
-    return [middle - 0.88 * span, middle + 0.6 * span];
+    return [middle - 0.9 * span, middle + 0.6 * span];
   }
 
   #draw(plot) {
@@ -111,13 +127,18 @@ export class Chart {
     const slot = plot.valToPos(this.#seconds, "x", true) - plot.valToPos(0, "x", true);
     const half = Math.max(pixel, Math.min(7 * pixel, Math.floor(0.34 * slot)));
     const colours = Object.fromEntries(["up", "down", "panel"].map((name) => [name, this.#colour(name)]));
+    const floor = Math.round(bbox.top + (1 - VOLUME_SHARE) * bbox.height);
     ctx.save();
+    ctx.fillStyle = colours.panel;
+    ctx.fillRect(bbox.left, floor, bbox.width, bbox.top + bbox.height - floor + pixel);
+    ctx.fillStyle = this.#colour("line");
+    ctx.fillRect(0, floor, ctx.canvas.width, pixel);
     for (const candle of this.#candles) {
       const [open, high, low, close] = ["open", "high", "low", "close"].map((name) => at(candle[name], "y"));
       const [x, volume, rises] = [at(candle.x, "x"), at(candle.volume, "volume"), candle.close - candle.open >= 0];
       const [left, width, top, height] = [x - half, 2 * half + pixel, Math.min(open, close), Math.abs(open - close) + pixel];
       ctx.fillStyle = rises ? colours.up : colours.down;
-      ctx.globalAlpha = 0.35;
+      ctx.globalAlpha = 0.45;
       ctx.fillRect(left, volume, width, bbox.top + bbox.height - volume);
       ctx.globalAlpha = 1;
       ctx.fillRect(x, high, pixel, low - high);
@@ -125,22 +146,29 @@ export class Chart {
       ctx.fillStyle = colours.panel;
       if (rises && height > 2 * pixel) ctx.fillRect(left + pixel, top + pixel, width - 2 * pixel, height - 2 * pixel);
     }
-    this.#drawLabels(plot, at, pixel);
+    this.#drawLabels(plot, at, pixel, floor);
     ctx.restore();
   }
 
   /** Mark the last price and the largest volume. */
-  #drawLabels({ ctx, bbox }, at, pixel) {
+  #drawLabels({ ctx, bbox }, at, pixel, floor) {
     const { close } = this.#candles.at(-1);
     const [y, right, scale] = [at(close, "y"), bbox.left + bbox.width, uPlot.pxRatio];
     ctx.font = `${11 * scale}px ${getComputedStyle(document.body).fontFamily}`;
     Object.assign(ctx, { textAlign: "left", textBaseline: "middle", fillStyle: this.#colour("muted") });
     const largest = Math.max(...this.#candles.map((candle) => candle.volume));
-    ctx.fillText(`Volume, up to ${compact(largest)}`, bbox.left + 12 * scale, at(largest, "volume") - 10 * scale);
+    ctx.fillText("Volume", bbox.left + 16 * scale, floor + 14 * scale);
+    ctx.fillText(largest < 1000 ? String(largest) : compact(largest), right + 5 * scale, at(largest, "volume"));
     ctx.fillStyle = this.#colour("accent");
     for (let x = bbox.left; x < right; x += 5 * pixel) ctx.fillRect(x, y, 2 * pixel, pixel);
     ctx.fillRect(right, y - 9 * scale, (PRICE_AXIS_PX - 6) * scale, 19 * scale);
     ctx.fillStyle = this.#colour("panel");
     ctx.fillText(grouped(close), right + 5 * scale, y + scale);
   }
+}
+
+/** Label a time, in seconds since 1970, as precisely as the axis step requires. */
+function timeText(time, step) {
+  const text = new Date(time * 1000).toISOString();
+  return step < 86400 ? text.slice(11, step < 60 ? 19 : 16) : text.slice(5, 10);
 }

@@ -3,6 +3,8 @@
 import { el } from "./dom.js";
 import { grouped, like } from "./format.js";
 
+const LONGEST_BAR_PERCENT = 74; // leaves the price column clear
+
 /** Show `depth` rows on each side, including empty ones, so that the spread never moves. */
 export function ladder({ bids, asks }, depth) {
   const largest = Math.max(...[...bids.slice(0, depth), ...asks.slice(0, depth)].map((level) => level.quantity));
@@ -23,7 +25,7 @@ function rows(levels, depth, largest, emptyText) {
     const { price, quantity, orders } = levels[index];
     total += Number(quantity);
     const cells = [grouped(price), grouped(quantity), like(total, quantity), grouped(orders)];
-    const bar = `--bar: ${((100 * quantity) / largest).toFixed(1)}%`;
+    const bar = `--bar: ${((LONGEST_BAR_PERCENT * quantity) / largest).toFixed(1)}%`;
     return el("tr.level", { style: bar }, cells.map((text) => el("td", text)));
   });
 }

@@ -6,7 +6,7 @@ import { dateAndTime, grouped, words } from "../format.js";
 import { ladder } from "../ladder.js";
 import { errorNotice, facts, field, form, notice, panel } from "../widgets.js";
 
-const DEPTH = 15;
+const DEPTH = 14;
 
 export function showHistory(root, query, signal) {
   const symbol = el("input", { value: query.get("symbol"), list: "symbols", required: "", spellcheck: "false" });

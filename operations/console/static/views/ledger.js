@@ -5,14 +5,18 @@ import { el, patch } from "../dom.js";
 import { grouped } from "../format.js";
 import { errorNotice, notice, panel, scroller, table } from "../widgets.js";
 
+const EXPLANATION =
+  "Totals include held amounts. Every settled trade is booked, even if it overdraws an account. " +
+  "The accounts that start with @ are the venue's own.";
+
 export function showLedger(root, query, signal) {
   const cursor = query.get("cursor") ?? "";
   const [result, pages] = [scroller(notice("Loading…")), el("span.pages")];
-  root.append(panel("balances", "Balances", result, pages));
+  root.append(panel("balances", "Balances", result, pages), el("p.hint", EXPLANATION));
 
   async function refresh() {
     const { items, next } = await get("operator/balances", { cursor }, signal);
-    patch(result, items.length ? balanceTable(items) : notice("No accounts", "A participant's account opens with its first trade or deposit."));
+    patch(result, items.length ? balanceTable(items) : notice("No accounts"));
     patch(
       pages,
       cursor !== "" && el("a", { href: "#/ledger" }, "First page"),

@@ -12,16 +12,16 @@ const RECENT_MS = 30_000; // how long a restarted process stays highlighted
 // The known stages in reading order. Others, such as projections and auditors, go below the decoders.
 const STAGES = new Map(
   [
-    ["gateway", 1, 2, "Gateways", "FIX requests in", "In flight"],
-    ["clock:symbol", 2, 3, "Clocks", "Sequence time as records"],
+    ["gateway", 1, 2, "Gateways", "FIX messages received", "In flight"],
+    ["clock:symbol", 2, 3, "Clocks", "Publish clock ticks"],
     ["symbol", 2, 2, "Symbol partitions", "Orders and the trade tape", "Unsettled"],
     ["matcher:symbol", 2, 1, "Matchers", "Both replicas write the tape"],
-    ["marketdata:symbol", 3, 1, "Market data", "Anonymous depth and trades"],
+    ["marketdata:symbol", 3, 1, "Market data", "The feed for FIX and HTTP"],
     ["partitioner:symbol", 3, 2, "User partitioners", "Split the tape by participant"],
     ["user", 4, 2, "User partitions", "Each participant's reports", "Unsettled"],
-    ["reports", 5, 2, "Gateways", "FIX reports and drop copies out", ""],
+    ["reports", 5, 2, "Gateways", "FIX messages sent", ""],
     ["clearer:symbol", 3, 3, "Clearing partitioners", "Forward settled trades"],
-    ["clock:clearing", 3, 4, "Clearing clocks", "Sequence time as records"],
+    ["clock:clearing", 3, 4, "Clearing clocks", "Publish clock ticks"],
     ["clearing", 4, 3, "Clearing partition", "Operations and transactions", "Unsettled"],
     ["transactor:clearing", 4, 4, "Transactors", "Book trades and transfers"],
     ["risk:clearing", 5, 4, "Risk", "Allocates credit budgets"],
@@ -34,10 +34,10 @@ const PARTITION_STAGES = ["symbol", "user", "clearing"];
 export function showPipeline(root, _query, signal) {
   const wires = document.createElementNS("http://www.w3.org/2000/svg", "svg");
   const [cards, problems, events, processes] = [el("div.stages"), scroller(), scroller(), scroller()];
-  const health = el("span");
+  const [health, latest] = [el("span"), el("span.latest")];
   wires.ariaHidden = "true";
   root.append(
-    panel("diagram", "Pipeline", el("div.board", wires, cards), el("span.hint", "Rates are per second. Both replicas of a pair are always active.")),
+    panel("diagram", "Pipeline", el("div.board", wires, cards), latest),
     panel("problems", "Health", problems, health),
     panel("events", "Recent events", events),
     panel("processes", "Processes", processes),
@@ -53,7 +53,9 @@ export function showPipeline(root, _query, signal) {
     stages = place(pipeline.stages);
     patch(cards, stages.map((stage) => card(stage, pipeline)));
     drawWires(wires, cards, stages);
-    patch(health, status(HEALTH_LEVELS[pipeline.health], pipeline.health));
+    patch(health, status(HEALTH_LEVELS[pipeline.health], pipeline.health === "ok" ? "OK" : words(pipeline.health)));
+    const alert = pipeline.events.find((event) => event.process && event.severity !== "info" && isRecent(event, pipeline));
+    patch(latest, alert ? status("warning", alert.message) : el("span.hint", "Both replicas of a pair, a and b, are always active"));
     patch(problems, problemList(pipeline.problems));
     patch(events, eventList(pipeline.events));
     patch(processes, processTable(pipeline.processes));
@@ -78,6 +80,10 @@ function place(stages) {
   return placed.map((stage) => ({ ...stage, column: rank("column", stage.column), row: rank("row", stage.row) }));
 }
 
+function isRecent(event, pipeline) {
+  return Date.parse(pipeline.time) - Date.parse(event.time) < RECENT_MS;
+}
+
 function card(stage, pipeline) {
   const isPartition = PARTITION_STAGES.includes(stage.id);
   const hasLag = stage.components.some(({ lag }) => lag !== null);
@@ -85,16 +91,16 @@ function card(stage, pipeline) {
   const components = stage.components.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   const rows = components.map((component) => {
     const { restarts = 0 } = pipeline.processes.find(({ name }) => name === component.process) ?? {};
-    const isRecent = pipeline.events.some(({ process, time }) => process === component.process && Date.now() - Date.parse(time) < RECENT_MS);
+    const hasEvent = pipeline.events.some((event) => event.process === component.process && isRecent(event, pipeline));
     return el(
-      `tr.${component.state}.${isRecent ? "recent" : ""}`,
+      `tr.${component.state}.${hasEvent ? "recent" : ""}`,
       { "data-name": component.name, title: component.reason || `Runs in ${component.process}` },
       el("th", { scope: "row" }, mark(HEALTH_LEVELS[component.state]), name(component), restarts > 0 && el("span.restarts", { title: "Restarts" }, `↻${restarts}`)),
       el("td.number", component.state === "down" ? "down" : compact(component.rate)),
       el("td.number.muted", hasLag && compact(component.lag)),
     );
   });
-  const headings = [el("td"), el("th.number", stage.id === "log" ? "Bytes/s" : "Rate"), el("th.number", hasLag && stage.lagTitle)];
+  const headings = [el("td"), el("th.number", stage.id === "log" ? "Bytes/s" : "Per sec"), el("th.number", hasLag && stage.lagTitle)];
   return el(
     `article.stage.${isPartition ? "partition" : ""}`,
     { "data-stage": stage.id, style: `--column: ${stage.column}; --row: ${stage.row}` },

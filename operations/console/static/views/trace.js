@@ -33,8 +33,9 @@ export function showTrace(root, query, signal) {
   }
 
   async function loadTrace() {
-    const { records } = await get("operator/trace", { order_id: orderId }, signal);
-    patch(result, table(recordColumns(records[0]), records, "cards"));
+    const { records, omitted } = await get("operator/trace", { order_id: orderId }, signal);
+    const rest = omitted > 0 && notice(`${grouped(omitted)} later records are omitted`, "ordinal trace prints them all.");
+    patch(result, table(recordColumns(records[0]), records, "cards"), rest);
   }
 
   load();
@@ -50,10 +51,10 @@ function recordColumns(first) {
   return [
     ["Record", (record) => el("b", words(record.kind)), "title"],
     ["Elapsed", elapsed, "number.aside"],
-    ["Time (UTC)", (record) => timeOfDay(record.time, 6), "muted"],
+    ["Time (UTC)", (record) => timeOfDay(record.time, 6), "muted.minor"],
     ["Partition", (record) => record.partition],
     ["Position", (record) => positionLink(record, first), "number"],
-    ["Stream", (record) => record.stream, "muted.wraps"],
+    ["Stream", (record) => record.stream, "muted"],
     ["Details", details, "text"],
   ];
 }
