@@ -13,7 +13,7 @@ INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_BENCH := $(VENV)/.installed-bench
 
-.PHONY: run test test-long soak golden oracle simulate fuzz check bench clean bytecode
+.PHONY: run test test-long soak golden oracle simulate fuzz check bench vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
@@ -28,7 +28,7 @@ check: $(INSTALLED_TEST)
 test: check system-packages bytecode
 	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
 
-test-long: $(INSTALLED_TEST) system-packages bytecode
+test-long: $(INSTALLED_TEST) system-packages chromium bytecode
 	$(BIN)/pytest -m "long and not soak"
 
 # Not in CI: the full kill matrix, every simulator mutation and 2,000 simulator seeds.
@@ -55,6 +55,13 @@ fuzz: $(INSTALLED_TEST)
 # Compare with another commit in alternating runs: make bench BASELINE=HEAD~1
 bench: $(INSTALLED_BENCH) bytecode
 	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE))
+
+# Refresh the console's copy of the packages in package.json. Needs npm; running the console does not.
+vendor:
+	mkdir -p build/vendor && cp package.json build/vendor/
+	cd build/vendor && npm install --ignore-scripts --no-package-lock --no-audit --no-fund
+	cp $(addprefix build/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css) \
+		operations/console/static/vendor/uplot/
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip
@@ -102,3 +109,8 @@ endef
 system-packages:
 	$(call system_package,command -v docker-compose,docker-compose)
 	$(call system_package,ls /usr/lib/postgresql/*/bin/initdb,postgresql)
+
+# The console's tests drive a headless browser.
+.PHONY: chromium
+chromium:
+	$(call system_package,command -v chromium,chromium)

@@ -118,7 +118,11 @@ class _StageBuilder:
         ]
         ids = {stage.id for stage in stages if stage.components}
         return [
-            replace(stage, inputs=[it for it in stage.inputs if it in ids], outputs=[it for it in stage.outputs if it in ids])
+            replace(
+                stage,
+                inputs=[it for it in stage.inputs if it in ids],
+                outputs=[it for it in stage.outputs if it in ids],
+            )
             for stage in stages
             if stage.components
         ]
@@ -196,8 +200,9 @@ class _StageBuilder:
     def _measure_rate(self, key: Hashable, status: ProcessStatus | None, count: int | None) -> float | None:
         """Return the growth of `count` per second. A count that decreases, as after a restart, begins a new series."""
         samples = self._samples.setdefault(key, deque(maxlen=_RATE_SAMPLES))
-        if status is None or count is None or (samples and count < samples[-1][1]):
+        if count is None or (samples and count < samples[-1][1]):
             samples.clear()
+        if status is None or count is None:
             return None
         if not samples or status.now != samples[-1][0]:
             samples.append((status.now, count))

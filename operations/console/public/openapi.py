@@ -1,15 +1,19 @@
-"""Generates the OpenAPI 3.1 document of the public API from its routes and message types."""
+"""Generates the OpenAPI 3.1 document of the monitor's HTTP port from its routes and message types."""
 
 import inspect
+from collections.abc import Callable, Mapping
 from importlib.metadata import version
 from typing import Any, get_args
 
 import msgspec
 
+from operations.console.access import OPERATOR_PREFIX
 from operations.console.errors import HTTP_STATUSES
+from operations.console.operator_routes import CONSOLE_ROUTES
 from operations.console.public.messages import ClientMessage, Error, ServerMessage, Update
-from operations.console.public.routes import ROUTES, STREAM_PATH, Handler
+from operations.console.public.routes import ROUTES, STREAM_PATH
 
+_ROUTES: Mapping[str, Callable[..., object]] = {**ROUTES, **CONSOLE_ROUTES}
 _REFERENCE = "#/components/schemas/{name}"
 _STATUSES = sorted(set(HTTP_STATUSES.values()))
 _ERRORS = {str(status): {"$ref": f"#/components/responses/Error{status}"} for status in _STATUSES}
@@ -17,19 +21,23 @@ _ERRORS = {str(status): {"$ref": f"#/components/responses/Error{status}"} for st
 
 def build_openapi() -> dict[str, object]:
     """Return the document. OpenAPI cannot describe a WebSocket, so its messages appear only as schemas."""
-    stream = {
+    stream: dict[str, object] = {
         "operationId": "open_stream",
         "summary": "Open a WebSocket for snapshots and updates.",
         "description": "Each message is JSON text. The client sends a ClientMessage, and the server a ServerMessage.",
         "responses": {"101": {"description": "Switching protocols"}, **_ERRORS},
     }
-    operations = {path: _describe_route(handler) for path, handler in ROUTES.items()} | {STREAM_PATH: stream}
+    operations = {path: _describe_route(handler) for path, handler in _ROUTES.items()} | {STREAM_PATH: stream}
+    for path, operation in operations.items():
+        if path.startswith(OPERATOR_PREFIX):
+            operation |= {"security": [{"token": []}], "description": "Needs an admin token, except on loopback."}
     return {
         "openapi": "3.1.0",
         "info": {"title": "Ordinal market data", "version": version("ordinal-exchange")},
         "security": [],
         "paths": {path: {"get": operation} for path, operation in operations.items()},
         "components": {
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
             "schemas": _describe_schemas(),
             "responses": {
                 f"Error{status}": {
@@ -42,7 +50,7 @@ def build_openapi() -> dict[str, object]:
     }
 
 
-def _describe_route(handler: Handler) -> dict[str, object]:
+def _describe_route(handler: Callable[..., object]) -> dict[str, object]:
     content = {"application/json": {"schema": _describe_type(handler.__annotations__["return"])}}
     return {
         "operationId": handler.__name__,
@@ -61,7 +69,7 @@ def _describe_route(handler: Handler) -> dict[str, object]:
 
 
 def _describe_schemas() -> dict[str, Any]:
-    types = (ClientMessage, ServerMessage, Error, *(handler.__annotations__["return"] for handler in ROUTES.values()))
+    types = (ClientMessage, ServerMessage, Error, *(handler.__annotations__["return"] for handler in _ROUTES.values()))
     (client, server, *_), schemas = msgspec.json.schema_components(types, ref_template=_REFERENCE)
 
     def add_number(message: type, name: str, description: str) -> None:

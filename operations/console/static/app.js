@@ -53,7 +53,8 @@ function promptForToken({ detail: error }) {
     el("p", "This view shows private data. Enter a token that has admin permission. Only this tab keeps it."),
     field("Token", input),
     el("button.primary", "Unlock"),
-    wasRejected && el("p.down", { role: "alert" }, error.status === 401 ? "The venue does not know this token." : error.message),
+    wasRejected &&
+      el("p.down", { role: "alert" }, error.status === 401 ? "The venue does not know this token." : error.message),
   );
   openView("locked").append(panel("token", "Token required", body));
   input.focus();
@@ -64,7 +65,6 @@ function showConnection(level, text, isOffline) {
   document.getElementById("offline").hidden = !isOffline;
   main.classList.toggle("outdated", isOffline);
 }
-
 
 async function refreshHeader() {
   const pipeline = await get("pipeline", {}, forever);

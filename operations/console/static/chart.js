@@ -50,6 +50,7 @@ export class Chart {
 
   #refresh() {
     this.#plot.setData(["x", "close", "volume"].map((name) => this.#candles.map((candle) => Number(candle[name]))));
+    this.#plot.redraw(false, true); // the axis labels depend on the last price
     this.#reportCursor();
   }
 
@@ -83,7 +84,13 @@ export class Chart {
       },
       series: [{}, closes, { points, paths: () => null, scale: "volume" }],
       axes: [
-        { ...axis, size: 28, space: 90, incrs: TIME_STEPS_S, values: (_, xs, __, ___, step) => xs.map((x) => timeText(x, step)) },
+        {
+          ...axis,
+          size: 28,
+          space: 90,
+          incrs: TIME_STEPS_S,
+          values: (plot, xs, _, __, step) => xs.map((x) => (plot.valToPos(x, "x") < 28 ? "" : timeText(x, step))),
+        },
         {
           ...axis,
           side: 1,
@@ -133,10 +140,17 @@ export class Chart {
     ctx.fillRect(bbox.left, floor, bbox.width, bbox.top + bbox.height - floor + pixel);
     ctx.fillStyle = this.#colour("line");
     ctx.fillRect(0, floor, ctx.canvas.width, pixel);
-    for (const candle of this.#candles) {
+    for (const [index, candle] of this.#candles.entries()) {
+      const before = this.#candles[index - 1] ?? candle;
+      const rises = (candle.close - candle.open || candle.close - before.close) >= 0;
       const [open, high, low, close] = ["open", "high", "low", "close"].map((name) => at(candle[name], "y"));
-      const [x, volume, rises] = [at(candle.x, "x"), at(candle.volume, "volume"), candle.close - candle.open >= 0];
-      const [left, width, top, height] = [x - half, 2 * half + pixel, Math.min(open, close), Math.abs(open - close) + pixel];
+      const [x, volume] = [at(candle.x, "x"), at(candle.volume, "volume")];
+      const [left, width, top, height] = [
+        x - half,
+        2 * half + pixel,
+        Math.min(open, close),
+        Math.abs(open - close) + pixel,
+      ];
       ctx.fillStyle = rises ? colours.up : colours.down;
       ctx.globalAlpha = 0.45;
       ctx.fillRect(left, volume, width, bbox.top + bbox.height - volume);

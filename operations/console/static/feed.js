@@ -1,4 +1,4 @@
-// One instrument's market data, kept current over the WebSocket (docs/members/market-data-http.md).
+// One instrument's market data, kept current over the WebSocket (docs/members/http-api.md).
 
 const KEPT_TRADES = 50;
 const SILENCE_MS = 5000; // the server sends a heartbeat every second

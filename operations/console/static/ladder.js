@@ -26,7 +26,11 @@ function rows(levels, depth, largest, emptyText) {
     total += Number(quantity);
     const cells = [grouped(price), grouped(quantity), like(total, quantity), grouped(orders)];
     const bar = `--bar: ${((LONGEST_BAR_PERCENT * quantity) / largest).toFixed(1)}%`;
-    return el("tr.level", { style: bar }, cells.map((text) => el("td", text)));
+    return el(
+      "tr.level",
+      { style: bar },
+      cells.map((text) => el("td", text)),
+    );
   });
 }
 

@@ -35,17 +35,31 @@ export function errorNotice(error) {
 /** A table. A column is [heading, row => content, classes]. Rows become cards on a phone if `kind` is "cards". */
 export function table(columns, rows, kind = "") {
   const cells = (row) =>
-    columns.map(([heading, content, classes = ""]) => el(`td.${classes}`, { "data-label": heading }, content(row) ?? "–"));
+    columns.map(([heading, content, classes = ""]) =>
+      el(`td.${classes}`, { "data-label": heading }, content(row) ?? "–"),
+    );
   return el(
     `table.${kind}`,
-    el("thead", el("tr", columns.map(([heading, , classes = ""]) => el(`th.${classes}`, { scope: "col" }, heading)))),
-    el("tbody", rows.map((row) => el("tr", cells(row)))),
+    el(
+      "thead",
+      el(
+        "tr",
+        columns.map(([heading, , classes = ""]) => el(`th.${classes}`, { scope: "col" }, heading)),
+      ),
+    ),
+    el(
+      "tbody",
+      rows.map((row) => el("tr", cells(row))),
+    ),
   );
 }
 
 /** A list of [term, value] pairs. */
 export function facts(pairs) {
-  return el("dl.facts", pairs.map(([term, value]) => el("div", el("dt", term), el("dd", value ?? "–"))));
+  return el(
+    "dl.facts",
+    pairs.map(([term, value]) => el("div", el("dt", term), el("dd", value ?? "–"))),
+  );
 }
 
 export function field(label, input) {

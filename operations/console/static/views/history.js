@@ -16,9 +16,22 @@ export function showHistory(root, query, signal) {
   let isLoading = false;
   let isOutdated = false;
   root.append(
-    el("section.panel.query", form(load, field("Symbol", symbol), symbols, field("Log position", position), el("button.primary", "Show"), field("From the start of the log to its end", slider))),
+    el(
+      "section.panel.query",
+      form(
+        load,
+        field("Symbol", symbol),
+        symbols,
+        field("Log position", position),
+        el("button.primary", "Show"),
+        field("From the start of the log to its end", slider),
+      ),
+    ),
     panel("past-book", "Order book", book),
-    panel("summary", "Replay", [summary, el("p.hint", "A matcher replays the partition from the nearest checkpoint. The book includes every record below the position.")]),
+    panel("summary", "Replay", [
+      summary,
+      el("p.hint", "Replayed from the nearest checkpoint. The book includes every record below the position."),
+    ]),
   );
   patch(book, notice("Choose an instrument", "Leave the position empty for the latest settled book."));
   slider.addEventListener("input", () => (position.value = slider.value));
@@ -56,7 +69,10 @@ export function showHistory(root, query, signal) {
 
   async function suggestSymbols() {
     const { instruments } = await get("instruments", {}, signal);
-    patch(symbols, instruments.map((instrument) => el("option", { value: instrument.symbol })));
+    patch(
+      symbols,
+      instruments.map((instrument) => el("option", { value: instrument.symbol })),
+    );
     if (symbol.value || !instruments.length) return;
     symbol.value = (instruments.find(({ bid, ask }) => bid || ask) ?? instruments[0]).symbol;
     load();

@@ -33,10 +33,17 @@ export function showLedger(root, query, signal) {
 
 function balanceTable(accounts) {
   const assets = [...new Set(accounts.flatMap(({ balances }) => Object.keys(balances)))].sort();
-  const columns = assets.map((asset) => [asset, ({ balances }) => (Object.hasOwn(balances, asset) ? amount(balances[asset]) : null), "number"]);
+  const columns = assets.map((asset) => [
+    asset,
+    ({ balances }) => (Object.hasOwn(balances, asset) ? amount(balances[asset]) : null),
+    "number",
+  ]);
   return table([["Account", ({ account }) => el("b", account), "title"], ...columns], accounts, "cards.even");
 }
 
 function amount({ total, held }) {
-  return [el(total.startsWith("-") ? "span.down" : "span", grouped(total).replace("-", "−")), Number(held) !== 0 && el("small.muted", `${grouped(held)} held`)];
+  return [
+    el(total.startsWith("-") ? "span.down" : "span", grouped(total).replace("-", "−")),
+    Number(held) !== 0 && el("small.muted", `${grouped(held)} held`),
+  ];
 }

@@ -60,7 +60,13 @@ class MarketScreen {
     this.#wanted = symbol;
     root.replaceChildren(
       panel("instruments", "Instruments", parts.list),
-      el("section.panel.chart", { "aria-label": "Chart" }, parts.quote, el("div.toolbar", parts.candle, parts.intervals), el("div.canvas", parts.plot, parts.overlay)),
+      el(
+        "section.panel.chart",
+        { "aria-label": "Chart" },
+        parts.quote,
+        el("div.toolbar", parts.candle, parts.intervals),
+        el("div.canvas", parts.plot, parts.overlay),
+      ),
       panel("book", "Order book", parts.ladder, parts.feed),
       panel("trades", "Time and sales", parts.trades),
       panel("statistics", "Day statistics", parts.statistics),
@@ -120,7 +126,10 @@ class MarketScreen {
     if (this.#interval !== interval) return;
     this.#chartKey = key;
     this.chart.show(candles, INTERVALS_S[interval], tick);
-    patch(this.#parts.overlay, !candles.length && notice("No trades yet", `The chart starts with the first trade in ${symbol}.`));
+    patch(
+      this.#parts.overlay,
+      !candles.length && notice("No trades yet", `The chart starts with the first trade in ${symbol}.`),
+    );
     this.#render();
   }
 
@@ -129,15 +138,26 @@ class MarketScreen {
     const [parts, book] = [this.#parts, this.#feed?.book];
     // The feed is ahead of the polled list.
     const current = { ...this.#instrument, ...(book && { ...book, bid: book.bids[0], ask: book.asks[0] }) };
-    patch(parts.list, this.#instruments.map((it) => (it === this.#instrument ? instrumentRow(current, true) : instrumentRow(it, false))));
+    patch(
+      parts.list,
+      this.#instruments.map((it) =>
+        it === this.#instrument ? instrumentRow(current, true) : instrumentRow(it, false),
+      ),
+    );
     patch(parts.quote, quote(current));
     patch(parts.statistics, dayStatistics(current));
-    patch(parts.intervals, Object.keys(INTERVALS_S).map((name) => el("button", { value: name, "aria-pressed": String(name === this.#interval) }, name)));
+    patch(
+      parts.intervals,
+      Object.keys(INTERVALS_S).map((name) =>
+        el("button", { value: name, "aria-pressed": String(name === this.#interval) }, name),
+      ),
+    );
     patch(parts.feed, feedStatus(this.#feed));
     const depth = Math.min(FEED_DEPTH, Math.floor((parts.ladder.clientHeight / LADDER_ROW_PX - 2.6) / 2));
     patch(parts.ladder, book ? ladder(book, depth) : notice("Loading…", this.#feed?.error));
     patch(parts.trades, book ? tradeTable(book.trades) : notice("Loading…"));
-    for (const part of [parts.ladder, parts.trades]) part.classList.toggle("outdated", Boolean(book && (book.stale || !this.#feed.connected)));
+    for (const part of [parts.ladder, parts.trades])
+      part.classList.toggle("outdated", Boolean(book && (book.stale || !this.#feed.connected)));
   }
 }
 
@@ -159,7 +179,11 @@ function tradingStatus(instrument) {
 function change(instrument, withAmount) {
   if (!hasTraded(instrument)) return el("span.change.muted", "No trades");
   const { open, last } = instrument.statistics;
-  const [direction, sign] = [["down", "−"], ["muted", ""], ["up", "+"]][Math.sign(last - open) + 1];
+  const [direction, sign] = [
+    ["down", "−"],
+    ["muted", ""],
+    ["up", "+"],
+  ][Math.sign(last - open) + 1];
   const size = Math.abs(last - open);
   const percent = Number(open) ? `${sign}${((100 * size) / Math.abs(open)).toFixed(2)}%` : "–";
   return el(`span.change.${direction}`, withAmount ? `${sign}${like(size, last)} (${percent})` : percent);
@@ -181,7 +205,10 @@ function quote(instrument) {
   return [
     el("div.name", el("h1", instrument.symbol), tradingStatus(instrument)),
     el("div.price", el("span.last", grouped(instrument.statistics?.last) ?? "–"), change(instrument, true)),
-    facts([["Bid", level(instrument.bid)], ["Ask", level(instrument.ask)]]),
+    facts([
+      ["Bid", level(instrument.bid)],
+      ["Ask", level(instrument.ask)],
+    ]),
   ];
 }
 
@@ -189,7 +216,12 @@ function dayStatistics({ statistics, tick, lot, partition, position }) {
   const rows = { Open: "open", High: "high", Low: "low", Last: "last", Volume: "volume", Trades: "trades" };
   return [
     facts(Object.entries(rows).map(([term, name]) => [term, grouped(statistics?.[name])])),
-    facts([["Tick size", tick], ["Lot size", lot], ["Partition", partition], ["Log position", grouped(position)]]),
+    facts([
+      ["Tick size", tick],
+      ["Lot size", lot],
+      ["Partition", partition],
+      ["Log position", grouped(position)],
+    ]),
   ];
 }
 

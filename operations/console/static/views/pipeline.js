@@ -51,11 +51,19 @@ export function showPipeline(root, _query, signal) {
   async function refresh() {
     const pipeline = await get("pipeline", {}, signal);
     stages = place(pipeline.stages);
-    patch(cards, stages.map((stage) => card(stage, pipeline)));
+    patch(
+      cards,
+      stages.map((stage) => card(stage, pipeline)),
+    );
     drawWires(wires, cards, stages);
     patch(health, status(HEALTH_LEVELS[pipeline.health], pipeline.health === "ok" ? "OK" : words(pipeline.health)));
-    const alert = pipeline.events.find((event) => event.process && event.severity !== "info" && isRecent(event, pipeline));
-    patch(latest, alert ? status("warning", alert.message) : el("span.hint", "Both replicas of a pair, a and b, are always active"));
+    const alert = pipeline.events.find(
+      (event) => event.process && event.severity !== "info" && isRecent(event, pipeline),
+    );
+    patch(
+      latest,
+      alert ? status("warning", alert.message) : el("span.hint", "Both replicas of a pair, a and b, are always active"),
+    );
     patch(problems, problemList(pipeline.problems));
     patch(events, eventList(pipeline.events));
     patch(processes, processTable(pipeline.processes));
@@ -95,12 +103,22 @@ function card(stage, pipeline) {
     return el(
       `tr.${component.state}.${hasEvent ? "recent" : ""}`,
       { "data-name": component.name, title: component.reason || `Runs in ${component.process}` },
-      el("th", { scope: "row" }, mark(HEALTH_LEVELS[component.state]), name(component), restarts > 0 && el("span.restarts", { title: "Restarts" }, `↻${restarts}`)),
+      el(
+        "th",
+        { scope: "row" },
+        mark(HEALTH_LEVELS[component.state]),
+        name(component),
+        restarts > 0 && el("span.restarts", { title: "Restarts" }, `↻${restarts}`),
+      ),
       el("td.number", component.state === "down" ? "down" : compact(component.rate)),
       el("td.number.muted", hasLag && compact(component.lag)),
     );
   });
-  const headings = [el("td"), el("th.number", stage.id === "log" ? "Bytes/s" : "Per sec"), el("th.number", hasLag && stage.lagTitle)];
+  const headings = [
+    el("td"),
+    el("th.number", stage.id === "log" ? "Bytes/s" : "Per sec"),
+    el("th.number", hasLag && stage.lagTitle),
+  ];
   return el(
     `article.stage.${isPartition ? "partition" : ""}`,
     { "data-stage": stage.id, style: `--column: ${stage.column}; --row: ${stage.row}` },
@@ -123,7 +141,14 @@ function drawWires(svg, cards, stages) {
     drawn.map(([from, to, { components }]) => {
       const path = document.createElementNS(svg.namespaceURI, "path");
       path.setAttribute("d", route(from, to));
-      path.setAttribute("class", components.every(({ state }) => state === "down") ? "broken" : components.some(({ rate }) => rate > 0) ? "flowing" : "");
+      path.setAttribute(
+        "class",
+        components.every(({ state }) => state === "down")
+          ? "broken"
+          : components.some(({ rate }) => rate > 0)
+            ? "flowing"
+            : "",
+      );
       return path;
     }),
   );
@@ -136,22 +161,30 @@ function route(from, to) {
     const way = Math.sign(to.row - from.row);
     const isTwoWay = [from, to].some(({ inputs, outputs }) => inputs.some((id) => outputs.includes(id)));
     const x = a.offsetLeft + a.offsetWidth / 2 + (isTwoWay ? 10 * way : 0);
-    const [start, end] = way > 0 ? [a.offsetTop + a.offsetHeight, b.offsetTop] : [a.offsetTop, b.offsetTop + b.offsetHeight];
+    const [start, end] =
+      way > 0 ? [a.offsetTop + a.offsetHeight, b.offsetTop] : [a.offsetTop, b.offsetTop + b.offsetHeight];
     return `M${x} ${start}V${end - way}m-4 ${-5 * way}l4 ${5 * way}l4 ${-5 * way}`;
   }
   const way = Math.sign(to.column - from.column);
-  const [start, end] = way > 0 ? [a.offsetLeft + a.offsetWidth, b.offsetLeft] : [a.offsetLeft, b.offsetLeft + b.offsetWidth];
+  const [start, end] =
+    way > 0 ? [a.offsetLeft + a.offsetWidth, b.offsetLeft] : [a.offsetLeft, b.offsetLeft + b.offsetWidth];
   const [y1, y2] = [a, b].map((box) => box.offsetTop + 30);
   return `M${start} ${y1}H${(start + end) / 2}V${y2}H${end - way}m${-5 * way} -4l${5 * way} 4l${-5 * way} 4`;
 }
 
 function problemList(problems) {
-  const rows = Object.entries(problems).map(([name, reason]) => el("li", mark("warning"), el("span", el("b", name), " ", reason)));
-  return rows.length ? el("ul.lines", rows) : notice("All checks pass", "Every component is connected, caught up and current.");
+  const rows = Object.entries(problems).map(([name, reason]) =>
+    el("li", mark("warning"), el("span", el("b", name), " ", reason)),
+  );
+  return rows.length
+    ? el("ul.lines", rows)
+    : notice("All checks pass", "Every component is connected, caught up and current.");
 }
 
 function eventList(events) {
-  const rows = events.map(({ time, severity, message }) => el("li", el("time.muted", timeOfDay(time)), mark(EVENT_LEVELS[severity]), el("span", message)));
+  const rows = events.map(({ time, severity, message }) =>
+    el("li", el("time.muted", timeOfDay(time)), mark(EVENT_LEVELS[severity]), el("span", message)),
+  );
   return rows.length ? el("ul.lines", rows) : notice("No events yet");
 }
 
@@ -162,5 +195,9 @@ function processTable(processes) {
     ["Restarts", (process) => process.restarts, "number"],
     ["Last exit", (process) => process.last_exit, "muted"],
   ];
-  return table(columns, processes.toSorted((a, b) => b.restarts - a.restarts), "dense");
+  return table(
+    columns,
+    processes.toSorted((a, b) => b.restarts - a.restarts),
+    "dense",
+  );
 }

@@ -29,8 +29,16 @@ export function showSessions(root, _query, signal) {
   async function refresh() {
     const { sessions: rows, rejected_logons: rejected } = await get("operator/sessions", {}, signal);
     patch(count, `${rows.filter((row) => row.gateway).length} of ${rows.length} connected`);
-    patch(sessions, rows.length ? table(SESSION_COLUMNS, rows, "cards.even") : notice("No sessions", "No gateway is running."));
-    patch(logons, rejected.length ? table(LOGON_COLUMNS, rejected, "cards") : notice("No rejected logons", "A rejected Logon appears here with its reason."));
+    patch(
+      sessions,
+      rows.length ? table(SESSION_COLUMNS, rows, "cards.even") : notice("No sessions", "No gateway is running."),
+    );
+    patch(
+      logons,
+      rejected.length
+        ? table(LOGON_COLUMNS, rejected, "cards")
+        : notice("No rejected logons", "A rejected Logon appears here with its reason."),
+    );
   }
 
   poll(refresh, (error) => [sessions, logons].forEach((part) => patch(part, errorNotice(error))), 1000, signal);

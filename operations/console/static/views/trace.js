@@ -18,23 +18,48 @@ const ORDER_COLUMNS = [
 
 export function showTrace(root, query, signal) {
   const orderId = query.get("order_id");
-  const input = el("input", { value: orderId, placeholder: "sym-1-1234", required: "", spellcheck: "false", autocapitalize: "off" });
+  const input = el("input", {
+    value: orderId,
+    placeholder: "sym-1-1234",
+    required: "",
+    spellcheck: "false",
+    autocapitalize: "off",
+  });
   const result = scroller(notice("Reading the log…"));
   const load = () => attempt(orderId ? loadTrace : loadOrders, (error) => patch(result, errorNotice(error)), signal);
   const submit = () => (input.value.trim() === orderId ? load() : (location.hash = traceLink(input.value.trim())));
   root.append(
-    el("section.panel.query", form(submit, field("OrderID (37)", input), el("button.primary", "Trace"), el("p.hint", "Shows every record that the order caused, from its request to the ledger."))),
-    panel("result", orderId ? `Order ${orderId}` : "Latest orders", result, orderId && el("a", { href: "#/trace" }, "Latest orders")),
+    el(
+      "section.panel.query",
+      form(
+        submit,
+        field("OrderID (37)", input),
+        el("button.primary", "Trace"),
+        el("p.hint", "Shows every record that the order caused, from its request to the ledger."),
+      ),
+    ),
+    panel(
+      "result",
+      orderId ? `Order ${orderId}` : "Latest orders",
+      result,
+      orderId && el("a", { href: "#/trace" }, "Latest orders"),
+    ),
   );
 
   async function loadOrders() {
     const { orders } = await get("operator/orders", {}, signal);
-    patch(result, orders.length ? table(ORDER_COLUMNS, orders, "cards") : notice("No recent orders", "Send an order, or enter the OrderID of an older one."));
+    patch(
+      result,
+      orders.length
+        ? table(ORDER_COLUMNS, orders, "cards")
+        : notice("No recent orders", "Send an order, or enter the OrderID of an older one."),
+    );
   }
 
   async function loadTrace() {
     const { records, omitted } = await get("operator/trace", { order_id: orderId }, signal);
-    const rest = omitted > 0 && notice(`${grouped(omitted)} later records are omitted`, "ordinal trace prints them all.");
+    const rest =
+      omitted > 0 && notice(`${grouped(omitted)} later records are omitted`, "ordinal trace prints them all.");
     patch(result, table(recordColumns(records[0]), records, "cards"), rest);
   }
 
@@ -69,5 +94,8 @@ function positionLink({ partition, position }, first) {
 
 function details({ details, exec_id, session, msg_seq_num }) {
   const pairs = Object.entries({ ...details, exec_id, session, msg_seq_num }).filter(([, value]) => value !== null);
-  return el("div.pairs", pairs.map(([name, value]) => el("span", el("span.muted", `${name} `), value)));
+  return el(
+    "div.pairs",
+    pairs.map(([name, value]) => el("span", el("span.muted", `${name} `), value)),
+  );
 }
