@@ -48,6 +48,7 @@ PARTS = {
     "ledger": Part("bench.ledger.throughput", lambda orders, scratch: (scratch,), by_default=False),
     "ledger_history": Part("bench.ledger.history", lambda orders, scratch: (scratch,), by_default=False),
     "clearing": Part("bench.ledger.clearing", lambda orders, scratch: (scratch,), by_default=False),
+    "market_data": Part("bench.market_data", lambda orders, scratch: (scratch,), by_default=False),
 }
 DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
 

@@ -8,7 +8,7 @@ from argon2 import PasswordHasher
 
 from bench.fix_text import PASSWORD, VENUE
 from bench.order_program import SYMBOLS
-from bench.venue_config import DROP_COPY_OFFSET, ORDER_ENTRY_OFFSET
+from bench.venue_config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
 
 PORT_BASE = 9000
 HTTP_OFFSET = 80
@@ -21,7 +21,8 @@ class VenueLayout:
     `drop_copy_count` participants have a drop copy. These use `drop_copy_gateways` dedicated gateways or, if that is 0,
     the order-entry gateways, as in the demo. `hash_memory` is argon2's memory cost in KiB: a password check takes tens
     of milliseconds at argon2's default and almost no time at 8. `disconnect_grace_s`, if set, enables cancel on
-    disconnect for each participant's last session.
+    disconnect for each participant's last session. `market_data_count` sessions, if any, get the demo's market data
+    processes.
     """
 
     symbol_partitions: int = 4
@@ -31,6 +32,7 @@ class VenueLayout:
     gateways: int = 2
     drop_copy_count: int = 0
     drop_copy_gateways: int = 2
+    market_data_count: int = 0
     hash_memory: int = 8
     disconnect_grace_s: int | None = None
     limits: Mapping[str, int] = field(default_factory=dict)
@@ -57,10 +59,19 @@ class VenueLayout:
         """SenderCompIDs of the drop-copy sessions."""
         return [f"{member}-C" for member in self.members[: self.drop_copy_count]]
 
+    @property
+    def subscribers(self) -> list[str]:
+        """SenderCompIDs of the market data sessions."""
+        return [f"{self.members[0]}-{number}-M" for number in range(1, self.market_data_count + 1)]
+
+    @property
+    def _sessions(self) -> list[str]:
+        return self.order_entry + self.drop_copies + self.subscribers
+
     def write(self, directory: Path) -> Path:
         """Write the config and credentials to `directory` and return the config's path."""
         hashed = PasswordHasher(time_cost=2, memory_cost=self.hash_memory, parallelism=1).hash(PASSWORD)
-        passwords = "".join(f'{name} = "{hashed}"\n' for name in self.order_entry + self.drop_copies)
+        passwords = "".join(f'{name} = "{hashed}"\n' for name in self._sessions)
         (directory / "credentials.toml").write_text(f"[passwords]\n{passwords}")
         file = directory / "venue.toml"
         file.write_text("\n".join(self._tables()))
@@ -87,8 +98,8 @@ class VenueLayout:
             yield f'[[participant]]\nname = "{member}"\nuser_partition = "{user_partition}"\n'
         grace = self.disconnect_grace_s
         cancels = "" if grace is None else f"cancel_on_disconnect = true\ndisconnect_grace_s = {grace}\n"
-        for number, session in enumerate(self.order_entry + self.drop_copies):
-            purpose = "drop_copy" if session.endswith("-C") else "order_entry"
+        for number, session in enumerate(self._sessions):
+            purpose = {"C": "drop_copy", "M": "market_data"}.get(session[-1], "order_entry")
             yield (
                 f'[[session]]\ncomp_id = "{session}"\nparticipant = "{session.partition("-")[0]}"\n'
                 f'purpose = "{purpose}"\nhome_partition = "{symbol_partitions[number % len(symbol_partitions)]}"\n'
@@ -99,7 +110,7 @@ class VenueLayout:
 
     def _processes(self, symbol_partitions: list[str]) -> Iterator[str]:
         yield '[process.sequencer]\nruns = ["sequencer"]\n'
-        for kind in ("matcher", "partitioner", "clock"):
+        for kind in ("matcher", "partitioner", "clock", *(("marketdata",) if self.market_data_count else ())):
             for tag in "ab":
                 roles = ", ".join(f'"{kind}:{partition}:{tag}"' for partition in symbol_partitions)
                 yield f"[process.{kind}-{tag}]\nruns = [{roles}]\n"
@@ -109,6 +120,8 @@ class VenueLayout:
             yield _gateway(f"gateway-{number}", ports if self.drop_copy_gateways else ports + drop_copy_port)
         for number in range(1, self.drop_copy_gateways + 1) if drop_copy_port else ():
             yield _gateway(f"copies-{number}", drop_copy_port)
+        if self.market_data_count:
+            yield _gateway("gateway-md", f"market_data_port = {PORT_BASE + MARKET_DATA_OFFSET}\n")
         yield f'[process.monitor]\nruns = ["monitor"]\nhttp_port = {PORT_BASE + HTTP_OFFSET}\n'
 
 

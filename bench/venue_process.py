@@ -18,7 +18,14 @@ import msgspec
 
 from bench.loopback_ports import HOST, free_port_base
 from bench.network_config import VenueLayout
-from bench.venue_config import CONFIG, DROP_COPY_OFFSET, LEDGER_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS
+from bench.venue_config import (
+    CONFIG,
+    DROP_COPY_OFFSET,
+    LEDGER_OFFSET,
+    MARKET_DATA_OFFSET,
+    ORDER_ENTRY_OFFSET,
+    PORT_OFFSETS,
+)
 from exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
 from exchange.telemetry.status_socket import fetch_status, read_status
 
@@ -43,6 +50,7 @@ class VenueProcess:
         self.host = HOST
         self.order_entry_port = port_base + ORDER_ENTRY_OFFSET
         self.drop_copy_port = port_base + DROP_COPY_OFFSET
+        self.market_data_port = port_base + MARKET_DATA_OFFSET
         self.ledger_url = f"http://{HOST}:{port_base + LEDGER_OFFSET}"
 
     async def status(self, process: str) -> StatusDocument:
