@@ -12,6 +12,7 @@ BOTS ?= $(shell grep -qs '^\[bots\]' $(CONFIG) && echo --bots)
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_BENCH := $(VENV)/.installed-bench
+JSPUREFIX := build/jspurefix/.installed
 
 .PHONY: run test test-long soak golden oracle simulate fuzz check bench vendor clean bytecode
 
@@ -28,7 +29,7 @@ check: $(INSTALLED_TEST)
 test: check system-packages bytecode
 	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
 
-test-long: $(INSTALLED_TEST) system-packages chromium bytecode
+test-long: $(INSTALLED_TEST) system-packages chromium $(JSPUREFIX) bytecode
 	$(BIN)/pytest -m "long and not soak"
 
 # Not in CI: the full kill matrix, every simulator mutation and 2,000 simulator seeds.
@@ -114,3 +115,10 @@ system-packages:
 .PHONY: chromium
 chromium:
 	$(call system_package,command -v chromium,chromium)
+
+# A FIX engine for Node.js, for tests/processes/test_jspurefix.py. Without npm, that test reports a skip.
+$(JSPUREFIX): tests/processes/jspurefix/package.json tests/processes/jspurefix/package-lock.json
+	$(call system_package,command -v npm,npm)
+	@mkdir -p $(@D) && cp $^ $(@D)
+	@cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && touch $(@F) \
+		|| echo 'jspurefix could not be installed'

@@ -22,6 +22,9 @@ from operations.fix_tools.fix_terminal import LogonSettings, run_terminal
 from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
 from operations.history.record_text import printable
 
+_HTTP_PORT_DISTANCE = 9080 - 9001
+"""From the order-entry port to the monitor's port in the example configs, at any port base."""
+
 Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")
 ]
@@ -31,21 +34,32 @@ Certificate = Annotated[
 
 
 def client(
-    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The venue's order-entry port.")],
+    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="One of the venue's FIX ports.")],
     session: Annotated[str, typer.Option(help="SenderCompID of the session, such as ACME-1.")],
     password: Annotated[str | None, typer.Option(help="Password. Prompted for if omitted.")] = None,
     target: Annotated[str, typer.Option(help="TargetCompID: the venue.")] = "ORDINAL",
     tls: Authorities = None,
     certificate: Certificate = None,
+    http_port: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=65535,
+            help="Port of the REST API, for `book` on an order-entry session.",
+            show_default="PORT + 79",
+        ),
+    ] = None,
 ) -> None:
-    """Trade from a terminal: log on, buy, sell, replace, cancel, and watch the reports.
+    """Trade from a terminal: log on, buy, sell, replace, cancel, watch the reports, and see the book.
 
     Example: ordinal client 127.0.0.1:9001 --session ACME-1 --password demo
     """
     host, port = _host_and_port(address)
     if password is None:
         password = getpass.getpass(f"Password for {session}: ")
-    logon = LogonSettings(host, port, session, target, password, _tls(tls, certificate))
+    authority = f"[{host}]" if ":" in host else host
+    api_url = f"{'https' if tls else 'http'}://{authority}:{http_port or port + _HTTP_PORT_DISTANCE}"
+    logon = LogonSettings(host, port, session, target, password, api_url, _tls(tls, certificate))
     out = console()
 
     def show(renderable: RenderableType) -> None:

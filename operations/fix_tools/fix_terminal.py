@@ -13,6 +13,7 @@ from typing import Any
 from rich.console import RenderableType
 from rich.text import Text
 
+from exchange.telemetry.reasons import reason_of
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.data_dictionary import DataDictionary
@@ -22,11 +23,12 @@ from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 from gateway.initiator import Initiator
 from operations.errors import CheckFailedError, connection_error
-from operations.fix_tools.terminal_language import InvalidCommandError, Terminal
+from operations.fix_tools.terminal_language import InvalidCommandError, Terminal, describe_reject
+from operations.fix_tools.terminal_market import GROUPS, BookRequest, BookUnavailableError, MarketView, fetch_book
 from operations.history.record_text import printable
 
 _HEART_BT_INT_S = 30
-_APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B"))
+_APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B", b"W", b"X", b"Y"))
 
 Display = Callable[[RenderableType], None]
 NextLine = Callable[[], Coroutine[Any, Any, str | None]]
@@ -36,18 +38,20 @@ SILENT_DISCONNECT_HELP = (
     "session already logged on, wrong port, or missing --tls or --certificate",
     "for the exact reason, see the venue's log or run: ordinal status CONFIG",
 )
+_WATCH_HELP = "watch needs a market data session; in the demo: ordinal client 127.0.0.1:9003 --session ACME-MD"
 _RECONNECT_HELP = "to log on again, rerun this command; if it cannot connect, start the venue: ordinal run CONFIG"
 
 
 @dataclass(frozen=True, slots=True)
 class LogonSettings:
-    """The venue's address and the logon credentials."""
+    """The venue's address and the logon credentials. `api_url` has the books for a session without market data."""
 
     host: str
     port: int
     session: str
     target: str
     password: str
+    api_url: str
     tls: ssl.SSLContext | None = None
 
 
@@ -128,11 +132,12 @@ class _Connection:
         self._display = display
         comp_ids = logon.session.encode(), logon.target.encode()
         settings = SessionSettings(
-            *comp_ids, DataDictionary(b"FIX.4.4"), _APPLICATION_TYPES, time_decimals=MICROSECONDS
+            *comp_ids, DataDictionary(b"FIX.4.4", groups=GROUPS), _APPLICATION_TYPES, time_decimals=MICROSECONDS
         )
         self._initiator = Initiator(settings, self._on_events)
         # The venue rejects duplicate ClOrdIDs, so each run uses a new prefix.
         self._terminal = Terminal(f"{logon.session}-{time.time_ns() // 1_000_000:x}")
+        self._market = MarketView()
         self._close_reason = ""
         self.logged_on = asyncio.Event()
         self.answered = asyncio.Event()
@@ -186,15 +191,15 @@ class _Connection:
         """Execute one command line."""
         self.answered.set()
         try:
-            command = self._terminal.command(line, time.time_ns())
+            command = self._market.command(line) or self._terminal.command(line, time.time_ns())
         except InvalidCommandError as error:
             self._display(Text(str(error), "red"))
             return
         if not isinstance(command, tuple):
             self._display(command)
             return
-        self.answered.clear()
         self._initiator.send(*command)
+        self._update_answered()
 
     def print_live_orders(self) -> None:
         """Print this terminal's orders that remain live, if any."""
@@ -205,20 +210,42 @@ class _Connection:
 
     async def _on_events(self, events: Sequence[Event], _: SequenceState) -> None:
         for event in events:
-            self._on_event(event)
+            await self._on_event(event)
 
-    def _on_event(self, event: Event) -> None:
+    async def _on_event(self, event: Event) -> None:
         if isinstance(event, LoggedOn):
             self._display(Text(f"logged on as {self._logon.session}; help shows the commands", "bold"))
             self.logged_on.set()
-        elif isinstance(event, ApplicationMessage):
-            self._show(self._terminal.report, event.fields)
-        elif isinstance(event, RejectReceived):
-            self._show(self._terminal.rejected, event.fields)
+        elif isinstance(event, ApplicationMessage | RejectReceived):
+            await self._on_message(event.fields)
+            self._update_answered()
         elif isinstance(event, LoggedOut):
             self._close_reason = printable(event.text.decode("latin-1"))
 
-    def _show(self, describe: Callable[[Fields], Text], fields: Fields) -> None:
-        self._display(describe(fields))
-        if not self._terminal.has_pending:
+    async def _on_message(self, fields: Fields) -> None:
+        if fields[b"35"] in (b"W", b"X", b"Y"):
+            for output in self._market.report(fields):
+                self._display(output)
+        elif fields.get(b"372") == b"V" and (request := self._market.reject_oldest()):
+            # Only the venue knows the purpose of the session, so the terminal always tries FIX first.
+            is_unsupported = fields.get(b"380") == b"3"
+            self._display(await self._fall_back(request) if is_unsupported else describe_reject(fields))
+        elif fields[b"35"] == b"3":
+            self._display(self._terminal.rejected(fields))
+        else:
+            self._display(self._terminal.report(fields))
+
+    async def _fall_back(self, request: BookRequest) -> RenderableType:
+        """Answer a request on a session without market data: a book comes from the REST API."""
+        if request.is_watch:
+            return Text(_WATCH_HELP, "red")
+        try:
+            return await asyncio.to_thread(fetch_book, self._logon.api_url, self._logon.tls, request)
+        except BookUnavailableError as error:
+            return Text(printable(reason_of(error)), "red")
+
+    def _update_answered(self) -> None:
+        if self._terminal.has_pending or self._market.has_pending:
+            self.answered.clear()
+        else:
             self.answered.set()

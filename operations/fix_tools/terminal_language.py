@@ -24,10 +24,12 @@ replace NUMBER [QUANTITY] [@ PRICE]                    QUANTITY is the new total
 cancel NUMBER                                          NUMBER is shown after the #
 status NUMBER                                          request the order's current status
 orders                                                 list this terminal's live orders
+book SYMBOL [DEPTH]                                    show the best 10 or DEPTH price levels; 0 shows all
+watch|unwatch SYMBOL                                   follow the best prices and trades, on a market data session
 help, quit
 For an order from an earlier run: cancel|status ORDERID SYMBOL buy|sell; status gives it a number
 On a drop-copy session reports arrive automatically, and the only commands are:
-status ORDERID SYMBOL buy|sell, help, quit"""
+status ORDERID SYMBOL buy|sell, book, help, quit"""
 
 _SIDES = {"buy": "1", "sell": "2", "short": "5", "short-exempt": "6"}
 _SIDE = f"(?P<side>{'|'.join(_SIDES)})"
@@ -154,7 +156,7 @@ class Terminal:
         order.quantity, order.price = match["quantity"], match["price"] or ""
         order.time_in_force = _TIMES_IN_FORCE[(match["tif"] or "day").lower()]
         self._pending[order.cl_ord_id] = order
-        return _body(
+        return encode_body(
             (fix.TAG_CLORDID, order.cl_ord_id),
             (fix.TAG_SYMBOL, order.symbol),
             (fix.TAG_SIDE, order.side),
@@ -173,7 +175,7 @@ class Terminal:
             raise InvalidCommandError(f"replace #{order.number} needs a QUANTITY, an @ PRICE, or both")
         if not (quantity and price):
             raise InvalidCommandError(f"#{order.number} has no known quantity or price; run: status {order.number}")
-        return _body(
+        return encode_body(
             (fix.TAG_ORIGCLORDID, order.cl_ord_id),
             (fix.TAG_ORDERID, order.order_id),
             (fix.TAG_CLORDID, self._add_request(order)),
@@ -186,7 +188,7 @@ class Terminal:
         )
 
     def _cancel(self, order: TerminalOrder, wall: int) -> bytes:
-        return _body(
+        return encode_body(
             (fix.TAG_ORIGCLORDID, order.cl_ord_id),
             (fix.TAG_ORDERID, order.order_id),
             (fix.TAG_CLORDID, self._add_request(order)),
@@ -196,7 +198,7 @@ class Terminal:
         )
 
     def _status_request(self, order: TerminalOrder) -> bytes:
-        return _body(
+        return encode_body(
             (_TAG_ORDSTATUSREQID, self._add_request(order)),
             (fix.TAG_ORDERID, order.order_id),
             (fix.TAG_CLORDID, order.cl_ord_id),
@@ -247,10 +249,15 @@ class Terminal:
     def rejected(self, fields: Fields) -> Text:
         """Process a Reject(3) and return the line to display. The rejected request gets no other reply."""
         self._pending.clear()
-        return Text(f"rejected: {printable(fields.get(b'58', b'').decode('latin-1'))}", "red")
+        return describe_reject(fields)
 
 
-def _body(*fields: tuple[bytes, str]) -> bytes:
+def describe_reject(fields: Fields) -> Text:
+    """Return the line for any reject that gives its reason in Text(58)."""
+    return Text(f"rejected: {printable(fields.get(b'58', b'').decode('latin-1'))}", "red")
+
+
+def encode_body(*fields: tuple[bytes, str]) -> bytes:
     """Encode the fields, omitting empty ones. The session adds the header and the trailer."""
     message = fix.FixMessage()
     for tag, value in fields:

@@ -4,14 +4,13 @@ A matcher replays the partition from the nearest checkpoint, as it does at start
 """
 
 import gc
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from itertools import groupby, zip_longest
+from itertools import groupby
 from pathlib import Path
 
 from msgspec import Struct
 from rich.console import Console
-from rich.table import Table
 
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.decisions import logged_decisions
@@ -25,19 +24,12 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.reasons import kind_and_reason
 from operations.audit.replay import Progress
 from operations.errors import CheckFailedError, UsageError
+from operations.history.book_table import PriceLevel, build_book_table
 from operations.history.record_text import price_text, quantity_text
 from operations.history.venue_log import VenueLayout, listings, read_log
 
 _REPORT_EVERY = 4_096
 """Blocks between progress updates."""
-
-
-class PriceLevel(Struct, frozen=True):
-    """One price level: price and total quantity as decimal text, and the number of orders."""
-
-    price: str
-    quantity: str
-    orders: int
 
 
 class BookView(Struct, frozen=True):
@@ -117,20 +109,4 @@ def _price(order: Order) -> int:
 def print_book(view: BookView, console: Console) -> None:
     """Print the book with bids on the left and asks on the right."""
     state = ", halted" if view.halted else ""
-    table = Table(
-        title=f"{view.symbol} at position {view.position}{state}", title_justify="left", box=None, pad_edge=False
-    )
-    for heading, style in (("orders", "green"), ("quantity", "green"), ("bid", "bold green")):
-        table.add_column(heading, style=style, justify="right")
-    for heading, style in (("ask", "bold red"), ("quantity", "red"), ("orders", "red")):
-        table.add_column(heading, style=style, justify="right")
-    bids = [(str(level.orders), level.quantity, level.price) for level in view.bids] or [("", "", "no bids")]
-    asks = [(level.price, level.quantity, str(level.orders)) for level in view.asks] or [("no asks", "", "")]
-    for row in _side_by_side(bids, asks):
-        table.add_row(*row)
-    console.print(table)
-
-
-def _side_by_side(bids: Iterable[tuple[str, ...]], asks: Iterable[tuple[str, ...]]) -> Iterator[tuple[str, ...]]:
-    for bid, ask in zip_longest(bids, asks, fillvalue=("", "", "")):
-        yield bid + ask
+    console.print(build_book_table(f"{view.symbol} at position {view.position}{state}", view.bids, view.asks))

@@ -1,0 +1,173 @@
+"""The FIX terminal's market data commands: `book`, `watch` and `unwatch`."""
+
+import re
+import ssl
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from decimal import Decimal
+from http.client import HTTPException
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import urlopen
+
+import msgspec
+from rich.console import RenderableType
+from rich.table import Table
+from rich.text import Text
+
+from exchange.telemetry.reasons import reason_of
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.groups import group_entries
+from gateway.fix.dictionary.data_dictionary import GroupDefinition
+from operations.fix_tools.terminal_language import Command, InvalidCommandError, describe_reject, encode_body
+from operations.history.book_table import PriceLevel, build_book_table
+from operations.history.record_text import printable
+
+_ENTRY_TAGS = frozenset(b"%d" % tag for tag in (55, 58, 83, 269, 270, 271, 272, 273, 278, 279, 346, 2446))
+GROUPS = {b"268": GroupDefinition(b"269", _ENTRY_TAGS, {}, requires_delimiter=False)}
+"""NoMDEntries(268). Its entries start with another tag in a snapshot than in an incremental refresh."""
+
+_COMMAND = re.compile(r"(?P<verb>book|watch|unwatch)\s+(?P<symbol>[!-~]+)(?:\s+(?P<depth>[0-9]{1,9}))?", re.IGNORECASE)
+_DEFAULT_DEPTH = 10
+_BID, _OFFER, _TRADE = "0", "1", "2"
+_DELETE = "2"
+_HTTP_TIMEOUT_S = 10
+
+
+@dataclass(slots=True)
+class BookRequest:
+    """A `book` or `watch` command, and the levels received for it by MDEntryType(269) and price."""
+
+    symbol: str
+    depth: int
+    is_watch: bool
+    is_answered: bool = False
+    levels: dict[str, dict[Decimal, PriceLevel]] = field(default_factory=lambda: {_BID: {}, _OFFER: {}})
+
+    def list_levels(self, side: str) -> list[PriceLevel]:
+        """Return one side, best first."""
+        return [self.levels[side][price] for price in sorted(self.levels[side], reverse=side == _BID)]
+
+    def describe_top(self) -> str:
+        """Return the best bid and ask as one line."""
+        bid, ask = (
+            next((f"{name} {level.quantity} @ {level.price}" for level in self.list_levels(side)), f"no {name}")
+            for name, side in (("bid", _BID), ("ask", _OFFER))
+        )
+        return printable(f"{self.symbol}: {bid}, {ask}")
+
+
+class MarketView:
+    """Converts commands to MarketDataRequests, and the venue's replies to output. Sans-I/O."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._requests: dict[str, BookRequest] = {}
+        """The watches and unanswered `book` commands, by MDReqID, oldest first."""
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether any request is unanswered."""
+        return not all(request.is_answered for request in self._requests.values())
+
+    def command(self, line: str) -> Command | None:
+        """Return the message for a market data command, or None for any other line. Raises InvalidCommandError."""
+        match = _COMMAND.fullmatch(line)
+        if match is None or (match["depth"] and match["verb"].lower() != "book"):
+            return None
+        verb, symbol = match["verb"].lower(), match["symbol"]
+        watch_id = next((key for key, it in self._requests.items() if it.is_watch and it.symbol == symbol), None)
+        if verb == "unwatch":
+            if watch_id is None:
+                raise InvalidCommandError(f"not watching {symbol}")
+            del self._requests[watch_id]
+            return b"V", encode_body((b"262", watch_id), (b"263", "2"))
+        if verb == "watch" and watch_id is not None:
+            raise InvalidCommandError(f"already watching {symbol}")
+        is_watch = verb == "watch"
+        request = BookRequest(symbol, 1 if is_watch else int(match["depth"] or _DEFAULT_DEPTH), is_watch)
+        self._count += 1
+        self._requests[str(self._count)] = request
+        entry_types = (_BID, _OFFER, _TRADE) if is_watch else (_BID, _OFFER)
+        return b"V", encode_body(
+            (b"262", str(self._count)),
+            (b"263", "1" if is_watch else "0"),
+            (b"264", str(request.depth)),
+            (b"265", "1" if is_watch else ""),
+            (b"267", str(len(entry_types))),
+            *((b"269", entry_type) for entry_type in entry_types),
+            (b"146", "1"),
+            (b"55", symbol),
+        )
+
+    def reject_oldest(self) -> BookRequest | None:
+        """Remove and return the oldest unanswered request, after a reject that carries no MDReqID."""
+        key = next((key for key, request in self._requests.items() if not request.is_answered), None)
+        return None if key is None else self._requests.pop(key)
+
+    def report(self, fields: Fields) -> Iterator[RenderableType]:
+        """Process a snapshot (W), an incremental refresh (X) or a reject (Y), and yield the output to display."""
+        key = fields.get(b"262", b"").decode("latin-1")
+        request = self._requests.get(key)
+        if request is None:  # it was in transit during an unwatch
+            return
+        if fields[b"35"] == b"Y":
+            del self._requests[key]
+            yield describe_reject(fields)
+            return
+        shown = request.describe_top() if request.is_watch and request.is_answered else None
+        if is_snapshot := fields[b"35"] == b"W":
+            request.levels = {_BID: {}, _OFFER: {}}
+        is_continued = False
+        for raw in group_entries(fields, b"268"):
+            entry = {tag: value.decode("latin-1") for tag, value in raw.items()}
+            side, is_continued = entry[b"269"], entry.get(b"58") == "CONTINUED"
+            if side == _TRADE:
+                trade = f"{'last trade' if is_snapshot else 'trade'} {entry[b'271']} @ {entry[b'270']}"
+                yield Text(printable(f"{request.symbol}: {trade}"), "bold")
+            elif entry.get(b"279") == _DELETE:
+                del request.levels[side][Decimal(entry[b"270"])]
+            else:
+                level = PriceLevel(entry[b"270"], entry[b"271"], int(entry[b"346"]))
+                request.levels[side][Decimal(level.price)] = level
+        if is_continued:
+            return
+        request.is_answered = True
+        if not request.is_watch:
+            del self._requests[key]
+            yield build_book_table(request.symbol, request.list_levels(_BID), request.list_levels(_OFFER))
+        elif (top := request.describe_top()) != shown:
+            yield Text(top, "cyan")
+
+
+class BookUnavailableError(Exception):
+    """The REST API did not return a book. The message is shown to the user."""
+
+
+class _RestBook(msgspec.Struct):
+    status: str
+    stale: bool
+    bids: list[PriceLevel]
+    asks: list[PriceLevel]
+
+
+class _RestError(msgspec.Struct):
+    code: str
+    message: str
+
+
+def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookRequest) -> Table:
+    """Request a book from the REST API, and return it as a table. Blocks. Raises BookUnavailableError."""
+    url = f"{api_url}/api/v1/book?{urlencode({'symbol': request.symbol, 'depth': request.depth})}"
+    try:
+        try:
+            with urlopen(url, timeout=_HTTP_TIMEOUT_S, context=tls) as response:
+                book = msgspec.json.decode(response.read(), type=_RestBook)
+        except HTTPError as error:
+            with error:
+                raise BookUnavailableError(msgspec.json.decode(error.read(), type=_RestError).message) from error
+    except (OSError, HTTPException, msgspec.DecodeError) as error:
+        remedy = "give the venue's HTTP port with --http-port"
+        raise BookUnavailableError(f"no book from {api_url}: {reason_of(error)}; {remedy}") from error
+    notes = [note for note, applies in (("halted", book.status == "halted"), ("stale", book.stale)) if applies]
+    return build_book_table(", ".join((request.symbol, *notes)), book.bids, book.asks)

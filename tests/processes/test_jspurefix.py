@@ -1,0 +1,133 @@
+"""jspurefix, a FIX engine for Node.js, trades and subscribes with its stock dictionary and the documented settings."""
+
+import asyncio
+import json
+import os
+import random
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.operations.running_demo import DEADLINE_S, ROOT, ordinal, running_demo
+from tests.operations.venues import write_demo
+
+Json = dict[str, Any]
+INSTALLED = ROOT / "build" / "jspurefix"
+
+
+class NodeMember:
+    """A running member.js."""
+
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self._process = process
+
+    def send(self, msg_type: str, body: Json) -> None:
+        self._process.stdin.write(json.dumps([msg_type, body]).encode() + b"\n")
+
+    async def receive(self, *expected: str) -> tuple[str, Json]:
+        """Return the next message, which must have one of the expected types."""
+        msg_type, body = json.loads(await asyncio.wait_for(self._process.stdout.readline(), DEADLINE_S))
+        assert msg_type in expected, body
+        return msg_type, body
+
+    async def request(self, msg_type: str, cl_ord_id: str, side: str, quantity: int, **fields: object) -> list[Json]:
+        """Send an order request for ALFA, and return the messages up to its first reply."""
+        order = {"Instrument": {"Symbol": "ALFA"}, "Side": side, "OrderQtyData": {"OrderQty": quantity}}
+        self.send(msg_type, {"ClOrdID": cl_ord_id, "TransactTime": datetime.now(UTC).isoformat(), **order, **fields})
+        replies = [(await self.receive("8", "9"))[1]]
+        while replies[-1]["ClOrdID"] != cl_ord_id:
+            replies.append((await self.receive("8", "9"))[1])
+        return replies
+
+
+@asynccontextmanager
+async def log_on(directory: Path, port: int, session: str) -> AsyncIterator[NodeMember]:
+    page = (ROOT / "docs" / "members" / "engines.md").read_text()
+    text = page.partition("## jspurefix")[2].partition("```json")[2].partition("```")[0]
+    settings = directory / f"{session}.json"
+    settings.write_text(text.replace("9001", str(port)).replace("ACME-2", session))
+    process = await asyncio.create_subprocess_exec(
+        "node", Path(__file__).with_name("jspurefix") / "member.js", settings,
+        stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, limit=2**20, cwd=directory,
+        env=os.environ | {"NODE_PATH": str(INSTALLED / "node_modules")},
+    )  # fmt: skip
+    try:
+        member = NodeMember(process)
+        await member.receive("ready")
+        yield member
+        process.stdin.close()
+        output = await asyncio.wait_for(process.stdout.read(), DEADLINE_S)
+        assert (output.splitlines(), await process.wait()) == ([b'["stopped",null]'], 0)
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+
+
+async def trade_randomly(member: NodeMember) -> list[Json]:
+    """Enter, replace and cancel orders. Return the reports."""
+    generator, reports = random.Random(20), []
+    for number in range(200):
+        side, quantity = generator.choice("12"), generator.randint(1, 50)
+        price = (generator.randint(990, 1002) if side == "1" else generator.randint(998, 1010)) / 100
+        reports += await member.request("D", f"N{number}", side, quantity, OrdType="2", Price=price)
+        if number % 5 == 0:
+            reports += await member.request("F", f"C{number}", side, quantity, OrigClOrdID=f"N{number}")
+        elif number % 5 == 1:
+            terms = {"OrigClOrdID": f"N{number}", "OrdType": "2", "Price": price}
+            reports += await member.request("G", f"R{number}", side, quantity + 7, **terms)
+    return reports
+
+
+async def rebuild_book(subscriber: NodeMember, snapshot: Json, last_price: float) -> tuple[Json, int]:
+    """Apply market data until a bid at `last_price` arrives. Return the book and the quantity traded."""
+    sides: dict[str, dict[float, Json]] = {"0": {}, "1": {}}
+    traded, groups = 0, [snapshot.get("MDFullGrp") or {}]
+    while last_price not in sides["0"]:
+        group = groups.pop() if groups else (await subscriber.receive("X"))[1]["MDIncGrp"]
+        for entry in group.get("NoMDEntries") or ():
+            price = entry["MDEntryPx"]
+            if entry["MDEntryType"] == "2":
+                traded += entry["MDEntrySize"]
+            elif entry.get("MDUpdateAction") == "2":
+                del sides[entry["MDEntryType"]][price]
+            else:
+                level = {"price": f"{price:.2f}", "quantity": str(entry["MDEntrySize"])}
+                sides[entry["MDEntryType"]][price] = level | {"orders": entry["NumberOfOrders"]}
+    bids, asks = ([levels[price] for price in sorted(levels)] for levels in sides.values())
+    return {"bids": bids[::-1], "asks": asks}, traded
+
+
+@pytest.mark.long
+async def test_jspurefix_trades_and_rebuilds_the_book(tmp_path: Path) -> None:
+    if shutil.which("node") is None or not (INSTALLED / ".installed").exists():
+        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
+        report("jspurefix is not installed (install npm; `make test-long` then installs it)")
+    config = write_demo(
+        tmp_path, append="\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n", market_data=True
+    )
+    with running_demo(tmp_path / "data", config) as venue:
+        async with (
+            log_on(tmp_path, venue.port_base + 1, "ACME-2") as trader,
+            log_on(tmp_path, venue.port_base + 3, "ACME-MD") as subscriber,
+        ):
+            (accepted,) = await trader.request("D", "first", "1", 10, OrdType="2", Price=2.5)
+            assert (accepted["ExecType"], accepted["Price"], accepted["LeavesQty"]) == ("0", 2.5, 10)
+            request = {"MDReqID": "M1", "SubscriptionRequestType": "1", "MarketDepth": 0, "MDUpdateType": 1}
+            entry_types = {"MDReqGrp": {"NoMDEntryTypes": [{"MDEntryType": each} for each in "012"]}}
+            symbols = {"InstrmtMDReqGrp": {"NoRelatedSym": [{"Instrument": {"Symbol": "ALFA"}}]}}
+            subscriber.send("V", request | entry_types | symbols)
+            _, snapshot = await subscriber.receive("W")
+            reports = await trade_randomly(trader)
+            reports += await trader.request("D", "last", "1", 1, OrdType="2", Price=1)
+            book, traded = await rebuild_book(subscriber, snapshot, last_price=1)
+        assert {report.get("ExecType") for report in reports} == {"0", "4", "5", "F", None}
+        assert 2 * traded == sum(report["LastQty"] for report in reports if report.get("ExecType") == "F")
+        printed = json.loads(ordinal("book", str(config), "ALFA", "--data", str(venue.data), "--json").stdout)
+        assert book == {"bids": printed["bids"], "asks": printed["asks"]}
+        assert min(len(book["bids"]), len(book["asks"])) > 5
