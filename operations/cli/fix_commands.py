@@ -59,13 +59,13 @@ def client(
         password = getpass.getpass(f"Password for {session}: ")
     authority = f"[{host}]" if ":" in host else host
     api_url = f"{'https' if tls else 'http'}://{authority}:{http_port or port + _HTTP_PORT_DISTANCE}"
-    logon = LogonSettings(host, port, session, target, password, api_url, _tls(tls, certificate))
+    logon = LogonSettings(host, port, session, target, password, _tls(tls, certificate))
     out = console()
 
     def show(renderable: RenderableType) -> None:
         out.print(renderable, highlight=False, markup=False, soft_wrap=True)
 
-    uvloop.run(run_terminal(logon, show))
+    uvloop.run(run_terminal(logon, api_url, show))
 
 
 def certify(

@@ -44,26 +44,25 @@ _RECONNECT_HELP = "to log on again, rerun this command; if it cannot connect, st
 
 @dataclass(frozen=True, slots=True)
 class LogonSettings:
-    """The venue's address and the logon credentials. `api_url` has the books for a session without market data."""
+    """The venue's address and the logon credentials."""
 
     host: str
     port: int
     session: str
     target: str
     password: str
-    api_url: str
     tls: ssl.SSLContext | None = None
 
 
-async def run_terminal(logon: LogonSettings, display: Display) -> None:
+async def run_terminal(logon: LogonSettings, api_url: str, display: Display) -> None:
     """Log on, execute commands from stdin, and log out on `quit` or end of input.
 
     With piped input, each command waits for the reply to the previous one. An interactive run lists its live orders on
-    exit, even after an error.
+    exit, even after an error. On a session without market data, books come from the REST API at `api_url`.
 
     Raises UnreachableError if the connection fails, and CheckFailedError if the venue ends the session.
     """
-    connection = _Connection(logon, display)
+    connection = _Connection(logon, api_url, display)
     async with connection.open():
         await _run_commands(connection, f"{logon.session}> ")
 
@@ -127,8 +126,9 @@ async def _read_unless_ended(next_line: Coroutine[Any, Any, str | None], ended: 
 class _Connection:
     """Sends commands through a FIX initiator and displays its events."""
 
-    def __init__(self, logon: LogonSettings, display: Display) -> None:
+    def __init__(self, logon: LogonSettings, api_url: str, display: Display) -> None:
         self._logon = logon
+        self._api_url = api_url
         self._display = display
         comp_ids = logon.session.encode(), logon.target.encode()
         settings = SessionSettings(
@@ -240,7 +240,7 @@ class _Connection:
         if request.is_watch:
             return Text(_WATCH_HELP, "red")
         try:
-            return await asyncio.to_thread(fetch_book, self._logon.api_url, self._logon.tls, request)
+            return await asyncio.to_thread(fetch_book, self._api_url, self._logon.tls, request)
         except BookUnavailableError as error:
             return Text(printable(reason_of(error)), "red")
 

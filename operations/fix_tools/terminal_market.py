@@ -23,9 +23,9 @@ from operations.fix_tools.terminal_language import Command, InvalidCommandError,
 from operations.history.book_table import PriceLevel, build_book_table
 from operations.history.record_text import printable
 
-_ENTRY_TAGS = frozenset(b"%d" % tag for tag in (55, 58, 83, 269, 270, 271, 272, 273, 278, 279, 346, 2446))
-GROUPS = {b"268": GroupDefinition(b"269", _ENTRY_TAGS, {}, requires_delimiter=False)}
-"""NoMDEntries(268). Its entries start with another tag in a snapshot than in an incremental refresh."""
+_ENTRY_TAGS = frozenset(b"%d" % tag for tag in (55, 58, 269, 270, 271, 272, 273, 278, 279, 346, 2446))
+GROUPS = {b"268": GroupDefinition(b"279", _ENTRY_TAGS, {}, requires_delimiter=False)}
+"""NoMDEntries(268). An entry of a snapshot has no MDUpdateAction(279), and starts where a tag repeats."""
 
 _COMMAND = re.compile(r"(?P<verb>book|watch|unwatch)\s+(?P<symbol>[!-~]+)(?:\s+(?P<depth>[0-9]{1,9}))?", re.IGNORECASE)
 _DEFAULT_DEPTH = 10

@@ -77,13 +77,16 @@ def _read_fields_leniently(body: bytes, dictionary: DataDictionary) -> Fields | 
     """
     pairs = _VALID_FIELD.findall(SOH + body)
     fields: Fields = dict(pairs)
-    if Tag.MSG_TYPE in fields and dictionary.data_tags.keys().isdisjoint(fields):  # no value can contain SOH
+    has_group = not fields.keys().isdisjoint(dictionary.groups)
+    if Tag.MSG_TYPE in fields and not has_group and dictionary.data_tags.keys().isdisjoint(fields):  # no SOH in values
         fields.update(reversed(pairs))
         return fields
     fields, at = {}, 0
     while at < len(body):
         try:
             tag, value, end = _read_field(body, at)
+            if tag in dictionary.groups:
+                value, end = _read_group(body, end, tag, value, dictionary.groups[tag], dictionary.data_tags)
             fields.setdefault(tag, value)
             if tag in dictionary.data_tags:
                 data_tag, data, end = _read_data(body, end, tag, value, dictionary.data_tags[tag])

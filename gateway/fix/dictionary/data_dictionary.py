@@ -82,7 +82,7 @@ class DataDictionary:
     """The messages that a counterparty may send in one FIX version.
 
     A dictionary without `messages`, such as `DataDictionary(b"FIX.4.4")`, checks only what the session protocol needs.
-    It accepts any MsgType and any tag, parses no groups, and keeps the first value of a repeated tag.
+    It accepts any MsgType and any tag, parses only `groups`, and keeps the first value of a repeated tag.
     """
 
     begin_string: bytes
