@@ -41,8 +41,8 @@ def build_application(monitor: Monitor, source: MarketDataSource) -> web.Applica
             web.get("/metrics", partial(_serve_metrics, monitor)),
             web.get("/health/live", _serve_liveness),
             web.get("/health/ready", partial(_serve_readiness, monitor)),
-            web.get("/", _serve_index),
-            web.static("/static", _STATIC),
+            web.get("/", partial(_serve_file, _STATIC / "index.html")),
+            *_list_static_routes(),
             *PublicApi(source, monitor.config.limits.select(HttpLimits)).list_routes(),
             *list_console_routes(monitor),
         ]
@@ -56,8 +56,14 @@ async def _add_headers(_request: web.Request, response: web.StreamResponse) -> N
     response.headers["Cache-Control"] = "no-cache" if isinstance(response, web.FileResponse) else "no-store"
 
 
-async def _serve_index(_request: web.Request) -> web.FileResponse:
-    return web.FileResponse(_STATIC / "index.html")
+def _list_static_routes() -> list[web.RouteDef]:
+    """Return one route per file, so that no path from a client reaches the file system."""
+    files = (file for file in _STATIC.rglob("*") if file.is_file())
+    return [web.get(f"/static/{file.relative_to(_STATIC)}", partial(_serve_file, file)) for file in files]
+
+
+async def _serve_file(file: Path, _request: web.Request) -> web.FileResponse:
+    return web.FileResponse(file)
 
 
 async def _serve_metrics(monitor: Monitor, _request: web.Request) -> web.Response:

@@ -34,7 +34,7 @@ async def send_errors(request: web.Request, handler: Handler) -> web.StreamRespo
         response = error_response(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
         response.headers["Allow"] = error.headers["Allow"]
         return response
-    except (web.HTTPNotFound, web.HTTPForbidden):  # the static route answers 403 for a directory
+    except web.HTTPNotFound:
         return error_response(ApiError("not_found", "no such path; GET /api/v1/openapi.json lists the public paths"))
     except web.HTTPException:
         raise

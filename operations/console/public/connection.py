@@ -10,9 +10,10 @@ from aiohttp import WSCloseCode, WSMsgType, web
 
 from exchange.telemetry.log import logger
 from operations.config.http_limits import HttpLimits
+from operations.console.public.messages import is_full_depth
 from operations.console.public.pacer import Pacer
 from operations.console.public.source import MarketDataSource
-from operations.console.public.subscriptions import StreamSession
+from operations.console.public.subscriptions import StreamSession, parse_message
 from operations.ledger.api.errors import ApiError
 
 log = logger()
@@ -52,7 +53,10 @@ class StreamConnection:
 
     async def serve(self) -> web.StreamResponse:
         """Upgrade the request, and serve it until either side closes. Raise ApiError if it is not an upgrade."""
-        if not self._socket.can_prepare(self._request):
+        is_handshake = False
+        with suppress(ValueError):  # aiohttp fails on a header that is not ASCII
+            is_handshake = self._socket.can_prepare(self._request).ok
+        if not is_handshake:
             raise ApiError("invalid_request", "this path needs a WebSocket handshake; use a WebSocket client")
         transport = self._request.transport
         if transport is None or transport.is_closing():
@@ -111,10 +115,11 @@ class StreamConnection:
 
     async def _answer(self, text: str) -> None:
         """Reply to a message, and wait until the reply is written, so that the queue holds at most one snapshot."""
-        async with self._pacer.take_turn():
+        request = parse_message(text)
+        async with self._pacer.take_turn(is_full_depth(request)):
             if self._closing.done():  # the feed may have ended
                 return
-            self._reply = self.session.handle(text, self._source.get_market())
+            self._reply = self.session.handle(request, self._source.get_market())
             self._queue.append(self._reply)
         self._has_messages.set()
         self._reply_sent.clear()

@@ -5,6 +5,8 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from exchange.market_data.state import FULL_DEPTH
+
 Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
 Depth = Annotated[int, Meta(ge=0, le=1_000, description="The number of price levels per side, or 0 for all.")]
@@ -195,3 +197,8 @@ class Reject(Response, frozen=True, tag="error"):
 ClientMessage = Subscribe | Unsubscribe
 ServerMessage = Snapshot | Update | Heartbeat | Unsubscribed | Reject
 """These are encoded once for all recipients. Each connection then inserts its own sequence numbers."""
+
+
+def is_full_depth(request: object) -> bool:
+    """Return whether a query or message asks for a whole book, whose size has no limit."""
+    return getattr(request, "depth", None) == FULL_DEPTH

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 _SHORTEST_PAUSE_S = 0.005
 
@@ -16,12 +16,16 @@ class Pacer:
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
+        self._large_lock = asyncio.Lock()
         self._owed_s = 0.0
 
     @asynccontextmanager
-    async def take_turn(self) -> AsyncIterator[None]:
-        """Wait for a turn. The body must not await, and no other task runs between it and the code that follows."""
-        async with self._lock:
+    async def take_turn(self, is_large: bool) -> AsyncIterator[None]:
+        """Wait for a turn. The body must not await, and no other task runs between it and the code that follows.
+
+        Only one piece of large work is in line at a time, so small work passes the others.
+        """
+        async with self._large_lock if is_large else nullcontext(), self._lock:
             if self._owed_s >= _SHORTEST_PAUSE_S:
                 await asyncio.sleep(self._owed_s)
                 self._owed_s = 0.0

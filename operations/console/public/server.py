@@ -11,6 +11,7 @@ from aiohttp import WSCloseCode, web
 from exchange.market_data.updates import InstrumentUpdate
 from operations.config.http_limits import HttpLimits
 from operations.console.public.connection import StreamConnection
+from operations.console.public.messages import is_full_depth
 from operations.console.public.openapi import build_openapi
 from operations.console.public.pacer import Pacer
 from operations.console.public.routes import OPENAPI_PATH, ROUTES, STREAM_PATH, Handler
@@ -48,7 +49,9 @@ class PublicApi:
             query = decode_parameters(request.query.items(), handler.__annotations__["query"])
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
-        async with self._pacer.take_turn():
+        async with self._pacer.take_turn(is_full_depth(query)):
+            if request.transport is None:  # the client has left, and no longer counts as a connection
+                return web.Response()
             if self._unsent_bytes >= self._limits.http_response_bytes:
                 raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
             body = msgspec.json.encode(handler(self._source.get_market(), query))
@@ -63,6 +66,7 @@ class PublicApi:
                 request.transport.abort()
         finally:
             self._unsent_bytes -= len(body)
+            response.body = None  # an idle connection keeps its last response
         return response
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:

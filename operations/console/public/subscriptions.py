@@ -16,6 +16,14 @@ _decode: Callable[[str], messages.ClientMessage] = msgspec.json.Decoder(messages
 _EXAMPLE = '{"type": "subscribe", "symbol": "ALFA", "depth": 10} or {"type": "unsubscribe", "symbol": "ALFA"}'
 
 
+def parse_message(text: str) -> messages.ClientMessage | messages.Reject:
+    """Return a client's message, or the reject for a malformed one."""
+    try:
+        return _decode(text)
+    except (msgspec.DecodeError, RecursionError) as error:
+        return messages.Reject("invalid_request", f"{reason_of(error)}; allowed: {_EXAMPLE}", None)
+
+
 @dataclass(slots=True)
 class _Subscription:
     depth: int
@@ -32,9 +40,9 @@ class StreamSession:
         self._sequence = 0
         self.subscriptions: dict[str, _Subscription] = {}
 
-    def handle(self, text: str, market: Market) -> bytes:
-        """Execute a client's message, and return the reply. Queue it before the next update."""
-        return self._number(_encode_members(self._execute(text, market)))
+    def handle(self, request: messages.ClientMessage | messages.Reject, market: Market) -> bytes:
+        """Execute the result of `parse_message`, and return the reply. Queue it before the next update."""
+        return self._number(_encode_members(self._execute(request, market)))
 
     def send(self, members: bytes) -> None:
         """Send the output of `_encode_members` as the connection's next message."""
@@ -44,11 +52,9 @@ class StreamSession:
         self._sequence += 1
         return b'{"sequence":%d,%b}' % (self._sequence, members)
 
-    def _execute(self, text: str, market: Market) -> messages.ServerMessage:
-        try:
-            request = _decode(text)
-        except (msgspec.DecodeError, RecursionError) as error:
-            return messages.Reject("invalid_request", f"{reason_of(error)}; allowed: {_EXAMPLE}", None)
+    def _execute(self, request: messages.ClientMessage | messages.Reject, market: Market) -> messages.ServerMessage:
+        if isinstance(request, messages.Reject):
+            return request
         try:
             if isinstance(request, messages.Subscribe):
                 return self._subscribe(request.symbol, request.depth, market)

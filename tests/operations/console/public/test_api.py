@@ -130,7 +130,13 @@ async def test_foreign_host_and_origin_are_rejected(api: ApiClient) -> None:
 
 
 async def test_static_route_serves_no_other_file(api: ApiClient) -> None:
-    for path in ("/static/", "/static/..%2Faccess.py", "/static/%2Fetc%2Fpasswd", "/static/%00"):
+    for path in (
+        "/static/",
+        "/static/..%2Faccess.py",
+        "/static/%2Fetc%2Fpasswd",
+        "/static/%00",
+        "/static/" + "a" * 400,
+    ):
         async with api.session.get(path) as response:
             assert response.status == 404
 
@@ -266,7 +272,8 @@ async def test_slow_client_is_closed_and_delays_nobody(venue: RunningVenue, api:
     flood = [asyncio.create_task(fetch("/api/v1/book?symbol=WIDE&depth=0")) for _ in range(80)]
     await asyncio.wait(flood, return_when=asyncio.FIRST_COMPLETED)
     await fetch("/health/live")
-    assert not all(task.done() for task in flood), "the health check waited for the whole flood"
+    await fetch("/api/v1/book?symbol=WIDE&depth=10")
+    assert not all(task.done() for task in flood), "other requests waited for the whole flood"
     await asyncio.gather(*flood)
 
 

@@ -8,6 +8,7 @@ from exchange.market_data.state import MarketState
 from exchange.market_data.updates import apply_records
 from exchange.records.trading.market_data import BookChanged, InstrumentDefined, PublicTrade, TradingDayStarted
 from exchange.records.trading.order_entry import Side
+from operations.console.public.messages import Subscribe
 from operations.console.public.presenter import Market
 from operations.console.public.subscriptions import StreamSession, send_updates
 
@@ -40,7 +41,7 @@ def test_partly_dropped_candle_is_omitted() -> None:
 def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
     market, sent = build_market(trade(5, 10)), []
     session = StreamSession(sent.append, 1)
-    assert json.loads(session.handle('{"type": "subscribe", "symbol": "ALFA"}', market))["statistics"]["last"] == "10"
+    assert json.loads(session.handle(Subscribe("ALFA"), market))["statistics"]["last"] == "10"
     send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
     assert list(map(json.loads, sent)) == [
         {
