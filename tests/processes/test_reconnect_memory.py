@@ -121,7 +121,8 @@ def wait_for_monitor(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
     send(venue.port_base + ORDER_ENTRY, tls, logon("END-OF-WARM-UP", ""))
 
     def read_console() -> bytes:
-        with urlopen(f"{'https' if tls else 'http'}://127.0.0.1:{venue.port_base + HTTP}/", context=tls) as response:
+        url = f"{'https' if tls else 'http'}://127.0.0.1:{venue.port_base + HTTP}/api/v1/operator/sessions"
+        with urlopen(url, context=tls) as response:
             return response.read()
 
     wait_until(lambda: b"END-OF-WARM-UP" in read_console())
