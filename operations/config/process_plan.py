@@ -79,6 +79,13 @@ def stop_rank(config: ProcessConfig) -> tuple[int, int]:
     return _STOP_ORDER.index(config.family), -_first_start_order(config)
 
 
+def serves_only_market_data(config: ProcessConfig) -> bool:
+    """Return whether a process is a market data decoder or gateway and nothing else. The venue trades without it."""
+    if config.gateway is not None:
+        return not config.gateway.serves_reports
+    return all(Role.parse(role).kind == market_data.DECODER for role in config.roles)
+
+
 def _first_start_order(config: ProcessConfig) -> int:
     orders = {kind: spec.start_order for kind, spec in decoder_specs(config.projections).items()}
     return min(orders.get(Role.parse(role).kind, 0) for role in config.roles)

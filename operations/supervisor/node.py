@@ -19,7 +19,14 @@ from exchange.telemetry.status_socket import serve_status
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.config.ports import PORTS
-from operations.config.process_plan import entry_module, plan_processes, run_dir, start_rank, stop_rank
+from operations.config.process_plan import (
+    entry_module,
+    plan_processes,
+    run_dir,
+    serves_only_market_data,
+    start_rank,
+    stop_rank,
+)
 from operations.config.venue import BOTS, Venue
 from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.order_flow.bots import launch
@@ -231,6 +238,9 @@ class _Node:
             gave_up.cancel()
         if process.gave_up.is_set():
             why = process.reason or process.last_death
+            if serves_only_market_data(self._configs[process.name]):
+                self._log.error("continuing without market data", child=process.name, reason=why)
+                return
             raise CheckFailedError(f"{process.name}: failed before the venue was open: {why}")
 
     async def _stop(self) -> None:

@@ -43,6 +43,7 @@ class Member(asyncio.Protocol):
 
     def __init__(self, comp_id: str, host: str, port: int, seed: int) -> None:
         self.comp_id = comp_id
+        self.password = PASSWORD
         self.rng = random.Random(f"{seed} {comp_id}")
         self.received: dict[ReportBody, None] = {}
         self.duplicates: list[ReportBody] = []
@@ -81,7 +82,7 @@ class Member(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self.fix.start(instant(), HEART_BT_INT_S, password=PASSWORD.encode(), reset=self._reset)
+        self.fix.start(instant(), HEART_BT_INT_S, password=self.password.encode(), reset=self._reset)
         self.write_out()
 
     def connection_lost(self, error: Exception | None) -> None:

@@ -7,14 +7,16 @@ BID, OFFER, TRADE = "0", "1", "2"
 
 
 def parse_refresh(text: str) -> tuple[Entry, list[Entry]]:
-    """Return the fields before NoMDEntries(268), and the entries. `text` has `|` or SOH as its delimiter."""
+    """Return the fields outside NoMDEntries(268), and its entries. `text` has `|` or SOH as its delimiter."""
     pairs = [field.split("=", 1) for field in text.replace("\x01", "|").split("|") if field]
     fields: Entry = {}
     entries: list[Entry] = []
     for tag, value in ((int(tag), value) for tag, value in pairs if tag != "10"):
         if 268 in fields and tag == (269 if fields[35] == "W" else 279):
             entries.append({})
-        (entries[-1] if entries else fields)[tag] = value
+        # QuickFIX sorts a body by tag, which puts some fields after the group.
+        is_outside = tag in (779, 1180, 1181, 1350) or (tag == 387 and fields[35] == "W")
+        (fields if is_outside or not entries else entries[-1])[tag] = value
     assert len(entries) == int(fields.get(268, 0)), text
     return fields, entries
 

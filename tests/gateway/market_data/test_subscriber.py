@@ -113,14 +113,7 @@ class Client:
 
 
 def parse_order(frame: str) -> list[list[int]]:
-    return [[tag for tag in entry if tag != 10] for entry in parse_entries(frame)]
-
-
-def parse_entries(frame: str) -> list[dict[int, str]]:
-    if "\x01268=" not in frame:
-        return []
-    outside = (55, 262, 387, 779, 1180, 1181, 1350) if "\x0135=W\x01" in frame else (1180, 1181, 1350)
-    return [{tag: value for tag, value in it.items() if tag not in outside} for it in parse_refresh(frame)[1]]
+    return [list(entry) for entry in parse_refresh(frame)[1]]
 
 
 def test_snapshot_and_increment_in_fix_4_4() -> None:

@@ -1,0 +1,273 @@
+"""Stock QuickFIX subscribers rebuild the book while orders flow and processes are killed."""
+
+import asyncio
+import itertools
+import json
+import os
+import random
+import signal
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+
+import pytest
+import quickfix
+
+from gateway.fix.dictionary.version import Version
+from tests.gateway.fix_client import FixClient
+from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
+from tests.operations.members import logged_on
+from tests.operations.running_demo import DEADLINE_S, RunningVenue, checkout, http, ordinal, running_demo
+from tests.operations.venues import write_demo
+from tests.processes.members import Trader
+from tests.processes.stock_quickfix import StockClient
+from tests.processes.test_clearing_kills import is_ready
+
+pytestmark = pytest.mark.long
+
+VICTIMS = (
+    ("gateway-md",),
+    ("marketdata-a",),
+    ("marketdata-a", "marketdata-b"),
+    ("matcher-a", "matcher-b"),
+    ("sequencer",),
+)
+LIMITS = "\n[limits]\ncheckpoint_records = 500\ncrashes_per_minute = 1000\nconflation_ms = 20\n"
+SYMBOLS = ("ALFA", "GAMA")
+SESSIONS = {"ACME-MD": Version.FIX_4_2, "BOLT-MD": Version.FIX_4_4, "CRUX-MD": Version.FIX_5_0_SP2}
+MAX_SUBSCRIPTIONS = 6
+
+Levels = dict[str, list[tuple[str, str, int]]]
+
+
+class StockSubscriber:
+    """Keeps a book for each MDReqID and symbol. `active` lists the subscriptions of the current connection."""
+
+    def __init__(self, client: StockClient, rng: random.Random) -> None:
+        self.client = client
+        self.books: dict[tuple[str, str], RebuiltBook] = {}
+        self.active: list[str] = []
+        self._rng = rng
+        self._is_logged_on = True
+
+    def subscribe(self) -> None:
+        if not self._is_logged_on:
+            return
+        if len(self.active) == MAX_SUBSCRIPTIONS:  # the oldest stays, so that it lives through the kills
+            self.client.send("V", {262: self.active.pop(1), 263: "2"}, timed=False)
+        request_id, depth = f"M{len(self.books)}", self._rng.choice((0, 0, 1, 2, 3))
+        message = quickfix.Message()
+        message.getHeader().setField(35, "V")
+        for tag, value in {262: request_id, 263: "1", 264: str(depth), 265: self._rng.choice("0111")}.items():
+            message.setField(tag, value)
+        for count_tag, tag, values in ((267, 269, "012478"), (146, 55, SYMBOLS)):
+            for value in values:
+                group = quickfix.Group(count_tag, tag)
+                group.setField(tag, value)
+                message.addGroup(group)
+        self.books |= {(request_id, symbol): RebuiltBook(depth) for symbol in SYMBOLS}
+        self.active.append(request_id)
+        quickfix.Session.sendToTarget(message, self.client.session)
+
+    def read(self) -> None:
+        """Apply what QuickFIX has received. The books check every entry."""
+        while not self.client.events.empty():
+            self._is_logged_on, self.active = self.client.events.get() == "logon", []
+        while not self.client.reports.empty():
+            fields, entries = parse_refresh(self.client.reports.get())
+            if fields[35] in ("W", "X"):
+                self.books[fields[262], fields.get(55) or entries[0][55]].apply(fields, entries)
+            else:
+                assert fields[35] == "B" or fields[58].startswith("MD_UNKNOWN_REQUEST_ID"), fields
+        assert self.client.rejected == []
+
+    def find_differences(self, expected: dict[str, Levels]) -> list[object]:
+        return [
+            (request_id, symbol, book.sides, expected[symbol])
+            for request_id, symbol in itertools.product(self.active, SYMBOLS)
+            if not (book := self.books[request_id, symbol]).sides
+            or any(book.levels(side) != levels[: book.depth or None] for side, levels in expected[symbol].items())
+        ]
+
+
+class Market:
+    """Traders and subscribers, which act at random while `is_busy`."""
+
+    def __init__(self, venue: RunningVenue, subscribers: list[StockSubscriber], rng: random.Random) -> None:
+        self.venue = venue
+        self.subscribers = subscribers
+        self.traders = [Trader(name, "127.0.0.1", venue.port_base + 1, 0, SYMBOLS) for name in ("ACME-1", "BOLT-1")]
+        for trader in self.traders:
+            trader.password = "demo"
+        self.is_busy = True
+        self._rng = rng
+
+    async def run(self) -> None:
+        while True:
+            for trader in self.traders:
+                if self.is_busy and trader.fix.established and len(trader.unanswered) < 50:
+                    trader.send_request()
+                    trader.send_request()
+                trader.on_time()
+            for subscriber in self.subscribers:
+                subscriber.read()
+                if not subscriber.active or (self.is_busy and self._rng.random() < 0.03):
+                    subscriber.subscribe()
+            await asyncio.sleep(0.01)
+
+    async def trade(self, requests: int) -> None:
+        end = self.traders[0].requests + requests
+        await wait_until(lambda: [str(self.traders[0])] * (self.traders[0].requests < end))
+
+    async def kill(self, names: tuple[str, ...]) -> None:
+        pids = await asyncio.to_thread(self.venue.pids)
+        for name in names:
+            os.kill(pids[name], signal.SIGKILL)
+        async with asyncio.timeout(DEADLINE_S):
+            for name in names:
+                has_restarted = False
+                while not (has_restarted and await is_ready(self.venue, name)):
+                    await asyncio.sleep(0.05)
+                    has_restarted = (await asyncio.to_thread(self.venue.pids))[name] != pids[name]
+
+    async def compare_books(self) -> None:
+        """Pause the traders, and wait until every active subscription equals `ordinal book`."""
+        await wait_until(lambda: [each for each in self.subscribers if len(each.active) < 2])
+        self.is_busy = False
+        await wait_until(lambda: [str(trader) for trader in self.traders if not trader.is_idle])
+        books = await asyncio.gather(*(asyncio.to_thread(read_book, self.venue, symbol) for symbol in SYMBOLS))
+        expected = dict(zip(SYMBOLS, books, strict=True))
+        await wait_until(lambda: [it for each in self.subscribers for it in each.find_differences(expected)])
+        self.is_busy = True
+
+
+async def wait_until(find_problems: Callable[[], list]) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    while problems := find_problems():
+        assert time.monotonic() < deadline, problems
+        await asyncio.sleep(0.02)
+
+
+def run_command(venue: RunningVenue, command: str, *arguments: str, stdin: str | None = None) -> str:
+    done = ordinal(command, str(venue.config), *arguments, "--data", str(venue.data), stdin=stdin)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def read_book(venue: RunningVenue, symbol: str) -> Levels:
+    book = json.loads(run_command(venue, "book", symbol, "--json"))
+    return {
+        side: [(level["price"], str(level["quantity"]), level["orders"]) for level in book[key]]
+        for side, key in ((BID, "bids"), (OFFER, "asks"))
+    }
+
+
+@pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=pytest.mark.soak)])
+async def test_quickfix_books_equal_ordinal_book_after_kills(scratch: Path, rounds: int) -> None:
+    rng = random.Random(rounds)
+    config = write_demo(scratch, append=LIMITS, market_data=True)
+    with running_demo(scratch / "venue", config) as venue, ExitStack() as stack:
+        clients = (
+            StockClient(scratch, venue.port_base + 3, name, reset="Y" if name == "ACME-MD" else "N", version=version)
+            for name, version in SESSIONS.items()
+        )
+        market = Market(venue, [StockSubscriber(stack.enter_context(client), rng) for client in clients], rng)
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(work) for work in (market.run(), *(it.stay_connected() for it in market.traders))
+            ]
+            for names in VICTIMS * rounds:
+                await market.trade(rng.randint(50, 150))
+                await market.kill(names)
+                await market.trade(100)
+                await market.compare_books()
+            for task in tasks:
+                task.cancel()
+            for trader in market.traders:
+                trader.die()
+        await asyncio.sleep(0)
+    for subscriber in market.subscribers:
+        books = subscriber.books.values()
+        assert any(book.trade_ids for book in books)
+        assert all(len(set(book.trade_ids)) == len(book.trade_ids) for book in books)
+
+
+@asynccontextmanager
+async def subscribed(venue: RunningVenue, comp_id: str, symbol: str) -> AsyncIterator[FixClient]:
+    client = await FixClient.connect(venue.port_base + 3, comp_id)
+    try:
+        await client.log_on("98=0|108=30|141=Y|554=demo|")
+        await client.until("35=A|")
+        await client.send(client.frame("V", f"262=M1|263=1|264=0|267=1|269=0|146=1|55={symbol}|"))
+        yield client
+    finally:
+        client.close()
+
+
+async def test_venue_trades_and_subscribers_are_told_while_the_decoders_are_down(scratch: Path) -> None:
+    config = write_demo(scratch, append="\n[limits]\nmarket_data_stale_ms = 2000\n", market_data=True)
+    with running_demo(scratch / "venue", config) as venue:
+        pids, trader = venue.pids(), await logged_on(venue, "ACME-1")
+        async with subscribed(venue, "ACME-MD", "ALFA") as subscriber:
+            await subscriber.until("35=W|")
+            try:
+                for tag in "ab":
+                    os.kill(pids[f"marketdata-{tag}"], signal.SIGSTOP)
+                await subscriber.until("|148=MARKET_DATA_STALE|33=1|58=ALFA BETA|")
+                await trader.order("A1", "buy 10 ALFA 9.90")
+                await trader.until("|150=0|")
+                reason = "sym-1 has stale market data"
+                await wait_until(lambda: [reason] * (reason not in http(venue.port_base + 80, "/health/ready")[1]))
+                assert http(venue.port_base + 80, "/health/ready")[0] == 200
+            finally:
+                for tag in "ab":
+                    os.kill(pids[f"marketdata-{tag}"], signal.SIGCONT)
+            await subscriber.until("|279=0|269=0|55=ALFA|270=9.90|271=10|346=1|")
+            assert b"MARKET_DATA_CURRENT" in subscriber.received or await subscriber.until("|148=MARKET_DATA_CURRENT|")
+        trader.close()
+
+
+async def test_venue_opens_although_the_decoders_cannot_start(scratch: Path) -> None:
+    failing = "    def apply(self, *record):\n        __import__('os')._exit(9)\n\n    def apply_unchecked("
+    sources = checkout(scratch / "sources", ("exchange/market_data/decoder.py", "    def apply(", failing))
+    config = write_demo(scratch, append="\n[limits]\ncrashes_per_minute = 1\n", market_data=True)
+    with running_demo(scratch / "venue", config, sources) as venue:
+        trader = await logged_on(venue, "ACME-1")
+        await trader.order("A1", "buy 10 ALFA 9.90")
+        await trader.until("|150=0|")
+        trader.close()
+        async with subscribed(venue, "ACME-MD", "ALFA") as subscriber:
+            await subscriber.until("|148=MARKET_DATA_STALE|33=1|58=ALFA BETA|")
+
+
+SYM_3 = """
+[partition.sym-3]
+home = "sequencer"
+
+[process.market-3]
+runs = ["matcher:sym-3:a", "partitioner:sym-3:a", "clock:sym-3:a", "marketdata:sym-3:a"]
+
+[[instrument]]
+symbol = "HOTL"
+partition = "sym-3"
+tick = "0.5"
+lot = "10"
+largest_order = 1000
+"""
+
+
+async def test_partition_and_session_added_at_run_time_are_served(scratch: Path) -> None:
+    with running_demo(scratch / "venue", write_demo(scratch, market_data=True)) as venue:
+        write_demo(scratch, append=SYM_3, market_data=True)
+        run_command(venue, "admin", "reload")
+        options = ("--participant", "BOLT", "--purpose", "market_data", "--home-partition", "sym-3")
+        run_command(venue, "admin", "session", "add", "NEW-MD", *options, stdin="demo\n")
+        sessions = json.loads(run_command(venue, "status", "--json"))["sessions"]
+        assert [row["name"] for row in sessions if row["gateway"] == "gateway-md"] == [*SESSIONS, "NEW-MD"]
+        trader = await logged_on(venue, "ACME-1")
+        async with subscribed(venue, "NEW-MD", "HOTL") as subscriber:
+            await subscriber.until("|262=M1|55=HOTL|268=0|")
+            await trader.order("A1", "buy 20 HOTL 9.5")
+            await subscriber.until("|279=0|269=0|55=HOTL|270=9.5|271=20|346=1|")
+        trader.close()
