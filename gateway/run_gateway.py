@@ -316,7 +316,7 @@ class Gateway:
                 market_data_subscriptions=sum(it.subscriber.subscriptions for it in self.market_data.handlers.values()),
                 market_data_conflations=self.market_data.conflations,
             ),
-            accepts_orders="order_entry" in self.ports,
+            purposes=tuple(self.ports),
             stale_market_data=list(self.market_data.market.stale),
         )
 

@@ -234,8 +234,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     rejections: dict[str, int]
     """Rejects by the code in Text(58)."""
     counters: GatewayCounters
-    accepts_orders: bool = True
-    """Whether the gateway has an order-entry port."""
+    purposes: tuple[str, ...] = ("order_entry",)
+    """The session purposes for which the gateway has a port. `sessions` has only those."""
     stale_market_data: list[str] = []
     """The partitions that its market data subscribers have been told are stale."""
 

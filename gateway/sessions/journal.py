@@ -32,6 +32,8 @@ _POSITION_BYTES = 9
 """Maximum encoded size of one stream position."""
 _MAX_UNACKED_RECORDS = 4_096
 """Maximum unacknowledged records tracked individually. Beyond that, a reset may resend more than necessary."""
+_MIN_UNACKED_RECORDS = 16
+"""Up to this many unacknowledged records are tracked individually even if they have nothing to resend."""
 
 
 Resets = Mapping[str, int]
@@ -214,13 +216,23 @@ class SessionJournal:
                 record = MessagesSent(self.state.next_out, sending_time, self.state.settled_inbound_seq_num, runs)
                 payloads.append(encode(record))
                 self.position += 1
-                self._track_unacked(self.state.apply(record))
+                ends = self.state.apply(record)
+                if len(self._unacked) > _MIN_UNACKED_RECORDS and self._supersedes_last_unacked():
+                    self._unacked.pop()
+                self._track_unacked(ends)
         return payloads
 
     def _reset(self, began: SentEntry) -> bytes:
         assert isinstance(began, SeqNumsReset)
         self.acknowledge(began.acked_seq_num)
         return self.reset(began.sequence_index, self.state.settled_inbound_seq_num)
+
+    def _supersedes_last_unacked(self) -> bool:
+        """Return whether the newest record can be tracked in place of its predecessor: neither has anything to resend.
+
+        Market data writes ten such records a second. Some are kept, so that acknowledgements still make progress.
+        """
+        return self.state.last_application <= self._unacked[-2][0] and self.position % STATE_EVERY != 0
 
     def _track_unacked(self, read: dict[str, int]) -> None:
         if len(self._unacked) >= _MAX_UNACKED_RECORDS:

@@ -260,13 +260,14 @@ class AdminClient:
             for partition, confirmation in zip(payloads, publications, strict=True)
             for position in confirmation.positions
         )
-        sessions = {entry.session for entry in _flatten(entries) if isinstance(entry, SessionAdded)}
+        sessions = [entry for entry in _flatten(entries) if isinstance(entry, SessionAdded)]
         ends = {partition: self._peer.end(partition, _REFDATA) for partition in payloads}
         await self._wait_for_gateways(
             locations,
             lambda status: (
                 all(status.refdata.get(partition, 0) >= end for partition, end in ends.items())
-                and sessions <= {session.name for session in status.sessions}
+                and {entry.session for entry in sessions if entry.purpose in status.purposes}
+                <= {session.name for session in status.sessions}
             ),
         )
         return locations

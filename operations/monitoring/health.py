@@ -117,7 +117,8 @@ class HealthEvaluator:
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
-        order_entry = [name for name, status in select_statuses(polled, GatewayStatus).items() if status.accepts_orders]
+        statuses = select_statuses(polled, GatewayStatus)
+        order_entry = [name for name, status in statuses.items() if "order_entry" in status.purposes]
         entrances = [check for check in gateways if check.name in order_entry] if self._has_market else ledgers
         is_reachable = any(check.alive for check in entrances)
         trading = self._is_trading(partitions, replicas, now) and is_reachable

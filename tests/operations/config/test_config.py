@@ -468,6 +468,21 @@ def test_gateways_share_a_port_only_for_the_same_purpose(tmp_path: Path) -> None
     ]
 
 
+def test_gateways_need_their_ports_and_market_data_needs_its_decoders(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, append=GATEWAY_2.replace("order_entry_port = 9001", "")) == [
+        "venue.toml: process.gateway-2: has no port; "
+        "allowed: one or more of order_entry_port, drop_copy_port, market_data_port"
+    ]
+    assert config_errors(tmp_path, ("order_entry_port = 9001", "")) == [
+        "venue.toml: process.gateway-1.order_entry_port: missing; allowed: a port, 1 to 65535"
+    ]
+    decoder = '[process.marketdata-a]\nruns = ["marketdata:sym-1:a"]\n'
+    assert config_errors(tmp_path, append=f"{GATEWAY_2}market_data_port = 9003\n{decoder}") == [
+        "venue.toml: partition.sym-2: no process runs marketdata:sym-2:a or b, which market_data_port needs; "
+        "add at least one replica"
+    ]
+
+
 def test_several_errors_are_reported_together(tmp_path: Path) -> None:
     lines = config_errors(
         tmp_path, (ALFA, 'symbol = "ALFA"\npartition = 1'), ("port_base = 9000", 'port_base = "9000"')

@@ -114,6 +114,13 @@ def test_losing_all_gateways_is_failed() -> None:
     assert unhealthy(health) == [Check("gateway-1", False, False, False, 10.0, "gateway-1 is not running")]
 
 
+def test_market_data_gateway_does_not_keep_the_venue_trading() -> None:
+    def serve_only_market_data(results: Round, now: float) -> None:
+        results["gateway-1"].status.purposes = ("market_data",)
+
+    assert evaluate_with(serve_only_market_data).status == "failed"
+
+
 def test_a_frozen_decoder_that_still_answers_is_stale() -> None:
     def freeze(results: Round, now: float) -> None:
         for decoder in decoders_of(results, "matcher-a"):
