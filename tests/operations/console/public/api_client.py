@@ -102,6 +102,7 @@ class ApiClient:
 
     def __init__(self, session: aiohttp.ClientSession) -> None:
         self.session = session
+        self.sockets: list[aiohttp.ClientWebSocketResponse] = []
 
     async def get(self, name: str, **query: str | int) -> tuple[int, Json]:
         """Request /api/v1/NAME, and return the status and the body."""
@@ -124,7 +125,8 @@ class ApiClient:
                 await asyncio.sleep(0.02)
 
     async def connect(self, **options: Any) -> Stream:
-        return Stream(await self.session.ws_connect("/api/v1/stream", **options))
+        self.sockets.append(await self.session.ws_connect("/api/v1/stream", **options))
+        return Stream(self.sockets[-1])
 
 
 @asynccontextmanager
@@ -132,4 +134,9 @@ async def open_api(venue: RunningVenue, **connector: Any) -> AsyncIterator[ApiCl
     """Yield a client of a running venue."""
     url = f"http://127.0.0.1:{venue.port_base + 80}"
     async with aiohttp.ClientSession(url, connector=aiohttp.TCPConnector(**connector)) as session:
-        yield ApiClient(session)
+        client = ApiClient(session)
+        try:
+            yield client
+        finally:
+            for socket in client.sockets:
+                await socket.close()
