@@ -38,6 +38,7 @@ from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
 from operations.cli.ledger_commands import ledger_app
 from operations.cli.parameters import Config, Data, Json, PortBase, console, progress_bars, read_password
+from operations.cli.replay_command import replay
 from operations.cli.reporting_commands import export, surveillance
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
@@ -367,7 +368,7 @@ def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 
 
-for command in (export, surveillance, client, certify, dictionary):
+for command in (export, surveillance, client, replay, certify, dictionary):
     app.command()(command)
 
 

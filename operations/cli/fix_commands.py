@@ -54,12 +54,12 @@ def client(
 
     Example: ordinal client 127.0.0.1:9001 --session ACME-1 --password demo
     """
-    host, port = _host_and_port(address)
+    host, port = parse_address(address)
     if password is None:
         password = getpass.getpass(f"Password for {session}: ")
     authority = f"[{host}]" if ":" in host else host
     api_url = f"{'https' if tls else 'http'}://{authority}:{http_port or port + _HTTP_PORT_DISTANCE}"
-    logon = LogonSettings(host, port, session, target, password, _tls(tls, certificate))
+    logon = LogonSettings(host, port, session, target, password, parse_tls(tls, certificate))
     out = console()
 
     def show(renderable: RenderableType) -> None:
@@ -88,13 +88,13 @@ def certify(
 
     Example: ordinal certify 127.0.0.1:9001 --script config/conformance/order-entry --session ACME-1 --password demo
     """
-    host, port = _host_and_port(address)
+    host, port = parse_address(address)
     if listen and tls is not None:
         raise UsageError(f"--tls {tls}: cannot be used with --listen")
     names = {
         "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
     }  # fmt: skip
-    certification = Certification(host, port, names, listen, any_text, wait, _tls(tls, certificate), check_orders)
+    certification = Certification(host, port, names, listen, any_text, wait, parse_tls(tls, certificate), check_orders)
     started = time.time_ns()
     outcomes = uvloop.run(_print_outcomes(certification, script))
     if record is not None:
@@ -142,14 +142,15 @@ def dictionary(
             _write(directory / name, text, "--directory")
 
 
-def _host_and_port(address: str) -> tuple[str, int]:
+def parse_address(address: str) -> tuple[str, int]:
+    """Split HOST:PORT. Raise UsageError if it is invalid."""
     host, _, port = address.rpartition(":")
     if not (host and port.isdecimal() and 1 <= int(port) <= 65535):
         raise UsageError(f"{address} is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001")
     return host, int(port)
 
 
-def _tls(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext | None:
+def parse_tls(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext | None:
     """Return the TLS client context, or None for plain TCP. Raise UsageError for invalid options."""
     if authorities is None:
         if certificate is not None:

@@ -11,7 +11,11 @@ from gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
     ORDER_MASS_CANCEL_REQUEST,
+    ORDER_STATUS_REQUEST,
 )
+
+TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
+"""The values of OrdStatus(39) for a filled, canceled, rejected and expired order."""
 
 
 class Side(Enum):
@@ -71,13 +75,22 @@ class Cancel(Struct, frozen=True):
     side: Side
 
 
+class StatusRequest(Struct, frozen=True):
+    """An OrderStatusRequest(H) for the order `orig_cl_ord_id`. `cl_ord_id` is sent as OrdStatusReqID(790)."""
+
+    cl_ord_id: str
+    orig_cl_ord_id: str
+    symbol: str
+    side: Side
+
+
 class CancelAll(Struct, frozen=True):
     """An OrderMassCancelRequest(q) for all of the session's orders."""
 
     cl_ord_id: str
 
 
-Request = NewOrder | Replace | Cancel | CancelAll
+Request = NewOrder | Replace | Cancel | StatusRequest | CancelAll
 
 
 def encode_request(request: Request, wall: int) -> Message:
@@ -94,6 +107,9 @@ def encode_request(request: Request, wall: int) -> Message:
             fields |= {41: request.orig_cl_ord_id, 38: request.quantity, 40: "2", 44: request.price}
         case Cancel():
             msg_type, fields[41] = ORDER_CANCEL_REQUEST, request.orig_cl_ord_id
+        case StatusRequest():
+            msg_type = ORDER_STATUS_REQUEST
+            fields |= {790: request.cl_ord_id, 11: request.orig_cl_ord_id, 60: ""}
         case _:
             msg_type, fields[530] = ORDER_MASS_CANCEL_REQUEST, "7"
     return msg_type, "".join(f"{tag}={value}\x01" for tag, value in fields.items() if value).encode()

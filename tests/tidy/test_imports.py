@@ -26,6 +26,7 @@ SANS_IO_MODULES = (
     "operations.order_flow.bots.strategies",
     "operations.order_flow.bots.trader",
     "operations.monitoring.pipeline",
+    "operations.order_flow.replay.player",
     "operations.supervisor.restarts",
 )
 

@@ -10,7 +10,6 @@ from random import Random
 
 import msgspec
 import uvloop
-from msgspec import Struct
 
 from exchange.hosting.parent_death import exit_with_supervisor
 from exchange.telemetry.log import logger, set_up_logging
@@ -39,18 +38,11 @@ _FUNDING_RETRY_S = 0.2
 log = logger()
 
 
-class SavedState(Struct):
-    """What a restart continues from: fair values in ticks by symbol, and net positions by session and symbol."""
-
-    fair_values: dict[str, float] = {}
-    positions: dict[str, dict[str, int]] = {}
-
-
 class _Bot:
     """Runs a strategy over one FIX session."""
 
-    def __init__(self, plan: BotPlan, name: str, strategy: Strategy, positions: dict[str, int]) -> None:
-        self.trader = Trader(f"{time.time_ns() // 1_000_000:x}", positions)
+    def __init__(self, plan: BotPlan, name: str, strategy: Strategy) -> None:
+        self.trader = Trader(f"{time.time_ns() // 1_000_000:x}")
         self._logon = LogonSettings(plan.host, plan.port, name, plan.target, plan.password)
         self._strategy = strategy
         self._random = Random(f"{plan.seed}/{name}")
@@ -100,10 +92,10 @@ class _Bot:
 async def run_bots(plan: BotPlan) -> None:
     """Fund the bots, and trade until canceled."""
     state_file = Path(plan.state_file)
-    state = _load_state(state_file)
-    markets = [Market(it, plan.seed, state.fair_values.get(it.symbol, it.price)) for it in plan.listings]
+    fair_values = _load_fair_values(state_file)
+    markets = [Market(it, plan.seed, fair_values.get(it.symbol, it.price)) for it in plan.listings]
     strategies = dict.fromkeys(plan.makers, make_market) | dict.fromkeys(plan.takers, take_liquidity)
-    bots = {name: _Bot(plan, name, strategy, state.positions.get(name, {})) for name, strategy in strategies.items()}
+    bots = {name: _Bot(plan, name, strategy) for name, strategy in strategies.items()}
     async with asyncio.TaskGroup() as tasks:
         for bot in bots.values():
             tasks.create_task(bot.stay_connected())
@@ -116,10 +108,7 @@ async def run_bots(plan: BotPlan) -> None:
                 for bot in bots.values():
                     bot.step(markets)
                 await asyncio.sleep(_STEP_S)
-            fair_values = {market.listing.symbol: market.fair_value for market in markets}
-            _save_state(
-                state_file, SavedState(fair_values, {name: dict(it.trader.positions) for name, it in bots.items()})
-            )
+            _save_fair_values(state_file, markets)
 
 
 async def _fund(plan: BotPlan) -> None:
@@ -134,20 +123,20 @@ async def _fund(plan: BotPlan) -> None:
         await asyncio.sleep(_FUNDING_RETRY_S)
 
 
-def _load_state(file: Path) -> SavedState:
+def _load_fair_values(file: Path) -> dict[str, float]:
     try:
-        return msgspec.json.decode(file.read_bytes(), type=SavedState)
+        return msgspec.json.decode(file.read_bytes(), type=dict[str, float])
     except FileNotFoundError:
-        return SavedState()
+        return {}
     except (OSError, msgspec.DecodeError) as error:
         log.warning("bots start from the configured prices", file=str(file), reason=reason_of(error))
-        return SavedState()
+        return {}
 
 
-def _save_state(file: Path, state: SavedState) -> None:
-    with suppress(OSError):  # the venue reports a full disk, and older state is good enough
+def _save_fair_values(file: Path, markets: list[Market]) -> None:
+    with suppress(OSError):  # the venue reports a full disk, and older values are good enough
         temporary = file.with_suffix(".new")
-        temporary.write_bytes(msgspec.json.encode(state))
+        temporary.write_bytes(msgspec.json.encode({market.listing.symbol: market.fair_value for market in markets}))
         temporary.replace(file)
 
 

@@ -2,12 +2,12 @@
 
 import re
 from collections import Counter
-from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gateway.fix.codec.fields import Fields
 from operations.order_flow.bots.market import Market
 from operations.order_flow.requests import (
+    TERMINAL_STATUSES,
     Cancel,
     CancelAll,
     NewOrder,
@@ -19,7 +19,6 @@ from operations.order_flow.requests import (
 )
 
 _BAND = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
-_TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
 
 
 @dataclass(slots=True)
@@ -37,9 +36,9 @@ class Order:
 class Trader:
     """Queues a bot's requests, and applies the venue's reports. `prefix` makes its ClOrdIDs unique across runs."""
 
-    def __init__(self, prefix: str, positions: Mapping[str, int]) -> None:
-        self.positions = Counter(positions)
-        """Net positions in lots, by symbol."""
+    def __init__(self, prefix: str) -> None:
+        self.positions: Counter[str] = Counter()
+        """Net positions in lots since the process started, by symbol."""
         self._prefix = prefix
         self._last_id = 0
         self._orders: dict[str, Order] = {}
@@ -87,7 +86,7 @@ class Trader:
             order.leaves -= lots
             self.positions[listing.symbol] += order.side.sign * lots
             market.on_fill(listing.parse_price(read_text(fields, b"31")), lots)
-        if fields[b"35"] != b"8" or fields[b"39"] in _TERMINAL_STATUSES:
+        if fields[b"35"] != b"8" or fields[b"39"] in TERMINAL_STATUSES:
             del self._orders[order.cl_ord_id]
         if fields[b"35"] != b"j" and fields.get(b"150") != b"8":
             return ""

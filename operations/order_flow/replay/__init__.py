@@ -1,0 +1,1 @@
+"""Plays recorded order flow through FIX (docs/operators/order-flow.md)."""
