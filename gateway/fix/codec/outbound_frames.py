@@ -19,6 +19,10 @@ class _Summed(NamedTuple):
     total: int
 
 
+_PREFIXES: dict[bytes, dict[int, _Summed]] = {}
+"""Tags 8 and 9 by BeginString and body length. Sessions share them, because market data has thousands of lengths."""
+
+
 class FrameEncoder:
     """Encodes the frames of one session direction, caching shared header parts and their checksums."""
 
@@ -30,7 +34,7 @@ class FrameEncoder:
         self._begin_string = begin_string
         self._decimals = decimals
         self._comp_ids = b"\x0149=%b\x0156=%b\x0134=" % (sender_comp_id, target_comp_id)
-        self._prefixes: dict[int, _Summed] = {}
+        self._prefixes = _PREFIXES.setdefault(begin_string, {})
         self._heads: dict[bytes, _Summed] = {}
         self._sending_time = -1
         self._sent = _Summed(b"", 0)
