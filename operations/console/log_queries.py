@@ -15,6 +15,8 @@ from operations.config.http_limits import HttpLimits
 from operations.ledger.api.errors import ApiError
 
 _ENTRY_MODULE = "operations.console.run_log_query"
+_NICENESS = 10
+"""Gives a query about a tenth of a busy core. At the maximum of 19, it would time out on a busy machine."""
 _Result = TypeVar("_Result")
 
 
@@ -70,7 +72,7 @@ async def _run_child(config: ProcessConfig, query: LogQuery) -> bytes:
     )
     try:
         with contextlib.suppress(ProcessLookupError):
-            os.setpriority(os.PRIO_PROCESS, child.pid, 19)
+            os.setpriority(os.PRIO_PROCESS, child.pid, _NICENESS)
         output, _ = await child.communicate(msgspec.json.encode(query))
     finally:
         if child.returncode is None:

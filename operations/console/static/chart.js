@@ -80,7 +80,7 @@ export class Chart {
       scales: {
         x: { time: false, range: () => this.#timeRange() },
         y: { range: () => this.#priceRange() },
-        volume: { range: (_, __, largest) => [0, (1.35 * (largest || 1)) / VOLUME_SHARE] },
+        volume: { range: (_, __, largest) => [0, (largest || 1) / this.#volumeBarShare()] },
       },
       series: [{}, closes, { points, paths: () => null, scale: "volume" }],
       axes: [
@@ -109,6 +109,11 @@ export class Chart {
     const [y, lastY] = [price, Number(this.#candles.at(-1)?.close)].map((value) => plot.valToPos(value, "y"));
     const floor = ((1 - VOLUME_SHARE) * plot.bbox.height) / uPlot.pxRatio;
     return y > floor - 6 || Math.abs(y - lastY) < 16 ? "" : like(price, this.#tick);
+  }
+
+  /** The share of the height that the longest bar takes, which leaves room for the caption. */
+  #volumeBarShare() {
+    return VOLUME_SHARE - 22 / Math.max(this.container.clientHeight, 200);
   }
 
   #timeRange() {

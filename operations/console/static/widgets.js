@@ -2,7 +2,7 @@
 
 import { el } from "./dom.js";
 
-const MARKS = { ok: "●", warning: "▲", error: "✕", idle: "○" };
+const MARKS = { ok: "●", warning: "▲", error: "■", idle: "○" };
 
 /** A titled panel. `extras` go at the right of its heading. */
 export function panel(name, title, body, ...extras) {
@@ -32,12 +32,14 @@ export function errorNotice(error) {
   return notice(error.status === 0 ? "Disconnected" : "No result", error.message);
 }
 
-/** A table. A column is [heading, row => content, classes]. Rows become cards on a phone if `kind` is "cards". */
+/**
+ * A table. A column is [heading, row => content, classes]. If `kind` is "cards", a phone shows each row as a card,
+ * without the cells that are empty or have the class "minor".
+ */
 export function table(columns, rows, kind = "") {
-  const cells = (row) =>
-    columns.map(([heading, content, classes = ""]) =>
-      el(`td.${classes}`, { "data-label": heading }, content(row) ?? "–"),
-    );
+  const cell = (heading, content, classes = "") =>
+    el(`td.${classes}.${content == null ? "minor" : ""}`, { "data-label": heading }, content ?? "–");
+  const cells = (row) => columns.map(([heading, content, classes]) => cell(heading, content(row), classes));
   return el(
     `table.${kind}`,
     el(
