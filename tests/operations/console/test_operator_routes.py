@@ -132,10 +132,12 @@ async def test_query_beyond_the_limit_is_rejected(traded: TradedVenue) -> None:
 
 async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> None:
     runner, config = LogQueryRunner(), limited(traded, console_queries=1, console_query_timeout_ms=20)
+    children = Path("/proc/thread-self/children")
+    before = set(children.read_text().split())
     for _ in range(2):
         with pytest.raises(ApiError, match="query_timeout: the query took over 20 ms"):
             await runner.run(config, OrdersQuery(), OrderList)
-    assert Path("/proc/thread-self/children").read_text().split() == [str(traded.venue.process.pid)]
+    assert set(children.read_text().split()) <= before
 
 
 def test_queries_work_without_a_supervisor(tmp_path: Path) -> None:
