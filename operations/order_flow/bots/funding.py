@@ -8,18 +8,18 @@ from pathlib import Path
 
 from operations.ledger.api.operations import Deposit
 from operations.ledger.client import connect
-from operations.order_flow.bots.plan import BotPlan, Listing
+from operations.order_flow.bots.plan import BotInstrument, BotPlan
 
-_POSITION_LIMITS = 10
+_FUNDING_FACTOR = 10
 """The funds of an account, as a multiple of what its largest net positions need."""
 
 
 async def fund_accounts(plan: BotPlan) -> None:
     """Top up every balance that is below half of its target. Raises ApiError.
 
-    The balance, unlike a reference, is never forgotten, so a repeated call deposits nothing more.
+    A repeated call deposits nothing more. A fixed reference would ensure that only within the deduplication window.
     """
-    targets = _compute_targets(plan.listings)
+    targets = _compute_targets(plan.instruments)
     async with connect(Path(plan.ledger_socket), timeout_s=5) as ledger:
         deposits = []
         for account in plan.participants:
@@ -32,10 +32,10 @@ async def fund_accounts(plan: BotPlan) -> None:
             await ledger.submit(deposit)
 
 
-def _compute_targets(listings: Iterable[Listing]) -> Counter[str]:
+def _compute_targets(instruments: Iterable[BotInstrument]) -> Counter[str]:
     targets: Counter[str] = Counter()
-    for listing in listings:
-        quantity = Decimal(listing.format_quantity(_POSITION_LIMITS * listing.position_limit))
-        targets[listing.base] += math.ceil(quantity)
-        targets[listing.quote] += math.ceil(quantity * Decimal(listing.format_price(listing.price)))
+    for instrument in instruments:
+        quantity = Decimal(instrument.format_quantity(_FUNDING_FACTOR * instrument.position_limit))
+        targets[instrument.base] += math.ceil(quantity)
+        targets[instrument.quote] += math.ceil(quantity * Decimal(instrument.format_price(instrument.price)))
     return targets

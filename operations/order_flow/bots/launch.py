@@ -9,7 +9,7 @@ from operations.config.process_plan import run_dir
 from operations.config.tables import BotInstrumentTable, InstrumentTable
 from operations.config.venue import BOTS, Venue
 from operations.errors import UsageError
-from operations.order_flow.bots.plan import BotPlan, Listing
+from operations.order_flow.bots.plan import BotInstrument, BotPlan
 
 ENTRY_MODULE = "operations.order_flow.bots.run_bots"
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
@@ -32,16 +32,16 @@ def plan_bots(venue: Venue, data_dir: Path) -> BotPlan:
         makers=tuple(bots.makers),
         takers=tuple(bots.takers),
         participants=tuple(session.participant for session in venue.sessions if session.comp_id in sessions),
-        listings=tuple(_build_listing(table, instruments[table.symbol]) for table in venue.bot_instruments),
+        instruments=tuple(_build_instrument(table, instruments[table.symbol]) for table in venue.bot_instruments),
         ledger_socket=str(run_dir(data_dir) / f"{ledgers[0].name}.api") if ledgers else "",
         status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
         state_file=str(data_dir / f"{BOTS}.json"),
     )
 
 
-def _build_listing(table: BotInstrumentTable, instrument: InstrumentTable) -> Listing:
+def _build_instrument(table: BotInstrumentTable, instrument: InstrumentTable) -> BotInstrument:
     tick, record = Decimal(instrument.tick), instrument.to_record()
-    return Listing(
+    return BotInstrument(
         symbol=table.symbol,
         units=instrument.units,
         largest_order=instrument.largest_order,
@@ -55,7 +55,7 @@ def _build_listing(table: BotInstrumentTable, instrument: InstrumentTable) -> Li
 
 def write_plan(plan: BotPlan) -> Path:
     """Write the plan next to the status socket, with mode 0600 because it has a password. Return its path."""
-    path = plan.status_path.with_suffix(".plan")  # a reload takes every *.json there for a process config
+    path = plan.status_path.with_suffix(".plan")  # a reload reads every *.json there as a process config
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     path.touch(0o600)
     path.write_bytes(msgspec.json.encode(plan))

@@ -4,16 +4,17 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.reference_data import Units
+from operations.history.record_text import price_text, quantity_text
 
 _POSITION_LIMIT_SIZES = 1000
 
 
-class Listing(Struct, frozen=True):
+class BotInstrument(Struct, frozen=True):
     """An instrument that the bots trade. Prices are in ticks and quantities in lots.
 
-    `volatility` is the standard deviation of the fair value's change in one second.
+    `price` is the mean of the fair value, and `volatility` the standard deviation of its change in one second. `size`
+    is the typical quantity of an order.
     """
 
     symbol: str
@@ -32,11 +33,11 @@ class Listing(Struct, frozen=True):
 
     def format_price(self, ticks: int) -> str:
         """Format a price as decimal text."""
-        return decimal_text(ticks * self.units[0], self.units[1]).decode()
+        return price_text(ticks, self.units)
 
     def format_quantity(self, lots: int) -> str:
         """Format a quantity as decimal text."""
-        return decimal_text(lots * self.units[2], self.units[3]).decode()
+        return quantity_text(lots, self.units)
 
     def parse_price(self, text: str) -> int:
         """Convert a price from the venue to ticks."""
@@ -48,7 +49,10 @@ class Listing(Struct, frozen=True):
 
 
 class BotPlan(Struct, frozen=True):
-    """`makers` and `takers` are SenderCompIDs. `ledger_socket` is the operator's API socket, or "" without a ledger."""
+    """Everything that the bots' process needs.
+
+    `makers` and `takers` are SenderCompIDs. `ledger_socket` is the operator's API socket, or "" without a ledger.
+    """
 
     host: str
     port: int
@@ -58,7 +62,7 @@ class BotPlan(Struct, frozen=True):
     makers: tuple[str, ...]
     takers: tuple[str, ...]
     participants: tuple[str, ...]
-    listings: tuple[Listing, ...]
+    instruments: tuple[BotInstrument, ...]
     ledger_socket: str
     status_socket: str
     state_file: str

@@ -22,7 +22,7 @@ from operations.errors import CommandError
 from operations.fix_tools.fix_terminal import LogonSettings
 from operations.ledger.api.errors import ApiError
 from operations.order_flow.bots.funding import fund_accounts
-from operations.order_flow.bots.market import Market
+from operations.order_flow.bots.market_model import MarketModel
 from operations.order_flow.bots.plan import BotPlan
 from operations.order_flow.bots.strategies import Strategy, make_market, take_liquidity
 from operations.order_flow.bots.trader import Trader
@@ -71,7 +71,7 @@ class _Bot:
             self.trader.cancel_all()
             session.send(self.trader.take_requests())
 
-    def step(self, markets: list[Market]) -> None:
+    def step(self, markets: list[MarketModel]) -> None:
         """Act on every instrument, if logged on."""
         if self._session is not None:
             for market in markets:
@@ -93,7 +93,7 @@ async def run_bots(plan: BotPlan) -> None:
     """Fund the bots, and trade until canceled."""
     state_file = Path(plan.state_file)
     fair_values = _load_fair_values(state_file)
-    markets = [Market(it, plan.seed, fair_values.get(it.symbol, it.price)) for it in plan.listings]
+    markets = [MarketModel(it, plan.seed, fair_values.get(it.symbol, it.price)) for it in plan.instruments]
     strategies = dict.fromkeys(plan.makers, make_market) | dict.fromkeys(plan.takers, take_liquidity)
     bots = {name: _Bot(plan, name, strategy) for name, strategy in strategies.items()}
     async with asyncio.TaskGroup() as tasks:
@@ -133,10 +133,10 @@ def _load_fair_values(file: Path) -> dict[str, float]:
         return {}
 
 
-def _save_fair_values(file: Path, markets: list[Market]) -> None:
+def _save_fair_values(file: Path, markets: list[MarketModel]) -> None:
     with suppress(OSError):  # the venue reports a full disk, and older values are good enough
         temporary = file.with_suffix(".new")
-        temporary.write_bytes(msgspec.json.encode({market.listing.symbol: market.fair_value for market in markets}))
+        temporary.write_bytes(msgspec.json.encode({market.instrument.symbol: market.fair_value for market in markets}))
         temporary.replace(file)
 
 

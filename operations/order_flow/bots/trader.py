@@ -5,7 +5,8 @@ from collections import Counter
 from dataclasses import dataclass
 
 from gateway.fix.codec.fields import Fields
-from operations.order_flow.bots.market import Market
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT
+from operations.order_flow.bots.market_model import MarketModel
 from operations.order_flow.requests import (
     TERMINAL_STATUSES,
     Cancel,
@@ -26,7 +27,7 @@ class Order:
     """An order that has been sent and is not known to be terminal. `price` is in ticks and `leaves` in lots."""
 
     cl_ord_id: str
-    market: Market
+    market: MarketModel
     side: Side
     price: int
     leaves: int
@@ -44,26 +45,28 @@ class Trader:
         self._orders: dict[str, Order] = {}
         self._requests: list[Request] = []
 
-    def list_orders(self, market: Market, side: Side) -> list[Order]:
+    def list_orders(self, market: MarketModel, side: Side) -> list[Order]:
         """Return the orders on one side, including those with a pending cancel."""
         return [order for order in self._orders.values() if order.market is market and order.side is side]
 
-    def enter(self, market: Market, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
+    def enter(self, market: MarketModel, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
         """Enter a limit order, reduced so that the position limit holds even if all orders are filled."""
-        listing = market.listing
-        exposure = side.sign * self.positions[listing.symbol] + sum(it.leaves for it in self.list_orders(market, side))
-        lots = min(lots, listing.largest_order, listing.position_limit - exposure)
+        instrument = market.instrument
+        exposure = side.sign * self.positions[instrument.symbol] + sum(
+            it.leaves for it in self.list_orders(market, side)
+        )
+        lots = min(lots, instrument.largest_order, instrument.position_limit - exposure)
         if lots < 1 or price < 1:
             return
         cl_ord_id = self._next_id()
         self._orders[cl_ord_id] = Order(cl_ord_id, market, side, price, lots)
-        texts = listing.format_quantity(lots), listing.format_price(price)
-        self._requests.append(NewOrder(cl_ord_id, listing.symbol, side, *texts, time_in_force))
+        texts = instrument.format_quantity(lots), instrument.format_price(price)
+        self._requests.append(NewOrder(cl_ord_id, instrument.symbol, side, *texts, time_in_force))
 
     def cancel(self, order: Order) -> None:
         """Cancel an order."""
         order.is_canceling = True
-        self._requests.append(Cancel(self._next_id(), order.cl_ord_id, order.market.listing.symbol, order.side))
+        self._requests.append(Cancel(self._next_id(), order.cl_ord_id, order.market.instrument.symbol, order.side))
 
     def cancel_all(self) -> None:
         """Cancel all of the session's orders, including those of earlier connections, and forget them."""
@@ -77,22 +80,23 @@ class Trader:
 
     def on_message(self, fields: Fields) -> str:
         """Apply a message from the venue. Return the reject code if it rejects an order, and otherwise ""."""
-        order = self._orders.get((fields.get(b"41") or fields.get(b"379") or fields.get(b"11", b"")).decode("latin-1"))
+        order = self._orders.get(read_text(fields, b"41") or read_text(fields, b"379") or read_text(fields, b"11"))
         if order is None:
             return ""
-        market, listing = order.market, order.market.listing
+        market, instrument = order.market, order.market.instrument
         if fields.get(b"150") == b"F":
-            lots = listing.parse_quantity(read_text(fields, b"32"))
+            lots = instrument.parse_quantity(read_text(fields, b"32"))
             order.leaves -= lots
-            self.positions[listing.symbol] += order.side.sign * lots
-            market.on_fill(listing.parse_price(read_text(fields, b"31")), lots)
-        if fields[b"35"] != b"8" or fields[b"39"] in TERMINAL_STATUSES:
+            self.positions[instrument.symbol] += order.side.sign * lots
+            market.on_fill(instrument.parse_price(read_text(fields, b"31")), lots)
+        # A business reject refers to a new order, and a cancel is rejected only if its order has ended.
+        if fields[b"35"] != EXECUTION_REPORT or fields[b"39"] in TERMINAL_STATUSES:
             del self._orders[order.cl_ord_id]
-        if fields[b"35"] != b"j" and fields.get(b"150") != b"8":
+        if fields[b"35"] != BUSINESS_MESSAGE_REJECT and fields.get(b"150") != b"8":
             return ""
         code = read_reject_code(fields)
         if code == "PRICE_OUTSIDE_BAND" and (band := _BAND.search(read_text(fields, b"58"))):
-            market.on_band(*map(listing.parse_price, band.groups()))
+            market.on_band(*map(instrument.parse_price, band.groups()))
         market.pause()
         return code
 

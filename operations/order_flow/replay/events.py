@@ -12,10 +12,10 @@ SYMBOL_TEXT = "1 to 32 printable ASCII characters without spaces"
 _SECONDS = re.compile(r"[0-9]{1,12}(\.[0-9]*)?")
 
 
-class Submit(Struct, frozen=True):
+class NewEvent(Struct, frozen=True):
     """A new order. Later events refer to it by `order_id`, unless that is empty.
 
-    `completes` is the `order_id` of the resting order whose whole remainder this one executes in the recording.
+    If the recording shows that this order fills the remainder of a resting order, `completes` is that one's `order_id`.
     """
 
     order_id: str
@@ -27,7 +27,7 @@ class Submit(Struct, frozen=True):
     completes: str = ""
 
 
-class Amend(Struct, frozen=True):
+class ReplaceEvent(Struct, frozen=True):
     """A replace. `quantity` is the new total, including the filled quantity. An empty value is left unchanged."""
 
     order_id: str
@@ -35,7 +35,7 @@ class Amend(Struct, frozen=True):
     price: str = ""
 
 
-class Delete(Struct, frozen=True):
+class CancelEvent(Struct, frozen=True):
     """A cancel of an order's whole remainder."""
 
     order_id: str
@@ -47,7 +47,7 @@ class Skip(Struct, frozen=True):
     reason: str
 
 
-Event = Submit | Amend | Delete | Skip
+Event = NewEvent | ReplaceEvent | CancelEvent | Skip
 
 
 class Row(Struct, frozen=True):

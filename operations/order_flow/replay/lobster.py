@@ -4,7 +4,16 @@ import re
 from dataclasses import dataclass
 
 from exchange.records.decimal_text import decimal_text
-from operations.order_flow.replay.events import Amend, Delete, Event, FieldError, Skip, Submit, check_field, parse_time
+from operations.order_flow.replay.events import (
+    CancelEvent,
+    Event,
+    FieldError,
+    NewEvent,
+    ReplaceEvent,
+    Skip,
+    check_field,
+    parse_time,
+)
 from operations.order_flow.requests import Side, TimeInForce
 
 _FILE_NAME = re.compile(r"([A-Za-z0-9.]{1,32})_[0-9]{4}-[0-9]{2}-[0-9]{2}_")
@@ -59,7 +68,7 @@ class LobsterFormat:
         if kind != _SUBMISSION:
             return time_s, self._reduce(kind, order_id, size)
         order = self._orders[order_id] = _RecordedOrder(side, decimal_text(price, _PRICE_DECIMALS).decode(), size, size)
-        return time_s, Submit(order_id, self._symbol, side, str(size), order.price)
+        return time_s, NewEvent(order_id, self._symbol, side, str(size), order.price)
 
     def _reduce(self, kind: str, order_id: str, size: int) -> Event:
         order = self._orders.get(order_id)
@@ -71,6 +80,6 @@ class LobsterFormat:
             del self._orders[order_id]
         if kind == _EXECUTION:
             completes = "" if order.remaining else order_id
-            return Submit("", self._symbol, order.side.opposite, str(size), order.price, TimeInForce.IOC, completes)
+            return NewEvent("", self._symbol, order.side.opposite, str(size), order.price, TimeInForce.IOC, completes)
         order.total -= size
-        return Amend(order_id, str(order.total)) if order.remaining else Delete(order_id)
+        return ReplaceEvent(order_id, str(order.total)) if order.remaining else CancelEvent(order_id)

@@ -5,11 +5,11 @@ import re
 from operations.order_flow.replay.events import (
     SYMBOL,
     SYMBOL_TEXT,
-    Amend,
-    Delete,
+    CancelEvent,
     Event,
     FieldError,
-    Submit,
+    NewEvent,
+    ReplaceEvent,
     check_field,
     parse_time,
 )
@@ -48,7 +48,7 @@ class OrderCsvFormat:
                 check_field(name, row[name], _POSITIVE, _POSITIVE_TEXT)
         return time_s, self._parse_new(row) if action == "new" else _parse_change(action, row)
 
-    def _parse_new(self, row: dict[str, str]) -> Submit:
+    def _parse_new(self, row: dict[str, str]) -> NewEvent:
         symbol = self._symbol or check_field("symbol", row["symbol"], SYMBOL, f"{SYMBOL_TEXT}; or pass --symbol")
         side = Side.__members__.get(row["side"].upper())
         if side is None:
@@ -58,18 +58,18 @@ class OrderCsvFormat:
             raise FieldError("time_in_force", row["time_in_force"], "day, gtc, ioc, fok or empty")
         if not row["quantity"]:
             raise FieldError("quantity", "", _POSITIVE_TEXT)
-        return Submit(row["order_id"], symbol, side, row["quantity"], row["price"], time_in_force)
+        return NewEvent(row["order_id"], symbol, side, row["quantity"], row["price"], time_in_force)
 
 
-def _parse_change(action: str, row: dict[str, str]) -> Amend | Delete:
+def _parse_change(action: str, row: dict[str, str]) -> ReplaceEvent | CancelEvent:
     if not row["order_id"]:
         raise FieldError("order_id", "", "the order_id of an earlier new order")
     if action == "cancel":
         if row["quantity"]:
             raise FieldError("quantity", row["quantity"], "empty in a cancel; to reduce an order, use replace")
-        return Delete(row["order_id"])
+        return CancelEvent(row["order_id"])
     if row["time_in_force"]:
         raise FieldError("time_in_force", row["time_in_force"], "empty in a replace")
     if not row["quantity"] and not row["price"]:
         raise FieldError("quantity", "", "a new quantity, a new price or both")
-    return Amend(row["order_id"], row["quantity"], row["price"])
+    return ReplaceEvent(row["order_id"], row["quantity"], row["price"])

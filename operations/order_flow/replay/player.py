@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from gateway.fix.codec.fields import Fields
 from gateway.fix.dictionary.tags import EXECUTION_REPORT, REJECT
-from operations.order_flow.replay.events import Amend, Delete, Event, Row, Skip, Submit
+from operations.order_flow.replay.events import CancelEvent, Event, NewEvent, ReplaceEvent, Row, Skip
 from operations.order_flow.requests import (
     TERMINAL_STATUSES,
     Cancel,
@@ -21,14 +21,14 @@ from operations.order_flow.requests import (
 )
 
 WINDOW = 500
-"""The maximum of unanswered requests. It is below the default `throttle_breaches`, so a replay causes no ban."""
+"""The maximum number of unanswered requests. It is below the default `throttle_breaches`, to avoid a ban."""
 SESSION_REJECT = "SESSION_REJECT"
 """The reason under which a Reject(3) is counted."""
 _NOT_OPEN = "order not open"
 _NOT_OPEN_CODES = ("ORDER_ENDED", "UNKNOWN_ORDER")
 
 
-class Rejection(NamedTuple):
+class RejectedRow(NamedTuple):
     """The line of a rejected row, and the venue's Text(58)."""
 
     line: int
@@ -45,7 +45,7 @@ class Summary:
     cancels: int = 0
     trades: int = 0
     rejects: Counter[str] = field(default_factory=Counter)
-    first_rejects: dict[str, Rejection] = field(default_factory=dict)
+    first_rejects: dict[str, RejectedRow] = field(default_factory=dict)
     skipped: Counter[str] = field(default_factory=Counter)
 
 
@@ -79,7 +79,9 @@ class Player:
         self._by_order_id: dict[str, _OpenOrder] = {}
         self._by_cl_ord_id: dict[str, _OpenOrder] = {}
         self._last_orders: dict[str, _OpenOrder] = {}
+        """The latest accepted order, by symbol."""
         self._last_trades: dict[bytes, bytes] = {}
+        """The SecondaryExecID(527) of the latest trade, by symbol."""
 
     @property
     def unanswered(self) -> int:
@@ -88,7 +90,7 @@ class Player:
 
     def can_play(self, event: Event) -> bool:
         """Return whether the window has room, and the order's ClOrdID does not depend on a pending replace."""
-        order = self._by_order_id.get(event.order_id) if isinstance(event, Amend | Delete) else None
+        order = self._by_order_id.get(event.order_id) if isinstance(event, ReplaceEvent | CancelEvent) else None
         return len(self._pending) < WINDOW and not (order and order.is_replacing)
 
     def play(self, row: Row) -> None:
@@ -97,11 +99,11 @@ class Player:
         self.line, event = row.line, row.event
         if isinstance(event, Skip):
             self.summary.skipped[event.reason] += 1
-        elif isinstance(event, Submit):
+        elif isinstance(event, NewEvent):
             self._submit(event)
         elif (order := self._by_order_id.get(event.order_id)) is None:
             self.summary.skipped[_NOT_OPEN] += 1
-        elif isinstance(event, Amend):
+        elif isinstance(event, ReplaceEvent):
             order.is_replacing = True
             target = order.cl_ord_id, order.symbol, order.side
             self._queue(Replace(self._next_id(), *target, event.quantity, event.price), order)
@@ -164,15 +166,15 @@ class Player:
             self.summary.orders += exec_type == b"0"
             self._last_orders[order.symbol] = order
             if pending.completes and fields[b"39"] not in TERMINAL_STATUSES:
-                return
+                return  # the IOC order stays pending until its last report
         del self._pending[request.cl_ord_id]
         if order is not None and isinstance(request, Replace):
             order.is_replacing = False
-        # If the IOC order met another order first, the recorded one would stay in the book for ever.
+        # If the IOC order met another order first, the recorded one would stay in the book forever.
         if (leftover := self._by_order_id.get(pending.completes)) is not None:
             self._cancel(leftover)
 
-    def _submit(self, event: Submit) -> None:
+    def _submit(self, event: NewEvent) -> None:
         order = _OpenOrder(event.order_id, self._next_id(), event.symbol, event.side)
         self._by_cl_ord_id[order.cl_ord_id] = order
         if event.order_id:
@@ -194,7 +196,7 @@ class Player:
 
     def _count_reject(self, code: str, line: int, fields: Fields) -> None:
         self.summary.rejects[code] += 1
-        self.summary.first_rejects.setdefault(code, Rejection(line, read_text(fields, b"58")))
+        self.summary.first_rejects.setdefault(code, RejectedRow(line, read_text(fields, b"58")))
 
     def _next_id(self) -> str:
         self._last_id += 1

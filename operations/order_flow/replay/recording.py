@@ -21,7 +21,7 @@ _PROGRESS_ROWS = 10_000
 
 
 class Recording:
-    """A seekable file. `symbol` is the symbol of all rows; it is None for an order CSV that names its own."""
+    """A seekable file. `symbol` is the symbol of all rows, or None if each row has its own."""
 
     def __init__(self, path: Path, file: BinaryIO, symbol: str | None) -> None:
         self.path = path

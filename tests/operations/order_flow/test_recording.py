@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from operations.errors import UsageError
-from operations.order_flow.replay.events import Amend, Delete, Row, Submit
+from operations.order_flow.replay.events import CancelEvent, NewEvent, ReplaceEvent, Row
 from operations.order_flow.replay.recording import open_recording
 from operations.order_flow.requests import Side, TimeInForce
 
@@ -32,16 +32,16 @@ def test_lobster_rows_give_totals_that_include_executed_shares(tmp_path: Path) -
         b"\xef\xbb\xbf1.5,1,7,100,105000,-1,null\r\n\r\n2,4,7,30,105000,-1\r\n3,2,7,20,105000,-1\r\n4,2,7,50,105000,-1"
     )
     assert read(tmp_path, data) == [
-        Row(1, 1.5, Submit("7", "BRK.B", Side.SELL, "100", "10.5000")),
-        Row(3, 2, Submit("", "BRK.B", Side.BUY, "30", "10.5000", TimeInForce.IOC)),
-        Row(4, 3, Amend("7", "80")),
-        Row(5, 4, Delete("7")),
+        Row(1, 1.5, NewEvent("7", "BRK.B", Side.SELL, "100", "10.5000")),
+        Row(3, 2, NewEvent("", "BRK.B", Side.BUY, "30", "10.5000", TimeInForce.IOC)),
+        Row(4, 3, ReplaceEvent("7", "80")),
+        Row(5, 4, CancelEvent("7")),
     ]
 
 
 def test_csv_columns_may_be_quoted_and_in_any_order(tmp_path: Path) -> None:
     data = b'\xef\xbb\xbf"Price",side,quantity,order_id,action,time\r\n"1.5", BUY,0.25,"a,b",New,0\r\n'
-    assert read(tmp_path, data, symbol="X") == [Row(2, 0, Submit("a,b", "X", Side.BUY, "0.25", "1.5"))]
+    assert read(tmp_path, data, symbol="X") == [Row(2, 0, NewEvent("a,b", "X", Side.BUY, "0.25", "1.5"))]
 
 
 @pytest.mark.parametrize(

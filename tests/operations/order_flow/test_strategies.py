@@ -5,13 +5,13 @@ from random import Random
 import pytest
 
 from gateway.fix.codec.fields import Fields
-from operations.order_flow.bots.market import Market
-from operations.order_flow.bots.plan import Listing
+from operations.order_flow.bots.market_model import MarketModel
+from operations.order_flow.bots.plan import BotInstrument
 from operations.order_flow.bots.strategies import Strategy, make_market, take_liquidity
 from operations.order_flow.bots.trader import Trader
 from operations.order_flow.requests import Cancel, NewOrder, Request, Side, TimeInForce
 
-LISTING = Listing("DLTA", (1, 2, 1, 0), 1_000_000, price=1000, volatility=1.0, size=10, base="DLTA", quote="USD")
+INSTRUMENT = BotInstrument("DLTA", (1, 2, 1, 0), 10**6, price=1000, volatility=1.0, size=10, base="DLTA", quote="USD")
 
 
 def parse(text: str) -> Fields:
@@ -20,7 +20,7 @@ def parse(text: str) -> Fields:
 
 class Bot:
     def __init__(self, strategy: Strategy = make_market, seed: int = 1) -> None:
-        self.market, self.trader = Market(LISTING, seed, 1000.5), Trader("p")
+        self.market, self.trader = MarketModel(INSTRUMENT, seed, 1000.5), Trader("p")
         self._strategy, self._random = strategy, Random(seed)
 
     def step(self, elapsed_s: float = 0.25) -> list[Request]:
@@ -94,7 +94,7 @@ def test_a_fill_moves_the_fair_value_according_to_its_size(lots: int, fair_value
 
 
 def test_the_fair_value_reverts_to_the_configured_price() -> None:
-    market = Market(LISTING, 1, 5000)
+    market = MarketModel(INSTRUMENT, 1, 5000)
     for _ in range(4 * 3600):
         market.advance(1)
     assert 900 < market.fair_value < 1100

@@ -1,9 +1,9 @@
-"""The bots' shared opinion of one instrument. Sans-I/O."""
+"""The fair value of one instrument, which all bots share. Sans-I/O."""
 
 import math
 from random import Random
 
-from operations.order_flow.bots.plan import Listing
+from operations.order_flow.bots.plan import BotInstrument
 
 _MIN_DEPTH = 14
 _REVERSION_S = 1800
@@ -13,15 +13,15 @@ _IMPACT_SIZES = 20
 _PAUSE_S = 2.0
 
 
-class Market:
+class MarketModel:
     """A fair value, in ticks, that follows a mean-reverting random walk and responds to fills and rejects."""
 
-    def __init__(self, listing: Listing, seed: int, fair_value: float) -> None:
-        self.listing = listing
+    def __init__(self, instrument: BotInstrument, seed: int, fair_value: float) -> None:
+        self.instrument = instrument
         self.fair_value = fair_value
-        self.depth = round(_MIN_DEPTH * max(1.0, listing.volatility))
+        self.depth = round(_MIN_DEPTH * max(1.0, instrument.volatility))
         """The number of prices, on each side of the fair value, at which makers quote."""
-        self._random = Random(f"{seed}/{listing.symbol}")
+        self._random = Random(f"{seed}/{instrument.symbol}")
         self._pause_s = 0.0
 
     @property
@@ -30,17 +30,17 @@ class Market:
         return self._pause_s > 0
 
     def advance(self, elapsed_s: float) -> None:
-        """Let time pass."""
+        """Move the fair value by one random step, or count down the pause."""
         if self.is_paused:
             self._pause_s -= elapsed_s
             return
-        reversion = (self.listing.price - self.fair_value) * elapsed_s / _REVERSION_S
-        noise = self._random.gauss(0, self.listing.volatility * math.sqrt(elapsed_s))
+        reversion = (self.instrument.price - self.fair_value) * elapsed_s / _REVERSION_S
+        noise = self._random.gauss(0, self.instrument.volatility * math.sqrt(elapsed_s))
         self.fair_value = max(2.0, self.fair_value + reversion + noise)
 
     def on_fill(self, price: int, lots: int) -> None:
         """Move toward the price of a fill, so that the bots yield to a large order instead of trading through it."""
-        self.fair_value += (price - self.fair_value) * min(1.0, lots / (_IMPACT_SIZES * self.listing.size))
+        self.fair_value += (price - self.fair_value) * min(1.0, lots / (_IMPACT_SIZES * self.instrument.size))
 
     def on_band(self, lowest: int, highest: int) -> None:
         """Move far enough into the price band that quotes on both sides are accepted."""
