@@ -79,7 +79,7 @@ class Gateway:
         self._drop_copy = DropCopyApplication(
             clients, self._dispatchers, converter, levels, limits, self._scopes_of, self._dispatcher_of
         )
-        feed = MarketDataFeed(clients, config.settle_level, config.limits.select(MarketDataLimits))
+        feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         self.market_data = MarketDataApplication(feed, self._references, limits)
         self.failures.append(self.market_data.failed)
         applications: dict[str, Application] = {

@@ -1,8 +1,8 @@
 """The market data decoder: derives anonymous price levels, trades and phases from the settled trade tape.
 
 The tape reports that an order was accepted before it reports the order's trades, and has no record for "the order now
-rests". The decoder therefore keeps an incoming order out of the book until the matcher must have rested it, so the
-published book is never crossed (decision 57).
+rests". The decoder therefore keeps an incoming order out of the book until it can neither trade nor be canceled, so
+the published book is never crossed (decision 57).
 """
 
 from collections.abc import Iterator, Mapping
@@ -17,13 +17,13 @@ from exchange.records.trading import heartbeat, market_data, reference_data, tra
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.market_data import (
     BookChanged,
+    InputSkipped,
     InstrumentDefined,
     LevelUpdate,
     MarketDataRecord,
     MarketHeartbeat,
     PhaseChanged,
     PublicTrade,
-    TapeRecordSkipped,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
@@ -45,16 +45,16 @@ VERSION = 1
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM)
-_TICKS_PER_HEARTBEAT = 10
+_CLOCK_TICKS_PER_HEARTBEAT = 10
 _RESTING_TIMES_IN_FORCE = (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
 _BULK_CANCELS = (CancelReason.MASS_CANCEL, CancelReason.CANCEL_ON_DISCONNECT)
-_ORDERS_PART = "orders"
+_PRIVATE_PART = "orders"
 
 _RestingOrder = tuple[str, Side, int, int]
 """Symbol, BUY or SELL, price and leaves quantity."""
 
 
-class _Orders(msgspec.Struct, array_like=True):
+class _PrivateState(msgspec.Struct, array_like=True):
     """The decoder's state that is not public. `resting` is keyed by order position."""
 
     day: TradingDay = msgspec.field(default_factory=TradingDay)
@@ -63,7 +63,7 @@ class _Orders(msgspec.Struct, array_like=True):
     """Whether the current event must have another tape record, such as a trade of the incoming order."""
 
 
-_decode_orders = msgspec.msgpack.Decoder(_Orders).decode
+_decode_private_state = msgspec.msgpack.Decoder(_PrivateState).decode
 
 
 class MarketDataDecoder:
@@ -75,9 +75,9 @@ class MarketDataDecoder:
     def __init__(self, partition: str) -> None:
         self._destination = (partition, market_data.STREAM)
         self.state = MarketState(partition)
-        self._orders = _Orders()
+        self._private = _PrivateState()
         self._outputs: list[tuple[Destination, bytes]] = []
-        self._levels: dict[tuple[Side, int], LevelUpdate] = {}
+        self._changed_levels: dict[tuple[Side, int], LevelUpdate] = {}
 
     def reads(self, stream: str) -> bool:
         """Return True for the tape, the matcher's heartbeats and reference data."""
@@ -92,7 +92,7 @@ class MarketDataDecoder:
             try:
                 record = decode_tape(payload)
             except DECODE_ERRORS:
-                self._emit(TapeRecordSkipped(position))
+                self._emit(InputSkipped(position))
             else:
                 self._on_tape(record)
         elif stream == heartbeat.STREAM:
@@ -106,22 +106,22 @@ class MarketDataDecoder:
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Warn readers that the skipped record may have changed a book."""
-        return ((self._destination, encode(TapeRecordSkipped(position))),)
+        return ((self._destination, encode(InputSkipped(position))),)
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the public state, which readers also restore, and the resting orders."""
         yield Part(STATE_PART, False, lambda: encode_state(self.state))
-        yield Part(_ORDERS_PART, False, lambda: msgspec.msgpack.encode(self._orders))
+        yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
         self.state = decode_state(parts[STATE_PART])
-        self._orders = _decode_orders(parts[_ORDERS_PART])
+        self._private = _decode_private_state(parts[_PRIVATE_PART])
 
     def _on_reference_data(self, payload: bytes, now: int) -> None:
         record = decode_reference_data(payload)
         if isinstance(record, DayEndSet):
-            self._orders.day.set(record.time_of_day, now)
+            self._private.day.set(record.time_of_day, now)
         elif isinstance(record, InstrumentAdded) and record.symbol not in self.state.instruments:
             self._emit(
                 InstrumentDefined(
@@ -133,15 +133,17 @@ class MarketDataDecoder:
     def _on_tick(self, tick: heartbeat.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
-        if not self._orders.expects_more and (self.state.is_mid_event or tick.tick % _TICKS_PER_HEARTBEAT == 0):
+        if self._private.expects_more:
+            return
+        if self.state.is_mid_event or tick.tick % _CLOCK_TICKS_PER_HEARTBEAT == 0:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:
-        if self._orders.day.roll_over(now):
+        if self._private.day.roll_over(now):
             self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:
-        self._orders.expects_more = False
+        self._private.expects_more = False
         if isinstance(record, OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | Trade):
             symbol = record.symbol if isinstance(record, Trade) else record.attributes.symbol
             if (instrument := self.state.instruments.get(symbol)) is not None:
@@ -162,17 +164,17 @@ class MarketDataDecoder:
             self._remove(instrument, record.order_position)
             attributes = record.attributes
             if isinstance(record, OrderCanceled):
-                self._orders.expects_more = record.reason in _BULK_CANCELS  # a response follows the last one
+                self._private.expects_more = record.reason in _BULK_CANCELS  # a response follows the last one
             elif isinstance(record, OrderReplaced) and record.keeps_priority:
                 self._add(instrument, record.order_position, attributes, record.leaves_qty)
             elif record.leaves_qty and attributes.options is not None and attributes.options.min_qty:
-                self._orders.expects_more = True  # it either trades or is canceled
+                self._private.expects_more = True  # it either trades or is canceled
             else:
-                self._rest_if_matched(instrument, record.order_position, attributes, record.leaves_qty)
+                self._rest_remainder(instrument, record.order_position, attributes, record.leaves_qty)
         # The tape does not mark the last expiry of a day, so the next record or heartbeat ends that event.
-        ends_event = not (self._orders.expects_more or isinstance(record, OrderExpired))
-        if self._levels or trade is not None:
-            levels, self._levels = tuple(self._levels.values()), {}
+        ends_event = not (self._private.expects_more or isinstance(record, OrderExpired))
+        if self._changed_levels or trade is not None:
+            levels, self._changed_levels = tuple(self._changed_levels.values()), {}
             symbol = instrument.definition.symbol
             self._emit(BookChanged(symbol, record.cause, record.transact_time, levels, trade, ends_event))
         elif ends_event and self.state.is_mid_event:
@@ -183,11 +185,11 @@ class MarketDataDecoder:
         maker, taker = trade.maker, trade.taker
         if self._remove(instrument, maker.order_position):
             self._add(instrument, maker.order_position, maker.attributes, maker.leaves_qty)
-        self._rest_if_matched(instrument, taker.order_position, taker.attributes, taker.leaves_qty)
-        aggressor = instrument.ladder(taker.attributes.side).side
+        self._rest_remainder(instrument, taker.order_position, taker.attributes, taker.leaves_qty)
+        aggressor = instrument.ladder(taker.attributes.side).side  # a short sale is published as SELL
         return PublicTrade(trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor)
 
-    def _rest_if_matched(
+    def _rest_remainder(
         self, instrument: InstrumentState, position: int, attributes: OrderAttributes, leaves: int
     ) -> None:
         """Add the remainder of an incoming order to the book, unless the matcher has yet to trade or cancel it."""
@@ -199,22 +201,22 @@ class MarketDataDecoder:
             or attributes.time_in_force not in _RESTING_TIMES_IN_FORCE
             or opposite.is_crossed_by(attributes.price or 0)
         ):
-            self._orders.expects_more = True
+            self._private.expects_more = True
         else:
             self._add(instrument, position, attributes, leaves)
 
     def _add(self, instrument: InstrumentState, position: int, attributes: OrderAttributes, leaves: int) -> None:
-        if leaves > 0 and attributes.price is not None and position not in self._orders.resting:
+        if leaves > 0 and attributes.price is not None and position not in self._private.resting:
             side = instrument.ladder(attributes.side).side
-            self._orders.resting[position] = (instrument.definition.symbol, side, attributes.price, leaves)
+            self._private.resting[position] = (instrument.definition.symbol, side, attributes.price, leaves)
             self._change_level(instrument, side, attributes.price, leaves, 1)
 
     def _remove(self, instrument: InstrumentState, position: int) -> bool:
         """Remove an order from the instrument's book. Return False if it does not rest there."""
-        order = self._orders.resting.get(position)
+        order = self._private.resting.get(position)
         if order is None or order[0] != instrument.definition.symbol:
             return False
-        _, side, price, leaves = self._orders.resting.pop(position)
+        _, side, price, leaves = self._private.resting.pop(position)
         self._change_level(instrument, side, price, -leaves, -1)
         return True
 
@@ -222,8 +224,8 @@ class MarketDataDecoder:
         ladder = instrument.ladder(side)
         if (level := ladder.levels.get(price)) is not None:
             quantity, orders = quantity + level.quantity, orders + level.orders
-        ladder.set(Level(price, quantity, orders))
-        self._levels[side, price] = (side, price, pack_notional(quantity), orders)
+        ladder.set(Level(price, quantity, orders))  # now, because `_rest_remainder` reads the book before `_emit`
+        self._changed_levels[side, price] = (side, price, pack_notional(quantity), orders)
 
     def _emit(self, record: MarketDataRecord) -> None:
         self.state.apply(record)

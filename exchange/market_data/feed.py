@@ -18,12 +18,13 @@ from exchange.records.trading.market_data import (
     DECODER,
     STREAM,
     BookChanged,
+    InputSkipped,
     MarketDataRecord,
     MarketHeartbeat,
-    TapeRecordSkipped,
     decode_market_data,
 )
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
+from exchange.streams.levels import SETTLED
 from exchange.telemetry.log import logger
 
 log = logger()
@@ -36,14 +37,13 @@ _MAX_PENDING_RECORDS = 10_000
 
 
 class MarketDataFeed:
-    """The public state of every instrument. `level` is the venue's settle level.
+    """The public state of every instrument, from settled records.
 
     Add to and remove from `listeners` at any time. `markets` has the state of each partition that has been loaded.
     """
 
-    def __init__(self, clients: Mapping[str, StreamClient], level: int, limits: MarketDataLimits) -> None:
+    def __init__(self, clients: Mapping[str, StreamClient], limits: MarketDataLimits) -> None:
         self._clients = clients
-        self._level = level
         self._limits = limits
         self._readers: dict[str, _PartitionReader] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -67,7 +67,7 @@ class MarketDataFeed:
             self._readers[partition] = reader
             # The decoder already writes in batches, so a delivery interval here would only add delay.
             client = self._clients[partition]
-            client.subscribe(partition, reader, self._level, Position(cut.end), (STREAM,), STREAM.__eq__)
+            client.subscribe(partition, reader, SETTLED, Position(cut.end), (STREAM,), STREAM.__eq__)
             await reader.caught_up.wait()
             reader.on_pending = self._schedule
             self.markets[partition] = reader.state
@@ -75,7 +75,7 @@ class MarketDataFeed:
             for update in updates.values():
                 update.is_new_instrument = True
             self._notify(updates)
-            self._schedule(0)
+            self._schedule()
 
     def stale_partitions(self, now_ns: int) -> list[str]:
         """Return the loaded partitions whose state is older than `market_data_stale_ms` at a wall-clock time."""
@@ -88,8 +88,8 @@ class MarketDataFeed:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _schedule(self, pending: int) -> None:
-        if pending >= _MAX_PENDING_RECORDS:
+    def _schedule(self, pending_records: int = 0) -> None:
+        if pending_records >= _MAX_PENDING_RECORDS:
             self._publish()
         elif self._timer is None:
             delay_s = max(0.0, self._next_publish_s - time.monotonic())
@@ -120,10 +120,11 @@ class _PartitionReader:
         self.caught_up = asyncio.Event()
         self.on_pending: Callable[[int], None] | None = None
         """Called with the number of records that can be applied. While it is None, they are applied at once."""
-        self._next = first
+        self._next_position = first
         self._initial_end: int | None = None
         self._pending: list[MarketDataRecord] = []
-        self._complete = 0
+        self._complete_count = 0
+        """The number of pending records that belong to complete events."""
         self._is_mid_event = state.is_mid_event
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
@@ -131,38 +132,41 @@ class _PartitionReader:
         self._check_caught_up()
 
     def on_truncated(self, cut: Position) -> Position:
-        """Fail the process, so that it restores again. Only a loss that the operator accepted cuts settled records."""
+        """Raise ReadGapError, so that the feed restarts. Settled records are truncated only by an accepted loss."""
         raise ReadGapError(f"{self.state.partition} {STREAM}: settled records from position {cut} on were lost")
 
     def on_records(self, run: ReadRun) -> None:
-        if run.first > self._next:
-            raise ReadGapError(f"{self.state.partition} {STREAM}: expected position {self._next}, got {run.first}")
+        if run.first > self._next_position:
+            raise ReadGapError(
+                f"{self.state.partition} {STREAM}: expected position {self._next_position}, got {run.first}"
+            )
         # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
-        for record in map(decode_market_data, run.payloads[self._next - run.first :]):
-            self._next += 1
+        for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
+            self._next_position += 1
             self._pending.append(record)
             if isinstance(record, BookChanged):
                 self._is_mid_event = not record.ends_event
             elif isinstance(record, MarketHeartbeat):
                 self._is_mid_event = False
-            elif isinstance(record, TapeRecordSkipped):
+            elif isinstance(record, InputSkipped):
                 log.error("market data may be incorrect", partition=self.state.partition, skipped=record.position)
             if not self._is_mid_event:
-                self._complete = len(self._pending)
+                self._complete_count = len(self._pending)
 
     def on_level(self, end: End) -> None:
         if self.on_pending is None:
             self.apply_events()
             self._check_caught_up()
-        elif self._complete:
-            self.on_pending(self._complete)
+        elif self._complete_count:
+            self.on_pending(self._complete_count)
 
     def apply_events(self) -> dict[str, InstrumentUpdate]:
         """Apply the pending records up to the end of the last complete event."""
-        records, self._pending = self._pending[: self._complete], self._pending[self._complete :]
-        self._complete = 0
+        records = self._pending[: self._complete_count]
+        del self._pending[: self._complete_count]
+        self._complete_count = 0
         return apply_records(self.state, records)
 
     def _check_caught_up(self) -> None:
-        if self._initial_end is not None and self._next >= self._initial_end and not self.state.is_mid_event:
+        if self._initial_end is not None and self._next_position >= self._initial_end and not self.state.is_mid_event:
             self.caught_up.set()

@@ -144,8 +144,8 @@ class InstrumentState(msgspec.Struct):
 class MarketState(msgspec.Struct):
     """The instruments of one partition, in creation order.
 
-    Between events, every book equals the matcher's after the records below `position`, as `ordinal book --as-of` shows
-    it. `time` is the sequencing time up to which the state is known to be complete.
+    Between events, every book equals the matcher's book after all of its input below `position`.
+    `time` is the sequencing time up to which the state is known to be complete.
     """
 
     partition: str

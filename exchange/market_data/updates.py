@@ -76,7 +76,8 @@ class InstrumentUpdate:
         if depth == FULL_DEPTH:
             after = sorted((ladder.levels[price] for price in changed if price in ladder.levels), reverse=is_descending)
         else:
-            # At most len(changed) of these are new, so they include every unchanged level of the previous view.
+            # The previous view is rebuilt from the old values of the changed levels and the best unchanged levels.
+            # At most len(changed) new levels can precede those.
             current = ladder.top(depth + len(changed))
             before += (level for level in current if level.price not in changed)
             after = current[:depth]

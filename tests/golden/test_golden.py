@@ -23,7 +23,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.PARTICIPANT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
     output_kinds |= {Kind.TRANSACTION}
     output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.ALLOCATE_BUDGET}
-    output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.TAPE_RECORD_SKIPPED}
+    output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from exchange.decoding.checkpoints.checkpointer import Checkpointer
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import Runner
-from exchange.market_data.feed import MarketDataFeed
+from exchange.market_data import feed
 from exchange.market_data.state import PriceLadder
 from exchange.records.positions import End, Position
 from exchange.streams.levels import SEQUENCED
@@ -148,9 +148,8 @@ def _settle(sequencer: Sequencer, settled: Any) -> None:
 
 def unsettled_market_data(_: World) -> Iterator[Replacement]:
     """Show subscribers market data of orders that can still be lost."""
-    original = MarketDataFeed.__init__
     yield from read_live_edge("marketdata")
-    yield MarketDataFeed, "__init__", lambda self, clients, _, limits: original(self, clients, SEQUENCED, limits)
+    yield feed, "SETTLED", SEQUENCED
 
 
 def crossing_orders_displayed(_: World) -> Iterator[Replacement]:

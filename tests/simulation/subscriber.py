@@ -23,7 +23,7 @@ class Subscriber:
     async def run(self, config: ProcessConfig, stop: Stop) -> int:
         """Follow the feed until the process is stopped."""
         clients = stream_clients(config)
-        self.feed = feed = MarketDataFeed(clients, config.settle_level, config.limits.select(MarketDataLimits))
+        self.feed = feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         views: dict[str, list[SubscriberBook]] = {}
 
         def on_updates(updates: Mapping[str, InstrumentUpdate]) -> None:

@@ -48,7 +48,10 @@ class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
 
 
 class BookChanged(Payload, frozen=True, tag=Kind.BOOK_CHANGED.value):
-    """The effect of one tape record on a book. `cause` is the position of the matcher's input."""
+    """The effect of one tape record on a book. `cause` is the position of the matcher's input.
+
+    Unless `ends_event` is set, the event continues until a later BookChanged or a MarketHeartbeat ends it.
+    """
 
     symbol: str
     cause: int
@@ -74,20 +77,18 @@ class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value
 
 
 class MarketHeartbeat(Payload, frozen=True, tag=Kind.MARKET_HEARTBEAT.value):
-    """The stream is complete up to `time`. Written once a second, and after an event that had no other end."""
+    """The stream is complete up to `time`. Written once a second, and to end an event that is still open."""
 
     time: int
 
 
-class TapeRecordSkipped(Payload, frozen=True, tag=Kind.TAPE_RECORD_SKIPPED.value):
+class InputSkipped(Payload, frozen=True, tag=Kind.INPUT_SKIPPED.value):
     """The decoder's input at `position` was quarantined or malformed, so a book may differ from the matcher's."""
 
     position: int
 
 
-MarketDataRecord = (
-    InstrumentDefined | BookChanged | PhaseChanged | TradingDayStarted | MarketHeartbeat | TapeRecordSkipped
-)
+MarketDataRecord = InstrumentDefined | BookChanged | PhaseChanged | TradingDayStarted | MarketHeartbeat | InputSkipped
 
 decode_market_data: Callable[[bytes], MarketDataRecord] = msgspec.msgpack.Decoder(MarketDataRecord).decode
 """Decode and validate a market data record. Raises one of DECODE_ERRORS if it is malformed."""

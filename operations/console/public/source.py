@@ -72,7 +72,7 @@ class MarketDataSource:
     async def _run_feed(self) -> None:
         """Run one feed on its own connections, and raise the error that ends it."""
         clients = stream_clients(self._config)
-        feed = MarketDataFeed(clients, self._config.settle_level, self._config.limits.select(MarketDataLimits))
+        feed = MarketDataFeed(clients, self._config.limits.select(MarketDataLimits))
         feed.listeners.append(self._forward)
         async with AsyncExitStack() as stack:
             failures = []

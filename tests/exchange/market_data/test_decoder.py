@@ -13,9 +13,9 @@ from exchange.records.record import Outputs
 from exchange.records.trading.heartbeat import MatcherHeartbeat
 from exchange.records.trading.market_data import (
     BookChanged,
+    InputSkipped,
     MarketDataRecord,
     MarketHeartbeat,
-    TapeRecordSkipped,
     decode_market_data,
 )
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
@@ -243,7 +243,7 @@ def test_heartbeat_is_written_for_every_tenth_tick(market: Market) -> None:
 
 
 def test_malformed_tape_record_is_reported(market: Market) -> None:
-    assert market.decode("tape", b"\xc1") == [TapeRecordSkipped(3)]
+    assert market.decode("tape", b"\xc1") == [InputSkipped(3)]
 
 
 def test_output_names_no_participant() -> None:
