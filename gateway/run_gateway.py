@@ -313,7 +313,7 @@ class Gateway:
             counters=GatewayCounters(
                 logons_rejected=sum(port.rejected_logons.counts.total() for port in ports),
                 connections=sum(len(port.acceptor.connections) for port in ports),
-                market_data_subscriptions=sum(it.subscriber.subscriptions for it in self.market_data.handlers.values()),
+                market_data_subscriptions=self.market_data.subscription_count,
                 market_data_conflations=self.market_data.conflations,
             ),
             purposes=tuple(self.ports),

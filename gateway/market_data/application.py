@@ -29,7 +29,8 @@ _LOAD_WAIT_S = 2.0
 _ENVELOPE_BYTES = 512
 """The part of `message_bytes` reserved for the header, the trailer and the fields outside the entries."""
 _BATCH_BYTES = 65_536
-"""Snapshots rendered for one session at a time. The rest are paced like any backlog."""
+"""Size of the snapshots that are rendered for one session at a time. The rest are paced like any backlog."""
+
 log = logger()
 
 
@@ -52,6 +53,11 @@ class MarketDataApplication:
         self._encoders: dict[WireFormat, MarketDataEncoder] = {}
         self._loading: dict[str, asyncio.Task[None]] = {}
         feed.listeners.append(self._publish)
+
+    @property
+    def subscription_count(self) -> int:
+        """The number of subscriptions over all sessions."""
+        return sum(handler.subscriber.subscription_count for handler in self.handlers.values())
 
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application."""
@@ -95,7 +101,7 @@ class MarketDataApplication:
         self._clear_caches()  # in a quiet market, snapshots of many views would accumulate
         self.update_listed()
         stale = sorted({*self._feed.stale_partitions(now.wall), *self._loading.keys() - self._feed.markets.keys()})
-        if stale == list(self.market.stale):
+        if stale == self.market.stale:
             return
         if stale:
             log.error("market data is stale", partitions=stale, limit="market_data_stale_ms")
@@ -103,7 +109,7 @@ class MarketDataApplication:
             log.info("market data is current")
         self.market.stale = stale
         for handler in self.handlers.values():
-            handler.schedule_due()
+            handler.schedule_pending()
 
     def _publish(self, updates: Mapping[str, InstrumentUpdate]) -> None:
         self._clear_caches()
@@ -148,7 +154,7 @@ class MarketDataHandler(SessionHandler):
         for message in messages:
             _send(self._owned, self._answer(message, now), now)
             room_bytes = self._backlog.send(room_bytes, now)
-        self.schedule_due()
+        self.schedule_pending()
 
     def _answer(self, message: ApplicationMessage, now: Instant) -> list[Message]:
         id_tag, longest = REQUEST_ID_TAGS[message.msg_type], self._application.limits.identifier_bytes
@@ -169,22 +175,22 @@ class MarketDataHandler(SessionHandler):
         owned, subscriber = self._owned, self.subscriber
         if not owned.fix.established:
             return
-        was_current = subscriber.notice is None
+        had_notice = subscriber.notice is not None
         try:
             messages = subscriber.on_updates(updates, owned.room_bytes, now.wall)
-            if was_current and subscriber.notice is not None:
+            if not had_notice and subscriber.notice is not None:
                 self._application.conflations += 1
                 log.warning("market data conflated", session=owned.name, limit="outbound_bytes")
             if messages:
                 _send(owned, messages, now)
                 owned.flush()
-            self.schedule_due()
+            self.schedule_pending()
         except Exception as error:  # the other sessions must still get this update
             owned.connection.failed(error)
 
-    def schedule_due(self) -> None:
-        """Have the session's replay send the waiting snapshots and notices, as fast as the client reads them."""
-        if self.subscriber.has_due:
+    def schedule_pending(self) -> None:
+        """Have the session's replay send the pending snapshots and notices, as fast as the client reads them."""
+        if self.subscriber.has_pending:
             self._owned.catch_up()
 
     def on_logout(self, end: ConnectionEnd) -> None:
@@ -193,22 +199,22 @@ class MarketDataHandler(SessionHandler):
 
 
 class _SnapshotBacklog:
-    """The ReportSource of a market data session. Its backlog is the snapshots and notices that are due."""
+    """The ReportSource of a market data session. Its backlog is the pending snapshots and notices."""
 
     def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
         self._subscriber = subscriber
         self._owned = owned
 
     def send(self, room_bytes: int, now: Instant) -> int:
-        """Send due messages until they fill `room_bytes`. Return the room that is left."""
-        while room_bytes > 0 and self._subscriber.has_due:
-            messages = self._subscriber.next_due(now.wall)
+        """Send pending messages until they fill `room_bytes`. Return the room that is left."""
+        while room_bytes > 0 and self._subscriber.has_pending:
+            messages = self._subscriber.pop_pending(now.wall)
             _send(self._owned, messages, now)
             room_bytes -= sum(len(body) for _, body in messages)
         return room_bytes
 
     def has_backlog(self) -> bool:
-        return self._subscriber.has_due
+        return self._subscriber.has_pending
 
     def has_requeued(self) -> bool:
         return False
@@ -220,7 +226,7 @@ class _SnapshotBacklog:
         return True
 
     def suspend(self) -> None:
-        """Do nothing: updates depend on the session's room, so that a new snapshot does not interrupt them."""
+        """Do nothing: updates continue while `room_bytes` allows, even if snapshots are pending."""
 
     async def render_resend(self, run: ReportRun, position: int, dialect: str) -> None:
         """Return None: the journal of a market data session has no reports."""

@@ -41,7 +41,7 @@ class ListResult(IntEnum):
 
 
 class MarketDataEncoder:
-    """Renders messages whose entries take at most `entries_bytes` each. Call `clear` whenever the feed changes.
+    """Renders messages with at most `entries_bytes` of entries each. Call `clear` whenever the feed changes.
 
     The bodies of snapshots and increments lack the fields of `format_prefix`, which differ between subscriptions.
     """
@@ -98,10 +98,10 @@ class MarketDataEncoder:
         ]
         entries = (start + _format_level(level, texts) for start, side in levels for level in side)
         first = next(split_by_size(entries, self.entries_bytes - sum(map(len, summary))), [])
-        remaining, sent = [], len(first)
+        remaining, to_skip = [], len(first)
         for start, side in levels:
-            remaining += [f"279=0\x01{start}{symbol}{_format_level(level, texts)}" for level in side[sent:]]
-            sent = max(0, sent - len(side))
+            remaining += [f"279=0\x01{start}{symbol}{_format_level(level, texts)}" for level in side[to_skip:]]
+            to_skip = max(0, to_skip - len(side))
         body = head.encode("latin-1") + _encode_entries(first + summary, is_continued=bool(remaining))
         return [(SNAPSHOT_FULL_REFRESH, body), *self._encode_increments(remaining)]
 

@@ -63,9 +63,9 @@ class RequestRejectedError(Exception):
 def parse_request_type(msg_type: bytes, fields: Fields) -> RequestType:
     """Return what a request asks for. Raises RequestRejectedError. Only a SecurityListRequest has a default."""
     value = fields.get(b"263", b"0" if msg_type == SECURITY_LIST_REQUEST else None)
-    if value is None:  # the session has rejected any value other than those of RequestType
+    if value is None:
         raise _invalid(GatewayRejectReason.MD_REQUEST_TYPE_MISSING, fields, b"263", "0 1 2")
-    return RequestType(value.decode())
+    return RequestType(value.decode())  # the FIX engine has rejected any other value
 
 
 def parse_book_request(

@@ -1,9 +1,9 @@
-"""The subscriptions of one session, and the messages that each is due. Sans-I/O.
+"""The subscriptions of one session, and the messages to send for them. Sans-I/O.
 
-Nothing is queued. A subscription that misses an update is marked for a new snapshot instead (decision 58).
+Updates are never queued. A subscription that misses an update is marked for a new snapshot instead (decision 58).
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -57,14 +57,15 @@ class Market:
 
     instruments: Mapping[str, InstrumentState]
     listed: dict[str, str] = field(default_factory=dict)
-    stale: Collection[str] = ()
+    stale: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True, eq=False)
 class _Subscription:
     """An accepted request. `book` is set for a MarketDataRequest. Unless `has_updates`, it ends with its snapshots.
 
-    `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot.
+    `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot. Status
+    and list subscriptions have no sequence numbers, and store 0.
     """
 
     msg_type: bytes
@@ -75,14 +76,12 @@ class _Subscription:
 
 
 class FixSubscriber:
-    """One session's subscriptions. After any call, send the result of `next_due` while `has_due` is true.
+    """One session's subscriptions. After any call, send the result of `pop_pending` while `has_pending` is true.
 
     Times are in nanoseconds UTC.
     """
 
     def __init__(self, market: Market, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
-        self.subscriptions = 0
-        """The number of subscriptions and unanswered snapshot requests. Each symbol of a request counts as one."""
         self.notice: Message | None = None
         """The News that explains the next snapshots, if the client did not request them."""
         self._market = market
@@ -90,19 +89,24 @@ class FixSubscriber:
         self._limits = limits
         self._active: dict[tuple[bytes, bytes], _Subscription] = {}
         """By MsgType and request ID."""
-        self._due: dict[tuple[_Subscription, str], None] = {}
+        self._pending: dict[tuple[_Subscription, str], None] = {}
         """The snapshots to send, in order."""
         self._announced_stale: dict[str, bool | None] = {}
         """By partition: what the client was last told, or None if a gap fill may have replaced that News."""
+
+    @property
+    def subscription_count(self) -> int:
+        """The number of subscriptions and unanswered snapshot requests. Each symbol of a request counts as one."""
+        return sum(len(subscription.sequences) for subscription in self._active.values())
 
     # --- requests
 
     def clear(self) -> None:
         """End all subscriptions, and forget what the client was told."""
         self._active.clear()
-        self._due.clear()
+        self._pending.clear()
         self._announced_stale.clear()
-        self.subscriptions, self.notice = 0, None
+        self.notice = None
 
     def on_request(self, message: ApplicationMessage, now_ns: int) -> list[Message]:
         """Start or end a subscription, and return any immediate reply. Raises RequestRejectedError."""
@@ -124,16 +128,15 @@ class FixSubscriber:
             symbols = book.symbols
         elif msg_type != SECURITY_LIST_REQUEST:
             symbols = (parse_symbol(fields, listed),)
-        elif result := self._validate_list_request(fields):
+        elif (result := self._validate_list_request(fields)) is not ListResult.VALID:
             return self._encoder.render_list(key[1], (), result, now_ns)
         else:
             symbols = (parse_symbol(fields, listed) if fields[b"559"] == b"0" else _ALL_SYMBOLS,)
-        if self.subscriptions + len(symbols) > (limit := self._limits.market_data_subscriptions):
+        if self.subscription_count + len(symbols) > (limit := self._limits.market_data_subscriptions):
             raise RequestRejectedError(GatewayRejectReason.MD_TOO_MANY_SUBSCRIPTIONS.format(limit))
         subscription = _Subscription(*key, request_type is RequestType.SUBSCRIBE, book, dict.fromkeys(symbols))
         self._active[key] = subscription
-        self.subscriptions += len(symbols)
-        self._due |= dict.fromkeys((subscription, symbol) for symbol in symbols)
+        self._pending |= dict.fromkeys((subscription, symbol) for symbol in symbols)
         return []
 
     def _validate_list_request(self, fields: Fields) -> ListResult:
@@ -148,8 +151,7 @@ class FixSubscriber:
     def _remove(self, subscription: _Subscription, symbols: Iterable[str]) -> None:
         for symbol in symbols:
             del subscription.sequences[symbol]
-            self._due.pop((subscription, symbol), None)
-            self.subscriptions -= 1
+            self._pending.pop((subscription, symbol), None)
         if not subscription.sequences:
             del self._active[subscription.msg_type, subscription.request_id]
 
@@ -162,11 +164,11 @@ class FixSubscriber:
             for symbol, sequence in subscription.sequences.items():
                 if sequence is None:
                     if symbol in updates:  # the feed may not have had the instrument before
-                        self._due[subscription, symbol] = None
+                        self._pending[subscription, symbol] = None
                 elif not (rendered := self._render_update(subscription, symbol, updates, now_ns)):
                     continue
                 elif room_bytes > 0:
-                    messages += self._address(subscription, symbol, rendered)
+                    messages += self._prepare_send(subscription, symbol, rendered)
                     room_bytes -= sum(len(body) for _, body in rendered)
                 else:
                     self._invalidate(subscription, symbol, _CONFLATED_NEWS)
@@ -182,18 +184,16 @@ class FixSubscriber:
         update = updates.get(symbol)
         if update is None or subscription.msg_type == SECURITY_LIST_REQUEST:
             return []
-        if book is None:
-            return (
-                [encoder.render_status(subscription.request_id, update.instrument, is_unsolicited=True)]
-                if update.is_new_phase
-                else []
-            )
+        if book is None:  # a status subscription
+            if not update.is_new_phase:
+                return []
+            return [encoder.render_status(subscription.request_id, update.instrument, is_unsolicited=True)]
         increments = encoder.render_increments(update, book.view)
         if book.is_incremental or not increments:
             return increments
         return encoder.render_snapshot(update.instrument, book.view, now_ns)
 
-    def _address(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
+    def _prepare_send(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
         """Complete shared messages with a subscription's own fields, and record that they were sent."""
         if subscription.book is None:
             subscription.sequences[symbol] = 0
@@ -216,28 +216,28 @@ class FixSubscriber:
                     self._invalidate(subscription, symbol, _GAP_FILLED_NEWS)
 
     def _invalidate(self, subscription: _Subscription, symbol: str, notice: Message) -> None:
-        subscription.sequences[symbol] = self._due[subscription, symbol] = None
+        subscription.sequences[symbol] = self._pending[subscription, symbol] = None
         self.notice = notice
 
     # --- snapshots and notices
 
     @property
-    def has_due(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether a snapshot or a notice is waiting to be sent."""
-        return bool(self._due or self.notice or self._find_unannounced())
+        return bool(self._pending or self.notice or self._find_staleness_changes())
 
-    def next_due(self, now_ns: int) -> list[Message]:
+    def pop_pending(self, now_ns: int) -> list[Message]:
         """Return the waiting notices or, if there are none, the next snapshot."""
         if self.notice is not None:
             notice, self.notice = self.notice, None
             return [notice]
-        if partitions := self._find_unannounced():
-            return [message for partition in partitions for message in self._announce(partition)]
-        subscription, symbol = key = next(iter(self._due))
-        del self._due[key]
+        if partitions := self._find_staleness_changes():
+            return [message for partition in partitions for message in self._announce_staleness(partition)]
+        subscription, symbol = key = next(iter(self._pending))
+        del self._pending[key]
         if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
-            return []  # due again when the feed announces the instrument
-        messages = self._address(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
+            return []  # pending again when the feed announces the instrument
+        messages = self._prepare_send(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
         if not subscription.has_updates:
             self._remove(subscription, (symbol,))
         return messages
@@ -253,15 +253,16 @@ class FixSubscriber:
             subscription.request_id, [instruments[it] for it in symbols], ListResult.VALID, now_ns
         )
 
-    def _find_unannounced(self) -> list[str]:
+    def _find_staleness_changes(self) -> list[str]:
+        """Return the partitions for which the client needs a MARKET_DATA_STALE or MARKET_DATA_CURRENT notice."""
         stale, announced = self._market.stale, self._announced_stale
         if not stale and not announced:
             return []
         return sorted(name for name in {*stale, *announced} if announced.get(name, False) != (name in stale))
 
-    def _announce(self, partition: str) -> list[Message]:
+    def _announce_staleness(self, partition: str) -> list[Message]:
         is_stale = self._announced_stale[partition] = partition in self._market.stale
-        symbols = (f"{symbol} " for symbol, home in self._market.listed.items() if home == partition)
+        symbols = (f"{symbol} " for symbol, name in self._market.listed.items() if name == partition)
         headline = "MARKET_DATA_STALE" if is_stale else "MARKET_DATA_CURRENT"
         return [news(headline, ("".join(it).rstrip(),)) for it in split_by_size(symbols, self._encoder.entries_bytes)]
 

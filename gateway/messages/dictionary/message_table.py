@@ -4,7 +4,7 @@ The table is based on the stock dictionary of each version. The extended dialect
 FIX 4.4 (docs/members/drop-copy.md).
 
 A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
-In an outbound message, a `+` after the suffix adds the extended dialect of FIX 4.4 and FIX 5.0 SP2.
+In an outbound message, a `+` after the suffix also includes the tag in the extended dialect of FIX 4.4 and FIX 5.0 SP2.
 """
 
 import re
@@ -234,7 +234,8 @@ def messages(version: Version, dialect: Dialect) -> Iterator[Message]:
     """Yield all messages of a version and dialect."""
     yield from inbound_messages(version, dialect)
     extra = _EXTENDED_PARTS if dialect is Dialect.EXTENDED else {}
-    for line in _lines(re.sub(r"~\d*\+", "~45" if dialect is Dialect.EXTENDED else r"\g<0>", _OUTBOUND)):
+    outbound = re.sub(r"~\d*\+", "~45", _OUTBOUND) if dialect is Dialect.EXTENDED else _OUTBOUND
+    for line in _lines(outbound):
         yield from _messages((line + extra.get(re.split("[ ~]", line, maxsplit=1)[0], ""),), version)
     if dialect is Dialect.EXTENDED:
         yield from _messages(_lines(_OUTBOUND_EXTENDED), version)

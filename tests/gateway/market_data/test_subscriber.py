@@ -95,8 +95,8 @@ class Client:
 
     def read_due(self) -> list[str]:
         sent = []
-        while self.subscriber.has_due:
-            sent += self._validate(self.subscriber.next_due(NOW))
+        while self.subscriber.has_pending:
+            sent += self._validate(self.subscriber.pop_pending(NOW))
         return sent
 
     def _validate(self, sent: Iterable[Message]) -> list[str]:
@@ -188,7 +188,7 @@ def test_empty_book_has_a_snapshot_without_entries(version: Version) -> None:
     sent = client.request("V", f"262=M1|263=0|264=0|{BOOK}146=3|55=BETA|55=ALFA|55=BETA|")
     assert [(fields[55], entries) for fields, entries in map(parse_refresh, sent)] == [("BETA", []), ("ALFA", [])]
     assert client.publish(level(Side.BUY, 990, 10)) == []
-    assert client.subscriber.subscriptions == 0
+    assert client.subscriber.subscription_count == 0
 
 
 def test_level_that_moves_into_view_is_sent() -> None:
