@@ -2,7 +2,8 @@
 
 Three venues take the same orders in rotating rounds: one without market data, one with the feed but no subscribers, and
 one with SUBSCRIBERS sessions that each follow ten levels of all four instruments. After every round, each subscriber's
-books must equal the replayed matcher's. All venues stay up, so their idle CPU weighs on each.
+books must equal the replayed matcher's. All three venues run throughout, so every figure includes the idle load
+of the other two.
 """
 
 import asyncio
@@ -57,15 +58,15 @@ async def _measure(scratch: Path, rounds: int, subscribers: int) -> dict[str, An
     async with AsyncExitStack() as stack:
         sessions = {"off": 0, "unused": 1, "on": subscribers + 1}  # the extra one measures the delay
         venues = {name: await _start(stack, scratch, count) for name, count in sessions.items()}
-        on, order, reports = venues["on"], list(venues.values()), []
-        readers = await _start_subscribers(stack, on)
-        await _check_books(readers, on)
+        on, rotation, reports = venues["on"], list(venues.values()), []
+        subscriber_process = await _start_subscribers(stack, on)
+        await _check_books(subscriber_process, on)
         for seed in range(rounds):
             program = seeded_program(ROUND_ORDERS, len(on.layout.order_entry), seed, f"r{seed}-")
-            order = [*order[1:], order[0]]
-            for venue in order:
+            rotation = [*rotation[1:], rotation[0]]
+            for venue in rotation:
                 venue.runs.append(await run_rate(venue.client, program, RATE, venue.pids))
-            reports.append(report := await _check_books(readers, on))
+            reports.append(report := await _check_books(subscriber_process, on))
             if len(report.delays_ns) != (trades := on.runs[-1].reports.trades):
                 raise VenueError(f"members received {trades:,} trades, but the feed had {len(report.delays_ns):,}")
     result: dict[str, Any] = {name: _summarize(venue, venues["off"]) for name, venue in venues.items()}
@@ -97,9 +98,9 @@ async def _start_subscribers(stack: AsyncExitStack, venue: _Venue) -> Process:
     return process
 
 
-async def _check_books(readers: Process, venue: _Venue) -> RoundReport:
-    readers.stdin.write(b"\n")
-    if not (line := await readers.stdout.readline()):
+async def _check_books(subscriber_process: Process, venue: _Venue) -> RoundReport:
+    subscriber_process.stdin.write(b"\n")
+    if not (line := await subscriber_process.stdout.readline()):
         raise VenueError(f"the subscribers failed:\n{venue.process.log_tail()}")
     report = msgspec.json.decode(line, type=RoundReport)
     expected = await asyncio.to_thread(_replay_books, venue)

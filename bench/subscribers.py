@@ -23,9 +23,9 @@ _LEVEL = re.compile(rb"\x01269=([01])\x01(?:55=[^\x01]+\x01)?270=([^\x01]+)(?:\x
 _TRADE_TIME = re.compile(rb"\x01272=(\d{8})\x01273=([\d:]{8})(\.\d+)")
 _QUIET_S = 0.3
 
-Side = tuple[tuple[str, str, int], ...]
+Levels = tuple[tuple[str, str, int], ...]
 """Price, quantity and orders of each level, best first."""
-Books = tuple[tuple[Side, Side], ...]
+Books = tuple[tuple[Levels, Levels], ...]
 """Bids and asks, in the order of SYMBOLS."""
 
 
@@ -50,6 +50,10 @@ class Subscriber(LoadSession):
         symbols = "".join(f"55={symbol}\x01" for symbol in SYMBOLS)
         head = f"262=B\x01263=1\x01264={DEPTH}\x01265=1\x01"
         self._write_administrative("V", f"{head}267={len(entry_types)}\x01{types}146={len(SYMBOLS)}\x01{symbols}")
+
+    def send_heartbeat(self) -> None:
+        """Send a Heartbeat(0) now."""
+        self._write_administrative("0", "")
 
     def data_received(self, data: bytes) -> None:
         """See LoadSession."""
@@ -107,6 +111,15 @@ def _measure_delays(probe: Subscriber) -> list[int]:
     ]
 
 
+async def _wait_until_quiet(sessions: list[Subscriber]) -> None:
+    """Return once no session has received anything for _QUIET_S."""
+    while True:
+        before = [len(session.arrivals) for session in sessions]
+        await asyncio.sleep(_QUIET_S)
+        if before == [len(session.arrivals) for session in sessions]:
+            return
+
+
 async def _main(host: str, port: int, comp_ids: list[str]) -> None:
     """Subscribe the last session to trades and the others to books. Print a RoundReport for each line of input."""
     sessions = []
@@ -116,13 +129,11 @@ async def _main(host: str, port: int, comp_ids: list[str]) -> None:
         session.subscribe(*((TRADE,) if comp_id == comp_ids[-1] else (BID, OFFER)))
     *subscribers, probe = sessions
     while await asyncio.to_thread(sys.stdin.buffer.readline):
-        stored = -1
-        while stored != (stored := sum(len(session.arrivals) for session in sessions)):  # noqa: ASYNC110
-            await asyncio.sleep(_QUIET_S)
+        await _wait_until_quiet(sessions)
         for session in sessions:
             if session.failure is not None:
                 raise LoadError(session.failure)
-            session._write_administrative("0", "")  # between rounds, so that no heartbeat is due during one
+            session.send_heartbeat()  # between rounds, so that no heartbeat is due during one
         messages = sum(subscriber.apply_messages() for subscriber in subscribers)
         books = Counter(subscriber.books for subscriber in subscribers)
         print(
