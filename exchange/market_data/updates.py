@@ -48,6 +48,8 @@ class InstrumentUpdate:
         self.is_new_phase = False
         self._previous_levels: dict[Side, dict[int, Level | None]] = {Side.BUY: {}, Side.SELL: {}}
         self._changes: dict[int, list[LevelChange]] = {}
+        self._sides: dict[int, set[Side]] = {}
+        self._previous_tops: dict[tuple[Side, int], list[Level]] = {}
 
     def add(self, record: BookChanged) -> None:
         """Include a record that is about to be applied to the instrument."""
@@ -67,21 +69,36 @@ class InstrumentUpdate:
             self._changes[depth] = sorted(changes, key=lambda change: change.action is not UpdateAction.DELETE)
         return self._changes[depth]
 
+    def changed_sides(self, depth: int) -> set[Side]:
+        """Return the sides that `level_changes` has changes for. The result is cached."""
+        if depth not in self._sides:
+            self._sides[depth] = {change.side for change in self.level_changes(depth)}
+        return self._sides[depth]
+
+    def _find_previous_top(self, ladder: PriceLadder, depth: int) -> list[Level]:
+        """Return the previous best `depth` levels, best first. For the full depth, return only those that changed."""
+        # This takes time in proportion to the changes, so similar depths share one result.
+        shared_depth = FULL_DEPTH if depth == FULL_DEPTH else 1 << depth.bit_length()
+        key = ladder.side, shared_depth
+        if key not in self._previous_tops:
+            changed = self._previous_levels[ladder.side]
+            levels = [level for level in changed.values() if level is not None]
+            if depth != FULL_DEPTH:
+                # Add the best unchanged levels. At most len(changed) new levels can precede them.
+                levels += (level for level in ladder.top(shared_depth + len(changed)) if level.price not in changed)
+            self._previous_tops[key] = sorted(levels, reverse=ladder.side is Side.BUY)
+        return self._previous_tops[key][: depth or None]
+
     def _compare(self, ladder: PriceLadder, depth: int) -> Iterator[LevelChange]:
         changed = self._previous_levels[ladder.side]
         if not changed:
             return
         is_descending = ladder.side is Side.BUY
-        before = [level for level in changed.values() if level is not None]
         if depth == FULL_DEPTH:
             after = sorted((ladder.levels[price] for price in changed if price in ladder.levels), reverse=is_descending)
         else:
-            # The previous view is rebuilt from the old values of the changed levels and the best unchanged levels.
-            # At most len(changed) new levels can precede those.
-            current = ladder.top(depth + len(changed))
-            before += (level for level in current if level.price not in changed)
-            after = current[:depth]
-        previous = {level.price: level for level in sorted(before, reverse=is_descending)[: depth or None]}
+            after = ladder.top(depth)
+        previous = {level.price: level for level in self._find_previous_top(ladder, depth)}
         for level in after:
             if (old := previous.pop(level.price, None)) != level:
                 yield LevelChange(UpdateAction.NEW if old is None else UpdateAction.CHANGE, ladder.side, level)

@@ -9,6 +9,7 @@ from exchange.records.platform.session_journal import ReportRun
 from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.codec.routing import ROUTING_TAGS
 from gateway.fix.instant import Instant
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import LoggedOn
@@ -70,7 +71,8 @@ class MarketDataApplication:
         """See Application. There is nothing to recover, because subscriptions end with their connection."""
         wire_format, limits = wire_format_of(owned.fix), self.limits
         if wire_format not in self._encoders:
-            entries_bytes = limits.message_bytes - limits.identifier_bytes - _ENVELOPE_BYTES
+            echoed_bytes = (1 + len(ROUTING_TAGS)) * limits.identifier_bytes  # the request ID and the routing fields
+            entries_bytes = limits.message_bytes - echoed_bytes - _ENVELOPE_BYTES
             self._encoders[wire_format] = MarketDataEncoder(wire_format, entries_bytes)
         return MarketDataHandler(self, session, owned, self._encoders[wire_format])
 
@@ -157,10 +159,11 @@ class MarketDataHandler(SessionHandler):
         self.schedule_pending()
 
     def _answer(self, message: ApplicationMessage, now: Instant) -> list[Message]:
-        id_tag, longest = REQUEST_ID_TAGS[message.msg_type], self._application.limits.identifier_bytes
-        if len(message.fields[id_tag]) > longest:
-            self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, f"over {longest} bytes", now)
-            return []
+        longest = self._application.limits.identifier_bytes
+        for tag in (REQUEST_ID_TAGS[message.msg_type], *sorted(ROUTING_TAGS.intersection(message.fields))):
+            if len(message.fields[tag]) > longest:
+                self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, tag, f"over {longest} bytes", now)
+                return []
         try:
             return self.subscriber.on_request(message, now.wall)
         except RequestRejectedError as error:

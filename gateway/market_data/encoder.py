@@ -186,6 +186,16 @@ class MarketDataEncoder:
         return f"55={definition.symbol}\x01{rules}561={texts.quantities[1]}\x0158={text}\x01"
 
 
+def affects_view(update: InstrumentUpdate, view: View) -> bool:
+    """Return whether an update has any entry for a view, without rendering it."""
+    wanted = view.entry_types
+    if update.trades and EntryType.TRADE in wanted:
+        return True
+    if (update.trades or update.is_new_day) and not wanted.isdisjoint(_STATISTICS):
+        return True
+    return any(_ENTRY_TYPE_OF_SIDE[side] in wanted for side in update.changed_sides(view.depth))
+
+
 def split_by_size(texts: Iterable[str], limit: int) -> Iterator[list[str]]:
     """Split texts into lists of at most `limit` characters. A longer text gets a list of its own."""
     part: list[str] = []

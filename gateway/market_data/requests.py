@@ -8,6 +8,7 @@ from gateway.fix.codec.fields import Fields, parse_unsigned, printable_value
 from gateway.fix.codec.groups import group_entries
 from gateway.fix.dictionary.tags import MARKET_DATA_REQUEST, SECURITY_LIST_REQUEST, SECURITY_STATUS_REQUEST, Tag
 from gateway.fix.reject_reasons import Reason
+from gateway.messages.dictionary.order_tags import ZERO
 from gateway.messages.gateway_rejects import GatewayRejectReason
 
 REQUEST_ID_TAGS: Final = {MARKET_DATA_REQUEST: b"262", SECURITY_STATUS_REQUEST: b"324", SECURITY_LIST_REQUEST: b"320"}
@@ -15,6 +16,8 @@ REQUEST_ID_TAGS: Final = {MARKET_DATA_REQUEST: b"262", SECURITY_STATUS_REQUEST: 
 
 _UNSUPPORTED_TAGS: Final = (b"286", b"386", b"546", b"812", b"815", b"1070", b"1310", b"2447")
 """Filters and instructions of a MarketDataRequest that the venue does not apply."""
+_QUALIFIER_TAGS: Final = (b"64", b"65", b"200", b"201", b"202", b"205", b"336", b"541", b"555", b"711")
+"""Tags that select something other than the symbol's own market, such as a future, an option or a trading session."""
 
 
 class RequestType(StrEnum):
@@ -92,8 +95,17 @@ def parse_book_request(
         wanted.add(entry_types[entry[b"269"]])
     for tag in _UNSUPPORTED_TAGS:
         if tag in fields:
-            raise RequestRejectedError(GatewayRejectReason.MD_UNSUPPORTED_TAG.format(detail=f"omit tag {tag.decode()}"))
+            raise _unsupported(tag)
+    for entry in entries:
+        validate_instrument(entry)
     return BookRequest(symbols, View(depth, frozenset(wanted)), update_type == b"1")
+
+
+def validate_instrument(fields: Fields) -> None:
+    """Raise RequestRejectedError if a message or group entry qualifies its symbol. Zero counts as absent."""
+    for tag in _QUALIFIER_TAGS:
+        if tag in fields and not ZERO.fullmatch(fields[tag]):
+            raise _unsupported(tag)
 
 
 def parse_symbol(fields: Fields, listed: Collection[str]) -> str:
@@ -103,6 +115,10 @@ def parse_symbol(fields: Fields, listed: Collection[str]) -> str:
         detail = printable_value(fields, Tag.SYMBOL) or "absent"
         raise RequestRejectedError(GatewayRejectReason.MD_UNKNOWN_SYMBOL.format(detail=detail))
     return symbol
+
+
+def _unsupported(tag: bytes) -> RequestRejectedError:
+    return RequestRejectedError(GatewayRejectReason.MD_UNSUPPORTED_TAG.format(detail=f"omit tag {tag.decode()}"))
 
 
 def _invalid(code: GatewayRejectReason, fields: Fields, tag: bytes, allowed: str) -> RequestRejectedError:

@@ -11,6 +11,7 @@ from exchange.market_data.state import InstrumentState
 from exchange.market_data.updates import InstrumentUpdate
 from gateway.fix.codec.fields import Fields, encode_fields, printable_value
 from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     INCREMENTAL_REFRESH,
@@ -22,7 +23,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.fix.reject_reasons import NO_REASON, Reason
 from gateway.fix.session.writer import encode_text
 from gateway.limits import GatewayLimits
-from gateway.market_data.encoder import ListResult, MarketDataEncoder, split_by_size
+from gateway.market_data.encoder import ListResult, MarketDataEncoder, affects_view, split_by_size
 from gateway.market_data.requests import (
     REQUEST_ID_TAGS,
     BookRequest,
@@ -31,6 +32,7 @@ from gateway.market_data.requests import (
     parse_book_request,
     parse_request_type,
     parse_symbol,
+    validate_instrument,
 )
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.news import news
@@ -65,11 +67,12 @@ class _Subscription:
     """An accepted request. `book` is set for a MarketDataRequest. Unless `has_updates`, it ends with its snapshots.
 
     `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot. Status
-    and list subscriptions have no sequence numbers, and store 0.
+    and list subscriptions have no sequence numbers, and store 0. `route` has the encoded reply routing fields.
     """
 
     msg_type: bytes
     request_id: bytes
+    route: bytes
     has_updates: bool
     book: BookRequest | None
     sequences: dict[str, int | None]
@@ -122,19 +125,20 @@ class FixSubscriber:
             return []
         if key in self._active:
             raise RequestRejectedError(GatewayRejectReason.MD_DUPLICATE_REQUEST_ID.format(detail=detail))
-        listed, book = self._market.listed, None
+        validate_instrument(fields)
+        listed, book, route = self._market.listed, None, encode_reply_routing(fields)
         if msg_type == MARKET_DATA_REQUEST:
             book = parse_book_request(fields, listed, self._encoder.entry_types, self._limits.market_data_depth)
             symbols = book.symbols
         elif msg_type != SECURITY_LIST_REQUEST:
             symbols = (parse_symbol(fields, listed),)
         elif (result := self._validate_list_request(fields)) is not ListResult.VALID:
-            return self._encoder.render_list(key[1], (), result, now_ns)
+            return _add_route(route, self._encoder.render_list(key[1], (), result, now_ns))
         else:
             symbols = (parse_symbol(fields, listed) if fields[b"559"] == b"0" else _ALL_SYMBOLS,)
         if self.subscription_count + len(symbols) > (limit := self._limits.market_data_subscriptions):
             raise RequestRejectedError(GatewayRejectReason.MD_TOO_MANY_SUBSCRIPTIONS.format(limit))
-        subscription = _Subscription(*key, request_type is RequestType.SUBSCRIBE, book, dict.fromkeys(symbols))
+        subscription = _Subscription(*key, route, request_type is RequestType.SUBSCRIBE, book, dict.fromkeys(symbols))
         self._active[key] = subscription
         self._pending |= dict.fromkeys((subscription, symbol) for symbol in symbols)
         return []
@@ -158,20 +162,26 @@ class FixSubscriber:
     # --- updates
 
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: int) -> list[Message]:
-        """Return the messages for the feed's updates. Once they fill `room_bytes`, further updates are conflated."""
+        """Return the messages for the feed's updates. Once they fill `room_bytes`, further updates are conflated.
+
+        Full refreshes become pending instead, because a deep book takes long enough to render to delay other sessions.
+        """
         messages: list[Message] = []
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
                 if sequence is None:
                     if symbol in updates:  # the feed may not have had the instrument before
                         self._pending[subscription, symbol] = None
-                elif not (rendered := self._render_update(subscription, symbol, updates, now_ns)):
+                elif not _is_affected(subscription, symbol, updates):
                     continue
-                elif room_bytes > 0:
+                elif room_bytes <= 0:
+                    self._invalidate(subscription, symbol, _CONFLATED_NEWS)
+                elif subscription.book is not None and not subscription.book.is_incremental:
+                    subscription.sequences[symbol] = self._pending[subscription, symbol] = None
+                else:
+                    rendered = self._render_update(subscription, symbol, updates, now_ns)
                     messages += self._prepare_send(subscription, symbol, rendered)
                     room_bytes -= sum(len(body) for _, body in rendered)
-                else:
-                    self._invalidate(subscription, symbol, _CONFLATED_NEWS)
         return messages
 
     def _render_update(
@@ -180,29 +190,21 @@ class FixSubscriber:
         encoder, book = self._encoder, subscription.book
         if symbol == _ALL_SYMBOLS:
             added = [update.instrument for update in updates.values() if update.is_new_instrument]
-            return encoder.render_list(subscription.request_id, added, ListResult.VALID, now_ns) if added else []
-        update = updates.get(symbol)
-        if update is None or subscription.msg_type == SECURITY_LIST_REQUEST:
-            return []
+            return encoder.render_list(subscription.request_id, added, ListResult.VALID, now_ns)
         if book is None:  # a status subscription
-            if not update.is_new_phase:
-                return []
-            return [encoder.render_status(subscription.request_id, update.instrument, is_unsolicited=True)]
-        increments = encoder.render_increments(update, book.view)
-        if book.is_incremental or not increments:
-            return increments
-        return encoder.render_snapshot(update.instrument, book.view, now_ns)
+            return [encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)]
+        return encoder.render_increments(updates[symbol], book.view)
 
     def _prepare_send(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
         """Complete shared messages with a subscription's own fields, and record that they were sent."""
         if subscription.book is None:
             subscription.sequences[symbol] = 0
-            return rendered
+            return _add_route(subscription.route, rendered)
         instrument, previous, messages = self._market.instruments[symbol], subscription.sequences[symbol], []
         for msg_type, body in rendered:
             continued = previous if msg_type == INCREMENTAL_REFRESH else None
             prefix = self._encoder.format_prefix(subscription.request_id, instrument, continued)
-            messages.append((msg_type, prefix + body))
+            messages.append((msg_type, subscription.route + prefix + body))
             previous = instrument.sequence
         subscription.sequences[symbol] = previous
         return messages
@@ -267,16 +269,30 @@ class FixSubscriber:
         return [news(headline, ("".join(it).rstrip(),)) for it in split_by_size(symbols, self._encoder.entries_bytes)]
 
 
+def _is_affected(subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate]) -> bool:
+    if symbol == _ALL_SYMBOLS:
+        return any(update.is_new_instrument for update in updates.values())
+    update = updates.get(symbol)
+    if update is None or subscription.msg_type == SECURITY_LIST_REQUEST:
+        return False
+    return update.is_new_phase if subscription.book is None else affects_view(update, subscription.book.view)
+
+
+def _add_route(route: bytes, messages: list[Message]) -> list[Message]:
+    return [(msg_type, route + body) for msg_type, body in messages]
+
+
 def render_reject(message: ApplicationMessage, reason: Reason) -> Message:
     """Return a MarketDataRequestReject(Y), or a BusinessMessageReject(j) for the requests that have no reject type."""
     request_id, code = message.fields[REQUEST_ID_TAGS[message.msg_type]], reason.code
+    route = encode_reply_routing(message.fields)
     if message.msg_type == MARKET_DATA_REQUEST:
         body = encode_fields((b"262", request_id), (b"281", None if code.reason == NO_REASON else code.reason))
-        return MARKET_DATA_REQUEST_REJECT, body + encode_text(reason)
+        return MARKET_DATA_REQUEST_REJECT, route + body + encode_text(reason)
     body = encode_fields(
         (Tag.REF_SEQ_NUM, message.msg_seq_num),
         (Tag.REF_MSG_TYPE, message.msg_type),
         (b"379", request_id),
         (Tag.BUSINESS_REJECT_REASON, _BUSINESS_REJECT_REASONS.get(code, 0)),
     )
-    return BUSINESS_MESSAGE_REJECT, body + encode_text(reason)
+    return BUSINESS_MESSAGE_REJECT, route + body + encode_text(reason)

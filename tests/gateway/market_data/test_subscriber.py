@@ -4,6 +4,7 @@ import random
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import quickfix
@@ -210,6 +211,44 @@ def test_full_refresh_is_sent_only_when_the_view_changes() -> None:
     client.request("V", f"262=M1|263=1|264=1|265=0|267=1|269=0|{ALFA}")
     assert client.publish(level(Side.BUY, 980, 1), level(Side.SELL, 999, 1)) == []
     assert client.publish(level(Side.BUY, 990, 0)) == ["35=W|262=M1|55=ALFA|268=1|269=0|270=9.80|271=1|346=1|"]
+
+
+def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update() -> None:
+    """The feed calls every session in one turn of the event loop, whereas pending snapshots are paced."""
+    client = Client()
+    client.request("V", f"262=M1|263=1|264=0|265=0|{BOOK}{ALFA}")
+    client.request("V", f"262=M2|263=1|264=0|265=1|{BOOK}146=1|55=BETA|")
+    with patch("gateway.market_data.encoder._format_level", side_effect=AssertionError):
+        updates = apply_records(client.state, [level(Side.BUY, 990, 1)])
+        assert client.subscriber.on_updates(updates, 2**30, NOW) == []
+        assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []
+    assert client.read_due()[1:] == [
+        "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=1|346=1|",
+        "35=W|262=M2|55=BETA|268=1|269=0|270=9.80|271=2|346=1|",
+    ]
+
+
+@pytest.mark.parametrize("version", [Version.FIX_4_4, Version.FIX_5_0_SP2])
+def test_every_message_for_a_request_reverses_its_routing_fields(version: Version) -> None:
+    client, route = Client(version), "50=DESK|115=FUND|"
+    sent = client.request("V", f"{route}262=M1|263=1|264=0|{BOOK}{ALFA}")
+    sent += client.request("V", f"{route}262=M2|263=2|")
+    sent += client.request("e", f"{route}324=S1|55=ALFA|263=1|")
+    sent += client.request("e", f"{route}324=S2|55=NONE|263=1|")
+    sent += client.request("x", f"{route}320=L1|559=4|")
+    sent += client.request("x", f"{route}320=L2|559=1|")
+    sent += client.publish(level(Side.BUY, 990, 1), PhaseChanged("ALFA", 7, NOW, TradingPhase.HALTED))
+    assert [text[:22] for text in sent] == [f"35={msg_type}|57=DESK|128=FUND|" for msg_type in "WYfjyyXf"]
+
+
+def test_instrument_descriptions_are_accepted_and_qualifiers_are_rejected() -> None:
+    client = Client()
+    text = "58=MD_UNSUPPORTED_TAG: the venue does not apply this filter or instruction (omit tag 200)|"
+    request = f"262=M1|263=0|264=0|{BOOK}{ALFA}48=A|22=8|207=XORD|202=0|"
+    assert client.request("V", request) == ["35=W|262=M1|55=ALFA|268=0|"]
+    assert client.request("V", f"{request}200=202612|") == [f"35=Y|262=M1|{text}"]
+    assert client.request("e", "324=S1|55=ALFA|200=202612|263=0|") == [f"35=j|45=2|372=e|379=S1|380=0|{text}"]
+    assert client.request("x", "320=L1|559=4|200=202612|") == [f"35=j|45=2|372=x|379=L1|380=0|{text}"]
 
 
 def test_request_id_is_reusable_only_after_unsubscribe() -> None:
