@@ -8,7 +8,7 @@ from decimal import Decimal
 from http.client import HTTPException
 from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import urlopen
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import msgspec
 from rich.console import RenderableType
@@ -159,9 +159,10 @@ class _RestError(msgspec.Struct):
 def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookRequest) -> Table:
     """Request a book from the REST API, and return it as a table. Blocks. Raises BookUnavailableError."""
     url = f"{api_url}/api/v1/book?{urlencode({'symbol': request.symbol, 'depth': request.depth})}"
+    opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))  # connect directly, as the FIX session does
     try:
         try:
-            with urlopen(url, timeout=_HTTP_TIMEOUT_S, context=tls) as response:
+            with opener.open(url, timeout=_HTTP_TIMEOUT_S) as response:
                 book = msgspec.json.decode(response.read(), type=_RestBook)
         except HTTPError as error:
             with error:

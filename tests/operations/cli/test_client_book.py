@@ -33,7 +33,9 @@ def type_lines(venue: RunningVenue, offset: int, session: str, lines: str, *opti
     return [" ".join(line.split()) for line in done.stdout.splitlines()[1:]]
 
 
-async def test_book_is_shown_on_both_kinds_of_session(venue: RunningVenue) -> None:
+async def test_book_is_shown_on_both_kinds_of_session(venue: RunningVenue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")  # the client must not use it
+    monkeypatch.setenv("no_proxy", "")
     type_lines(venue, 1, "ACME-1", "buy ALFA 10 @ 9.90\nbuy ALFA 5 @ 9.90\nbuy ALFA 3 @ 9.80\nsell ALFA 7 @ 10.10\n")
     async with open_api(venue) as api:
         await api.wait_for("book", lambda book: book["asks"], symbol="ALFA")
