@@ -26,7 +26,7 @@ def replay(
     session: Annotated[str, typer.Option(help="SenderCompID of the session.")] = "CRUX-2",
     password: Annotated[str, typer.Option(envvar="ORDINAL_PASSWORD", help="The session's password.")] = "demo",
     target: Annotated[str, typer.Option(help="TargetCompID: the venue.")] = "ORDINAL",
-    symbol: Annotated[str | None, typer.Option(help="Send every order in this symbol, not the file's.")] = None,
+    symbol: Annotated[str | None, typer.Option(help="Use this symbol instead of those in the file.")] = None,
     speed: Annotated[str, typer.Option(help="A multiple of the recorded speed, or max.")] = "1",
     cancel_open: Annotated[bool, typer.Option("--cancel-open", help="First cancel the session's open orders.")] = False,
     tls: Authorities = None,

@@ -31,7 +31,7 @@ Day = Annotated[
 ]
 After = Annotated[
     str | None,
-    typer.Option(metavar="CUT", help="Continue from the end cut of an earlier run; without --day, across days."),
+    typer.Option(metavar="CUT", help="Start at the end cut of an earlier run. Without --day, read to the end."),
 ]
 
 
@@ -109,7 +109,7 @@ def _open_tape(
         remedy = "choose a later --day or --after, or pass a backup to --data"
         raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error
     except LogError as error:
-        raise CheckFailedError(f"the log is damaged: {error}; restore the file from a copy") from error
+        raise CheckFailedError(f"the log is damaged: {error}; restore the file from a backup") from error
 
 
 def _print_coverage(coverage: Coverage) -> None:

@@ -36,7 +36,7 @@ class Coverage(msgspec.Struct, frozen=True):
     """The range that a report covers. `day` is None if it starts at a cut and is not limited to a day.
 
     `start_cut` and `end_cut` are in the form of `format_cut`. `complete` is set if the day can gain no more records.
-    `held_back` counts the settled tape records of the range that follow `end_cut`. `notes` explain both to a person.
+    `held_back` counts the settled tape records of the range that follow `end_cut`. `notes` say why, for display.
     """
 
     day: date | None
@@ -161,7 +161,7 @@ class MergedTape:
 
     def _finish_input(self, partition: str) -> None:
         stop = self._stops[partition]
-        # A restarted sequencer stamps every record later than all those in its log, so a stopped venue has no frontier.
+        # A stopped venue's inputs are closed: after a restart, every new record has a later sequencing time.
         if stop.is_final or not self._is_running:
             self._merge.close(partition, stop.position)
         else:

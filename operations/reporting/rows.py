@@ -129,16 +129,16 @@ def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
     record = event.record
     if isinstance(record, Trade):
         for fill in split_trade(record):
-            yield _build_change(event, fill)
+            yield _build_order_event(event, fill)
     elif isinstance(record, OrderAccepted | OrderCanceled | OrderReplaced | OrderExpired | OrderRestated):
-        yield _build_change(event, record)
+        yield _build_order_event(event, record)
     elif isinstance(record, OrderRejected):
         yield _build_order_reject(event, record)
     elif isinstance(record, RequestRejected):
         yield _build_request_reject(event, record)
 
 
-def _build_change(event: TapeEvent, report: OrderReport) -> OrderRow:
+def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
     name, status = _ORDER_EVENTS[type(report)]
     if status is None:
         live = OrdStatus.PARTLY_FILLED if report.cum_qty else OrdStatus.NEW

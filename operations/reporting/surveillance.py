@@ -164,7 +164,7 @@ def print_findings(findings: Findings, console: Console) -> None:
     table = Table(box=None, pad_edge=False)
     for heading in ("participant", "symbol"):
         table.add_column(heading, overflow="fold")
-    for heading in ("orders", "executed", "ratio", "volume", "traded", "ratio"):
+    for heading in ("orders", "orders\ntraded", "count\nratio", "order\nvolume", "traded\nvolume", "volume\nratio"):
         table.add_column(heading, justify="right", overflow="fold")
     table.add_column("positions", overflow="fold")
     for it in findings.order_to_trade_ratios:
