@@ -11,16 +11,19 @@ log = logger()
 
 HTTP_STATUSES = {
     "invalid_request": 400,
+    "unauthorized": 401,
+    "forbidden": 403,
     "forbidden_host": 403,
     "forbidden_origin": 403,
     "market_data_disabled": 404,
+    "not_found": 404,
     "unknown_symbol": 404,
     "overloaded": 429,
     "internal_error": 500,
     "not_ready": 503,
     "query_timeout": 504,
 }
-"""The HTTP status of each code of the public API. Any other code has its status in the ledger API."""
+"""The HTTP status of each code in the OpenAPI document. Any other code has the same status as in the ledger API."""
 
 
 @web.middleware

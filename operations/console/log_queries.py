@@ -27,7 +27,7 @@ class TraceQuery(Struct, frozen=True, forbid_unknown_fields=True, tag="trace"):
 
 
 class BookQuery(Struct, frozen=True, forbid_unknown_fields=True, tag="book"):
-    """Asks for the best `depth` levels before a partition position, by default the settled end."""
+    """Asks for the best `depth` levels as of a log position, by default the settled end."""
 
     symbol: str
     position: Annotated[int, Meta(ge=0, le=2**53)] | None = None

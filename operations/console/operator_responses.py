@@ -5,6 +5,8 @@ Text from members has its non-printable characters escaped. Docstrings appear in
 
 from msgspec import Struct
 
+from operations.console.public.messages import Level, Status
+
 
 class SessionRow(Struct, frozen=True):
     """A FIX session. `gateway` is the one that it is connected to. `next_in` and `next_out` are MsgSeqNums."""
@@ -54,7 +56,7 @@ class OrderList(Struct, frozen=True):
 
 
 class TraceRow(Struct, frozen=True):
-    """A record that an order caused. `session` and `msg_seq_num` identify the request that it is or answers."""
+    """A record that an order caused. `session` and `msg_seq_num` identify the FIX request behind it."""
 
     partition: str
     position: int
@@ -75,14 +77,6 @@ class Trace(Struct, frozen=True):
     omitted: int
 
 
-class BookLevel(Struct, frozen=True):
-    """A price level of a past book."""
-
-    price: str
-    quantity: str
-    orders: int
-
-
 class PastBook(Struct, frozen=True):
     """The book after the records below `position`, the last of which was sequenced at `time`. Best prices first.
 
@@ -94,6 +88,6 @@ class PastBook(Struct, frozen=True):
     position: int
     end: int
     time: str | None
-    status: str
-    bids: list[BookLevel]
-    asks: list[BookLevel]
+    status: Status
+    bids: list[Level]
+    asks: list[Level]

@@ -14,6 +14,7 @@ from aiohttp import web
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.console.log_queries import BookQuery, LogQueryRunner, OrdersQuery, TraceQuery
 from operations.console.operator_responses import OrderList, PastBook, RejectedLogonRow, SessionList, SessionRow, Trace
+from operations.console.public.messages import Request
 from operations.history.record_text import printable, time_text
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.parameters import decode_parameters
@@ -28,26 +29,22 @@ _ACCOUNTS_PER_PAGE = 25
 _LEDGER_TIMEOUT_S = 2
 
 
-class _NoQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    pass
-
-
-class _PageQuery(_NoQuery, frozen=True):
+class _PageQuery(Request, frozen=True):
     cursor: str = ""
 
 
 class _Context:
     def __init__(self, monitor: Monitor) -> None:
         self.monitor = monitor
-        self.log = LogQueryRunner()
+        self.queries = LogQueryRunner()
 
 
-async def get_pipeline(context: _Context, query: _NoQuery) -> Pipeline:
+async def get_pipeline(context: _Context, query: Request) -> Pipeline:
     """Return the venue's stages with their rates, lag and health, and its recent events."""
     return context.monitor.pipeline
 
 
-async def list_sessions(context: _Context, query: _NoQuery) -> SessionList:
+async def list_sessions(context: _Context, query: Request) -> SessionList:
     """List the FIX sessions and the recently rejected Logons."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     # Every gateway lists every session. The one that has its connection, or had it last, knows its sequence numbers.
@@ -72,21 +69,21 @@ def _present_session(row: SessionStatus) -> SessionRow:
 
 async def list_orders(context: _Context, query: OrdersQuery) -> OrderList:
     """List recently accepted orders."""
-    return await context.log.run(context.monitor.config, query, OrderList)
+    return await context.queries.run(context.monitor.config, query, OrderList)
 
 
 async def trace_order(context: _Context, query: TraceQuery) -> Trace:
     """List the records that one order caused."""
-    return await context.log.run(context.monitor.config, query, Trace)
+    return await context.queries.run(context.monitor.config, query, Trace)
 
 
 async def replay_book(context: _Context, query: BookQuery) -> PastBook:
     """Return an order book as of a log position."""
-    return await context.log.run(context.monitor.config, query, PastBook)
+    return await context.queries.run(context.monitor.config, query, PastBook)
 
 
 async def list_balances(context: _Context, query: _PageQuery) -> Page[Balances]:
-    """List the balances of the ledger's accounts. Each account is read separately, so they may differ in age."""
+    """List the balances of the ledger's accounts. Each account is read separately, so a page is not a snapshot."""
     config = context.monitor.config
     assert config.monitor is not None
     if not config.monitor.ledgers:

@@ -22,7 +22,8 @@ from exchange.streams.api import History, LogError
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import SequencerStatus
 from operations.console.log_queries import BookQuery, LogQuery, TraceQuery
-from operations.console.operator_responses import BookLevel, OrderList, OrderRow, PastBook, Trace, TraceRow
+from operations.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
+from operations.console.public.messages import Level
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.record_text import price_text, printable, quantity_text, time_text
 from operations.history.venue_log import listings, read_log
@@ -38,7 +39,7 @@ _SEARCHED_TAPE_RECORDS = 1_000
 
 @dataclass(frozen=True, slots=True)
 class _SettledLog:
-    """A venue's log up to its settled ends. It is also the venue's VenueLayout."""
+    """A venue's log up to its settled ends. Implements VenueLayout, with the venue's name as `file`."""
 
     file: str
     symbol_partitions: tuple[str, ...]
@@ -73,7 +74,7 @@ class _SettledLog:
         assert listing is not None  # view_book rejects an unknown symbol
         last = next(log.records(listing.partition, Position(max(view.position - 1, 0)), view.position), None)
         bids, asks = (
-            [BookLevel(level.price, level.quantity, level.orders) for level in side[: query.depth]]
+            [Level(level.price, level.quantity, level.orders) for level in side[: query.depth]]
             for side in (view.bids, view.asks)
         )
         return PastBook(

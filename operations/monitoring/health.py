@@ -119,8 +119,8 @@ class HealthEvaluator:
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
         statuses = select_statuses(polled, GatewayStatus)
         order_entry = [name for name, status in statuses.items() if "order_entry" in status.purposes]
-        entrances = [check for check in gateways if check.name in order_entry] if self._has_market else ledgers
-        is_reachable = any(check.alive for check in entrances)
+        servers = [check for check in gateways if check.name in order_entry] if self._has_market else ledgers
+        is_reachable = any(check.alive for check in servers)
         trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
         if differing or not trading or any(damaged[name] for name in self._homes.values()):

@@ -13,7 +13,7 @@ from operations.config.http_limits import HttpLimits
 from operations.console.public.messages import is_full_depth
 from operations.console.public.pacer import Pacer
 from operations.console.public.source import MarketDataSource
-from operations.console.public.subscriptions import StreamSession, parse_message
+from operations.console.public.subscriptions import Subscriber, parse_message
 from operations.ledger.api.errors import ApiError
 
 log = logger()
@@ -22,10 +22,10 @@ SLOW_CONSUMER = 4000
 """The close code for a client whose unsent messages exceed `websocket_buffer_bytes`."""
 
 _SOCKET_BUFFER_BYTES = 64 * 1024
-"""The kernel would otherwise hold megabytes of old prices for a slow client, ahead of the close frame."""
+"""The kernel would otherwise buffer megabytes of updates for a slow client, ahead of the close frame."""
 
 
-class StreamConnection:
+class WebSocketConnection:
     """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
 
     def __init__(self, request: web.Request, source: MarketDataSource, pacer: Pacer, limits: HttpLimits) -> None:
@@ -49,7 +49,7 @@ class StreamConnection:
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self.session = StreamSession(self._enqueue, limits.websocket_subscriptions)
+        self.subscriber = Subscriber(self._enqueue, limits.websocket_subscriptions)
 
     async def serve(self) -> web.StreamResponse:
         """Upgrade the request, and serve it until either side closes. Raise ApiError if it is not an upgrade."""
@@ -119,7 +119,7 @@ class StreamConnection:
         async with self._pacer.take_turn(is_full_depth(request)):
             if self._closing.done():  # the feed may have ended
                 return
-            self._reply = self.session.handle(request, self._source.get_market())
+            self._reply = self.subscriber.handle(request, self._source.get_market())
             self._queue.append(self._reply)
         self._has_messages.set()
         self._reply_sent.clear()

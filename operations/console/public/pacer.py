@@ -17,20 +17,20 @@ class Pacer:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
         self._large_lock = asyncio.Lock()
-        self._owed_s = 0.0
+        self._pause_s = 0.0
 
     @asynccontextmanager
     async def take_turn(self, is_large: bool) -> AsyncIterator[None]:
-        """Wait for a turn. The body must not await, and no other task runs between it and the code that follows.
+        """Wait for a turn. The body must not await. Leaving the block does not yield to another task.
 
-        Only one piece of large work is in line at a time, so small work passes the others.
+        Only one large request joins the queue at a time, so small requests overtake the other large ones.
         """
         async with self._large_lock if is_large else nullcontext(), self._lock:
-            if self._owed_s >= _SHORTEST_PAUSE_S:
-                await asyncio.sleep(self._owed_s)
-                self._owed_s = 0.0
+            if self._pause_s >= _SHORTEST_PAUSE_S:
+                await asyncio.sleep(self._pause_s)
+                self._pause_s = 0.0
             started = time.monotonic()
             try:
                 yield
             finally:
-                self._owed_s += time.monotonic() - started
+                self._pause_s += time.monotonic() - started

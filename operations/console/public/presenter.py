@@ -37,20 +37,20 @@ class Market(NamedTuple):
     partitions: Mapping[str, MarketState]
     stale_partitions: Collection[str]
 
-    def find(self, symbol: str) -> "Presenter":
+    def get_presenter(self, symbol: str) -> "InstrumentPresenter":
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
         instrument = self.instruments.get(symbol)
         if instrument is None:
             raise ApiError("unknown_symbol", f"no instrument {symbol!r}; GET /api/v1/instruments lists the symbols")
         partition = instrument.partition
-        return Presenter(instrument, self.partitions[partition], partition in self.stale_partitions)
+        return InstrumentPresenter(instrument, self.partitions[partition], partition in self.stale_partitions)
 
     def list_stale_symbols(self) -> list[str]:
         """Return the symbols whose books may be out of date."""
         return [symbol for partition in self.stale_partitions for symbol in self.partitions[partition].instruments]
 
 
-class Presenter:
+class InstrumentPresenter:
     """Presents one instrument."""
 
     def __init__(self, instrument: InstrumentState, partition: MarketState, is_stale: bool) -> None:

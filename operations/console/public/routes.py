@@ -35,22 +35,22 @@ class _CandlesQuery(Request, frozen=True):
 
 def list_instruments(market: Market, query: Request) -> messages.Instruments:
     """List the instruments, with their status, best prices and statistics."""
-    return messages.Instruments([market.find(symbol).present_instrument() for symbol in market.instruments])
+    return messages.Instruments([market.get_presenter(symbol).present_instrument() for symbol in market.instruments])
 
 
 def get_book(market: Market, query: _BookQuery) -> messages.Book:
     """Return an order book, aggregated by price."""
-    return market.find(query.symbol).present_book(query.depth)
+    return market.get_presenter(query.symbol).present_book(query.depth)
 
 
 def list_trades(market: Market, query: _TradesQuery) -> messages.Trades:
     """List an instrument's latest trades."""
-    return market.find(query.symbol).present_trades(query.limit)
+    return market.get_presenter(query.symbol).present_trades(query.limit)
 
 
 def list_candles(market: Market, query: _CandlesQuery) -> messages.Candles:
     """List an instrument's latest candles."""
-    return market.find(query.symbol).present_candles(query.interval, query.limit)
+    return market.get_presenter(query.symbol).present_candles(query.interval, query.limit)
 
 
 Handler = Callable[[Market, Any], messages.Response]

@@ -10,13 +10,13 @@ from aiohttp import WSCloseCode, web
 
 from exchange.market_data.updates import InstrumentUpdate
 from operations.config.http_limits import HttpLimits
-from operations.console.public.connection import StreamConnection
+from operations.console.public.connection import WebSocketConnection
 from operations.console.public.messages import is_full_depth
 from operations.console.public.openapi import build_openapi
 from operations.console.public.pacer import Pacer
 from operations.console.public.routes import OPENAPI_PATH, ROUTES, STREAM_PATH, Handler
 from operations.console.public.source import MarketDataSource
-from operations.console.public.subscriptions import StreamSession, send_heartbeats, send_updates
+from operations.console.public.subscriptions import Subscriber, send_heartbeats, send_updates
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.parameters import decode_parameters
 
@@ -31,7 +31,7 @@ class PublicApi:
         self._limits = limits
         self._pacer = Pacer()
         self._unsent_bytes = 0
-        self._connections: dict[StreamSession, StreamConnection] = {}
+        self._connections: dict[Subscriber, WebSocketConnection] = {}
         self._heartbeat: asyncio.TimerHandle | None = None
         source.listeners.append(self._send_updates)
         source.on_interrupted.append(self._close_connections)
@@ -75,13 +75,13 @@ class PublicApi:
             raise ApiError("invalid_request", f"{STREAM_PATH} takes no parameters; send a `subscribe` message")
         if len(self._connections) >= (limit := self._limits.websocket_connections):
             raise ApiError("overloaded", f"the limit of {limit} WebSocket connections is reached; retry later")
-        connection = StreamConnection(request, self._source, self._pacer, self._limits)
-        self._connections[connection.session] = connection
+        connection = WebSocketConnection(request, self._source, self._pacer, self._limits)
+        self._connections[connection.subscriber] = connection
         self._schedule_heartbeat()
         try:
             return await connection.serve()
         finally:
-            del self._connections[connection.session]
+            del self._connections[connection.subscriber]
 
     def _send_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
         send_updates(self._connections, updates, self._source.get_market())

@@ -18,15 +18,15 @@ from operations.ledger.api.errors import ApiError
 
 log = logger()
 
-_FIRST_RETRY_S, _LAST_RETRY_S = 1.0, 30.0
+_FIRST_RETRY_S, _MAX_RETRY_S = 1.0, 30.0
 _LOADING = "market data is loading; retry later"
 
 
 class MarketDataSource:
-    """Provides the current market. A feed failure stays in here, because the monitor must keep reporting health.
+    """Provides the current market. A feed failure is not raised, because the monitor must keep reporting health.
 
-    `listeners` receive the feed's updates. `on_interrupted` callbacks run when the feed ends, after which no update
-    follows from the previous one.
+    `listeners` receive the feed's updates. `on_interrupted` callbacks run when the feed ends. Subscribers then need a
+    new snapshot, because updates may have been missed.
     """
 
     def __init__(self, config: ProcessConfig) -> None:
@@ -62,12 +62,12 @@ class MarketDataSource:
             try:
                 await self._run_feed()
             except Exception as error:
-                if time.monotonic() - started > _LAST_RETRY_S:
+                if time.monotonic() - started > _MAX_RETRY_S:
                     delay_s = _FIRST_RETRY_S
                 log.error("market data feed failed", reason=kind_and_reason(error), retry_s=delay_s)
                 self._reason = "the market data feed has failed and is restarting; retry later, or see the venue's log"
             await asyncio.sleep(delay_s)
-            delay_s = min(2 * delay_s, _LAST_RETRY_S)
+            delay_s = min(2 * delay_s, _MAX_RETRY_S)
 
     async def _run_feed(self) -> None:
         """Run one feed on its own connections, and raise the error that ends it."""

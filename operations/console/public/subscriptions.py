@@ -28,10 +28,10 @@ def parse_message(text: str) -> messages.ClientMessage | messages.Reject:
 class _Subscription:
     depth: int
     book_sequence: int
-    """That of the latest message."""
+    """The book sequence number of the latest message sent."""
 
 
-class StreamSession:
+class Subscriber:
     """The state of one connection. `send` queues an update or heartbeat, and must not block."""
 
     def __init__(self, send: Callable[[bytes], None], max_subscriptions: int) -> None:
@@ -42,15 +42,15 @@ class StreamSession:
 
     def handle(self, request: messages.ClientMessage | messages.Reject, market: Market) -> bytes:
         """Execute the result of `parse_message`, and return the reply. Queue it before the next update."""
-        return self._number(_encode_members(self._execute(request, market)))
+        return self._number(_encode_fields(self._execute(request, market)))
 
-    def send(self, members: bytes) -> None:
-        """Send the output of `_encode_members` as the connection's next message."""
-        self._send(self._number(members))
+    def send(self, fields: bytes) -> None:
+        """Send the output of `_encode_fields` as the connection's next message."""
+        self._send(self._number(fields))
 
-    def _number(self, members: bytes) -> bytes:
+    def _number(self, fields: bytes) -> bytes:
         self._sequence += 1
-        return b'{"sequence":%d,%b}' % (self._sequence, members)
+        return b'{"sequence":%d,%b}' % (self._sequence, fields)
 
     def _execute(self, request: messages.ClientMessage | messages.Reject, market: Market) -> messages.ServerMessage:
         if isinstance(request, messages.Reject):
@@ -65,7 +65,7 @@ class StreamSession:
             return messages.Reject(error.code, error.message, request.symbol)
 
     def _subscribe(self, symbol: str, depth: int, market: Market) -> messages.Snapshot:
-        presenter = market.find(symbol)
+        presenter = market.get_presenter(symbol)
         if symbol in self.subscriptions:
             raise ApiError("duplicate_subscription", f"already subscribed to {symbol!r}; unsubscribe first")
         if len(self.subscriptions) >= self._max_subscriptions:
@@ -76,28 +76,28 @@ class StreamSession:
         return snapshot
 
 
-def send_updates(sessions: Iterable[StreamSession], updates: Mapping[str, InstrumentUpdate], market: Market) -> None:
+def send_updates(subscribers: Iterable[Subscriber], updates: Mapping[str, InstrumentUpdate], market: Market) -> None:
     """Send the feed's updates. Each is encoded once per depth, however many subscribers it has."""
     encoded: dict[tuple[str, int], bytes | None] = {}
-    for session in sessions:
-        for symbol, subscription in session.subscriptions.items():
+    for subscriber in subscribers:
+        for symbol, subscription in subscriber.subscriptions.items():
             if (update := updates.get(symbol)) is None:
                 continue
             if (key := (symbol, subscription.depth)) not in encoded:
-                message = market.find(symbol).present_update(update, subscription.depth)
-                encoded[key] = None if message is None else _encode_members(message)
-            if (members := encoded[key]) is not None:
-                session.send(b'%b,"previous_book_sequence":%d' % (members, subscription.book_sequence))
+                message = market.get_presenter(symbol).present_update(update, subscription.depth)
+                encoded[key] = None if message is None else _encode_fields(message)
+            if (fields := encoded[key]) is not None:
+                subscriber.send(b'%b,"previous_book_sequence":%d' % (fields, subscription.book_sequence))
                 subscription.book_sequence = update.instrument.sequence
 
 
-def send_heartbeats(sessions: Iterable[StreamSession], market: Market, now_ns: int) -> None:
+def send_heartbeats(subscribers: Iterable[Subscriber], market: Market, now_ns: int) -> None:
     """Send a heartbeat to every subscriber."""
-    members = _encode_members(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
-    for session in sessions:
-        session.send(members)
+    fields = _encode_fields(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
+    for subscriber in subscribers:
+        subscriber.send(fields)
 
 
-def _encode_members(message: messages.ServerMessage) -> bytes:
+def _encode_fields(message: messages.ServerMessage) -> bytes:
     """Encode a JSON object without its braces, so that each recipient's sequence numbers can be added."""
     return msgspec.json.encode(message)[1:-1]

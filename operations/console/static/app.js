@@ -4,12 +4,12 @@
 
 import { get, poll, token } from "./api.js";
 import { el, patch } from "./dom.js";
-import { timeOfDay, words } from "./format.js";
-import { field, form, panel, status } from "./widgets.js";
+import { timeOfDay, toLabel } from "./format.js";
+import { field, form, healthStatus, panel, status } from "./widgets.js";
 import { showHistory } from "./views/history.js";
 import { showLedger } from "./views/ledger.js";
 import { showMarket } from "./views/market.js";
-import { HEALTH_LEVELS, showPipeline } from "./views/pipeline.js";
+import { showPipeline } from "./views/pipeline.js";
 import { showSessions } from "./views/sessions.js";
 import { showTrace } from "./views/trace.js";
 
@@ -35,7 +35,7 @@ function openView(name) {
 function route() {
   const [, path, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/);
   const name = VIEWS.has(path) ? path : "market";
-  document.title = `${words(name)} · Ordinal`;
+  document.title = `${toLabel(name)} · Ordinal`;
   for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#/${name}` ? "page" : null;
   VIEWS.get(name)(openView(name), new URLSearchParams(query), view.signal);
 }
@@ -50,7 +50,7 @@ function promptForToken({ detail: error }) {
   };
   const body = form(
     submit,
-    el("p", "This view shows private data. Enter a token that has admin permission. Only this tab keeps it."),
+    el("p", "This view shows private data. Enter an admin token. It is kept until you close this tab."),
     field("Token", input),
     el("button.primary", "Unlock"),
     wasRejected &&
@@ -60,25 +60,25 @@ function promptForToken({ detail: error }) {
   input.focus();
 }
 
-function showConnection(level, text, isOffline) {
-  patch(document.getElementById("health"), status(level, text));
+function showConnection(badge, isOffline) {
+  patch(document.getElementById("health"), badge);
   document.getElementById("offline").hidden = !isOffline;
   main.classList.toggle("outdated", isOffline);
 }
 
 async function refreshHeader() {
-  const pipeline = await get("pipeline", {}, forever);
+  const pipeline = await get("pipeline", {}, neverAborted);
   patch(document.getElementById("venue"), pipeline.venue);
-  showConnection(HEALTH_LEVELS[pipeline.health], pipeline.health === "ok" ? "Healthy" : words(pipeline.health), false);
+  showConnection(healthStatus(pipeline.health), false);
 }
 
-function tick() {
+function showClock() {
   patch(document.getElementById("clock"), `${timeOfDay(new Date().toISOString())} UTC`);
 }
 
-const forever = new AbortController().signal;
+const neverAborted = new AbortController().signal;
 addEventListener("hashchange", route);
 addEventListener("unauthorized", promptForToken);
-setInterval(tick, 250);
-poll(refreshHeader, () => showConnection("error", "Disconnected", true), 1000, forever);
+setInterval(showClock, 250);
+poll(refreshHeader, () => showConnection(status("error", "Disconnected"), true), 1000, neverAborted);
 route();

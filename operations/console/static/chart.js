@@ -1,8 +1,8 @@
 // The price and volume chart, drawn with uPlot. Rising candles are hollow and falling ones are filled.
 
-import { compact, decimalsOf, grouped, like } from "./format.js";
+import { compact, decimalsOf, formatLike, grouped } from "./format.js";
 
-const MIN_SLOTS = 30; // a young market fills the width sooner with few, wide slots
+const MIN_SLOTS = 30; // a slot is the width of one candle; a new market starts with wide ones
 const MIN_SLOT_PX = 8;
 const PRICE_AXIS_PX = 64;
 const VOLUME_SHARE = 0.2; // of the height
@@ -108,7 +108,7 @@ export class Chart {
   #priceLabel(plot, price) {
     const [y, lastY] = [price, Number(this.#candles.at(-1)?.close)].map((value) => plot.valToPos(value, "y"));
     const floor = ((1 - VOLUME_SHARE) * plot.bbox.height) / uPlot.pxRatio;
-    return y > floor - 6 || Math.abs(y - lastY) < 16 ? "" : like(price, this.#tick);
+    return y > floor - 6 || Math.abs(y - lastY) < 16 ? "" : formatLike(price, this.#tick);
   }
 
   /** The share of the height that the longest bar takes, which leaves room for the caption. */

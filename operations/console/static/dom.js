@@ -9,13 +9,13 @@ export function el(selector, ...children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value != null && value !== false) setAttribute(node, name, value);
   }
-  node.append(...present(children));
+  node.append(...flatten(children));
   return node;
 }
 
 /** Make `parent` contain `children`, reusing its nodes so that focus, selection and scrolling survive. */
 export function patch(parent, ...children) {
-  const wanted = present(children).map((child) => (child instanceof Node ? child : new Text(child)));
+  const wanted = flatten(children).map((child) => (child instanceof Node ? child : new Text(child)));
   wanted.forEach((next, index) => {
     const node = parent.childNodes[index];
     if (!node) parent.append(next);
@@ -38,6 +38,6 @@ function setAttribute(node, name, value) {
   else node.setAttribute(name, value);
 }
 
-function present(children) {
+function flatten(children) {
   return children.flat(Infinity).filter((child) => child != null && child !== false);
 }

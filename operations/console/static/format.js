@@ -10,7 +10,7 @@ export function decimalsOf(text) {
 }
 
 /** Format a computed number with the decimals of `example`, which is decimal text. */
-export function like(value, example) {
+export function formatLike(value, example) {
   return grouped(value.toFixed(decimalsOf(example)));
 }
 
@@ -24,7 +24,7 @@ export function dateAndTime(time, digits = 0) {
 }
 
 /** Turn `order_entry` into "Order entry". */
-export function words(name) {
+export function toLabel(name) {
   return name[0].toUpperCase() + name.slice(1).replaceAll("_", " ");
 }
 

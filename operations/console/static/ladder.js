@@ -1,7 +1,7 @@
 // The depth ladder: asks above the spread and bids below it.
 
 import { el } from "./dom.js";
-import { grouped, like } from "./format.js";
+import { formatLike, grouped } from "./format.js";
 
 const LONGEST_BAR_PERCENT = 74; // leaves the price column clear
 
@@ -24,7 +24,7 @@ function rows(levels, depth, largest, emptyText) {
     if (index >= levels.length) return el("tr.empty", el("td", { colspan: 4 }, index === 0 && emptyText));
     const { price, quantity, orders } = levels[index];
     total += Number(quantity);
-    const cells = [grouped(price), grouped(quantity), like(total, quantity), grouped(orders)];
+    const cells = [grouped(price), grouped(quantity), formatLike(total, quantity), grouped(orders)];
     const bar = `--bar: ${((LONGEST_BAR_PERCENT * quantity) / largest).toFixed(1)}%`;
     return el(
       "tr.level",
@@ -35,6 +35,6 @@ function rows(levels, depth, largest, emptyText) {
 }
 
 function spread(bid, ask) {
-  const width = bid && ask ? like(ask.price - bid.price, ask.price) : "–";
+  const width = bid && ask ? formatLike(ask.price - bid.price, ask.price) : "–";
   return el("div", el("span", "↑ Asks"), el("span", "Spread ", el("b", width)), el("span", "Bids ↓"));
 }

@@ -1,7 +1,9 @@
 // Elements that several views share.
 
 import { el } from "./dom.js";
+import { toLabel } from "./format.js";
 
+export const HEALTH_SEVERITIES = { ok: "ok", degraded: "warning", failed: "error", down: "error" };
 const MARKS = { ok: "●", warning: "▲", error: "■", idle: "○" };
 
 /** A titled panel. `extras` go at the right of its heading. */
@@ -14,13 +16,17 @@ export function scroller(...children) {
   return el("div.scroll", { tabindex: 0 }, children);
 }
 
-/** A shape for a level (ok, warning, error or idle), so that colour is not the only signal. */
-export function mark(level) {
-  return el(`span.mark.${level}`, { "aria-hidden": "true" }, MARKS[level]);
+/** A shape for a severity (ok, warning, error or idle), so that colour is not the only signal. */
+export function mark(severity) {
+  return el(`span.mark.${severity}`, { "aria-hidden": "true" }, MARKS[severity]);
 }
 
-export function status(level, text) {
-  return el("span.status", mark(level), text);
+export function status(severity, text) {
+  return el("span.status", mark(severity), text);
+}
+
+export function healthStatus(health) {
+  return status(HEALTH_SEVERITIES[health], health === "ok" ? "Healthy" : toLabel(health));
 }
 
 /** An empty, loading or error state. */

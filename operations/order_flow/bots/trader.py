@@ -52,9 +52,8 @@ class Trader:
     def enter(self, market: MarketModel, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
         """Enter a limit order, reduced so that the position limit holds even if all orders are filled."""
         instrument = market.instrument
-        exposure = side.sign * self.positions[instrument.symbol] + sum(
-            it.leaves for it in self.list_orders(market, side)
-        )
+        open_lots = sum(order.leaves for order in self.list_orders(market, side))
+        exposure = side.sign * self.positions[instrument.symbol] + open_lots
         lots = min(lots, instrument.largest_order, instrument.position_limit - exposure)
         if lots < 1 or price < 1:
             return

@@ -2,7 +2,7 @@
 
 import { attempt, get } from "../api.js";
 import { el, patch } from "../dom.js";
-import { dateAndTime, grouped, words } from "../format.js";
+import { dateAndTime, grouped, toLabel } from "../format.js";
 import { ladder } from "../ladder.js";
 import { errorNotice, facts, field, form, notice, panel } from "../widgets.js";
 
@@ -14,7 +14,7 @@ export function showHistory(root, query, signal) {
   const slider = el("input", { type: "range", min: 0, max: 0, disabled: "" });
   const [symbols, book, summary] = [el("datalist", { id: "symbols" }), el("div"), el("div")];
   let isLoading = false;
-  let isOutdated = false;
+  let needsReload = false;
   root.append(
     el(
       "section.panel.query",
@@ -24,13 +24,13 @@ export function showHistory(root, query, signal) {
         symbols,
         field("Log position", position),
         el("button.primary", "Show"),
-        field("From the start of the log to its end", slider),
+        field("Move through the log", slider),
       ),
     ),
     panel("past-book", "Order book", book),
     panel("summary", "Replay", [
       summary,
-      el("p.hint", "Replayed from the nearest checkpoint. The book includes every record below the position."),
+      el("p.hint", "Replayed from the nearest checkpoint. The book reflects every record before the position."),
     ]),
   );
   patch(book, notice("Choose an instrument", "Leave the position empty for the latest settled book."));
@@ -39,12 +39,12 @@ export function showHistory(root, query, signal) {
 
   /** Run one query at a time, because each costs the venue a process. */
   async function load() {
-    isOutdated = true;
+    needsReload = true;
     if (isLoading) return;
     isLoading = true;
     book.classList.add("outdated");
-    while (isOutdated && !signal.aborted) {
-      isOutdated = false;
+    while (needsReload && !signal.aborted) {
+      needsReload = false;
       await attempt(loadBook, showError, signal);
     }
     book.classList.remove("outdated");
@@ -56,7 +56,7 @@ export function showHistory(root, query, signal) {
     history.replaceState(null, "", `#/history?${new URLSearchParams(wanted)}`);
     if (!book.querySelector("table")) patch(book, notice("Replaying the log…"));
     const past = await get("operator/book", { ...wanted, depth: DEPTH }, signal);
-    if (isOutdated) return;
+    if (needsReload) return;
     Object.assign(slider, { disabled: false, max: past.end, value: past.position });
     patch(book, ladder(past, DEPTH));
     patch(summary, describe(past));
@@ -85,7 +85,7 @@ export function showHistory(root, query, signal) {
 function describe({ symbol, status, partition, position, end, time }) {
   return facts([
     ["Symbol", symbol],
-    ["Status", words(status)],
+    ["Status", toLabel(status)],
     ["Partition", partition],
     ["Log position", grouped(position)],
     ["Settled end", grouped(end)],

@@ -7,7 +7,7 @@ import { errorNotice, notice, panel, scroller, table } from "../widgets.js";
 
 const EXPLANATION =
   "Totals include held amounts. Every settled trade is booked, even if it overdraws an account. " +
-  "The accounts that start with @ are the venue's own.";
+  "Accounts whose names start with @ belong to the venue.";
 
 export function showLedger(root, query, signal) {
   const cursor = query.get("cursor") ?? "";

@@ -4,15 +4,15 @@ import { get, poll } from "../api.js";
 import { Chart } from "../chart.js";
 import { el, patch } from "../dom.js";
 import { subscribe } from "../feed.js";
-import { dateAndTime, grouped, like, timeOfDay } from "../format.js";
+import { dateAndTime, formatLike, grouped, timeOfDay } from "../format.js";
 import { ladder } from "../ladder.js";
 import { errorNotice, facts, notice, panel, scroller, status, table } from "../widgets.js";
 
 const INTERVALS_S = { "1s": 1, "5s": 5, "1m": 60, "5m": 300, "1h": 3600 };
 const FEED_DEPTH = 20;
 const LADDER_ROW_PX = 22;
-const YOUNG_CANDLES = 24;
-let chosenInterval = null; // outlives the view
+const MIN_5S_CANDLES = 24; // with fewer, the chart opens at 1s
+let chosenInterval = null; // kept when the user leaves the view
 
 export function showMarket(root, query, signal) {
   let screen = null;
@@ -122,7 +122,7 @@ class MarketScreen {
     const key = [interval, limit, this.#feed.book.trades.at(-1)?.id].join();
     if (key === this.#chartKey) return;
     const { candles } = await get("candles", { symbol, interval, limit }, signal);
-    this.#interval ??= candles.length < YOUNG_CANDLES ? "1s" : "5s";
+    this.#interval ??= candles.length < MIN_5S_CANDLES ? "1s" : "5s";
     if (this.#interval !== interval) return;
     this.#chartKey = key;
     this.chart.show(candles, INTERVALS_S[interval], tick);
@@ -186,7 +186,7 @@ function change(instrument, withAmount) {
   ][Math.sign(last - open) + 1];
   const size = Math.abs(last - open);
   const percent = Number(open) ? `${sign}${((100 * size) / Math.abs(open)).toFixed(2)}%` : "–";
-  return el(`span.change.${direction}`, withAmount ? `${sign}${like(size, last)} (${percent})` : percent);
+  return el(`span.change.${direction}`, withAmount ? `${sign}${formatLike(size, last)} (${percent})` : percent);
 }
 
 function instrumentRow(instrument, isSelected) {

@@ -2,14 +2,14 @@
 
 import { get, poll } from "../api.js";
 import { el, patch } from "../dom.js";
-import { compact, timeOfDay, words } from "../format.js";
-import { mark, notice, panel, scroller, status, table } from "../widgets.js";
+import { compact, timeOfDay, toLabel } from "../format.js";
+import { HEALTH_SEVERITIES, healthStatus, mark, notice, panel, scroller, status, table } from "../widgets.js";
 
-export const HEALTH_LEVELS = { ok: "ok", degraded: "warning", failed: "error", down: "error" };
-const EVENT_LEVELS = { info: "ok", warning: "warning", error: "error" };
+const EVENT_SEVERITIES = { info: "ok", warning: "warning", error: "error" };
 const RECENT_MS = 30_000; // how long a restarted process stays highlighted
 
-// The known stages in reading order. Others, such as projections and auditors, go below the decoders.
+// The known stages in reading order: id, column, row, title, purpose and the heading of the lag column.
+// Others, such as projections and auditors, go below the decoders.
 const STAGES = new Map(
   [
     ["gateway", 1, 2, "Gateways", "FIX messages received", "In flight"],
@@ -56,7 +56,7 @@ export function showPipeline(root, _query, signal) {
       stages.map((stage) => card(stage, pipeline)),
     );
     drawWires(wires, cards, stages);
-    patch(health, status(HEALTH_LEVELS[pipeline.health], pipeline.health === "ok" ? "OK" : words(pipeline.health)));
+    patch(health, healthStatus(pipeline.health));
     const alert = pipeline.events.find(
       (event) => event.process && event.severity !== "info" && isRecent(event, pipeline),
     );
@@ -81,7 +81,7 @@ function place(stages) {
     ...known.map((stage) => ({ ...stage, ...STAGES.get(stage.id) })),
     ...others.map((stage, index) => {
       const purpose = [`Reads ${stage.inputs}`, ...stage.outputs.map((id) => `writes ${id}`)].join(", ");
-      return { ...stage, column: 3, row: 5 + index, title: words(stage.id.split(":")[0]), purpose, lagTitle: "Lag" };
+      return { ...stage, column: 3, row: 5 + index, title: toLabel(stage.id.split(":")[0]), purpose, lagTitle: "Lag" };
     }),
   ];
   const rank = (key, value) => new Set(placed.map((stage) => stage[key]).filter((it) => it <= value)).size;
@@ -106,7 +106,7 @@ function card(stage, pipeline) {
       el(
         "th",
         { scope: "row" },
-        mark(HEALTH_LEVELS[component.state]),
+        mark(HEALTH_SEVERITIES[component.state]),
         name(component),
         restarts > 0 && el("span.restarts", { title: "Restarts" }, `↻${restarts}`),
       ),
@@ -140,7 +140,7 @@ function drawWires(svg, cards, stages) {
     svg,
     drawn.map(([from, to, { components }]) => {
       const path = document.createElementNS(svg.namespaceURI, "path");
-      path.setAttribute("d", route(from, to));
+      path.setAttribute("d", wirePath(from, to));
       path.setAttribute(
         "class",
         components.every(({ state }) => state === "down")
@@ -155,21 +155,21 @@ function drawWires(svg, cards, stages) {
 }
 
 /** Return a path with an arrowhead. The two directions between a pair of stages run side by side. */
-function route(from, to) {
+function wirePath(from, to) {
   const [a, b] = [from.box, to.box];
   if (from.column === to.column) {
-    const way = Math.sign(to.row - from.row);
+    const sign = Math.sign(to.row - from.row);
     const isTwoWay = [from, to].some(({ inputs, outputs }) => inputs.some((id) => outputs.includes(id)));
-    const x = a.offsetLeft + a.offsetWidth / 2 + (isTwoWay ? 10 * way : 0);
+    const x = a.offsetLeft + a.offsetWidth / 2 + (isTwoWay ? 10 * sign : 0);
     const [start, end] =
-      way > 0 ? [a.offsetTop + a.offsetHeight, b.offsetTop] : [a.offsetTop, b.offsetTop + b.offsetHeight];
-    return `M${x} ${start}V${end - way}m-4 ${-5 * way}l4 ${5 * way}l4 ${-5 * way}`;
+      sign > 0 ? [a.offsetTop + a.offsetHeight, b.offsetTop] : [a.offsetTop, b.offsetTop + b.offsetHeight];
+    return `M${x} ${start}V${end - sign}m-4 ${-5 * sign}l4 ${5 * sign}l4 ${-5 * sign}`;
   }
-  const way = Math.sign(to.column - from.column);
+  const sign = Math.sign(to.column - from.column);
   const [start, end] =
-    way > 0 ? [a.offsetLeft + a.offsetWidth, b.offsetLeft] : [a.offsetLeft, b.offsetLeft + b.offsetWidth];
+    sign > 0 ? [a.offsetLeft + a.offsetWidth, b.offsetLeft] : [a.offsetLeft, b.offsetLeft + b.offsetWidth];
   const [y1, y2] = [a, b].map((box) => box.offsetTop + 30);
-  return `M${start} ${y1}H${(start + end) / 2}V${y2}H${end - way}m${-5 * way} -4l${5 * way} 4l${-5 * way} 4`;
+  return `M${start} ${y1}H${(start + end) / 2}V${y2}H${end - sign}m${-5 * sign} -4l${5 * sign} 4l${-5 * sign} 4`;
 }
 
 function problemList(problems) {
@@ -183,7 +183,7 @@ function problemList(problems) {
 
 function eventList(events) {
   const rows = events.map(({ time, severity, message }) =>
-    el("li", el("time.muted", timeOfDay(time)), mark(EVENT_LEVELS[severity]), el("span", message)),
+    el("li", el("time.muted", timeOfDay(time)), mark(EVENT_SEVERITIES[severity]), el("span", message)),
   );
   return rows.length ? el("ul.lines", rows) : notice("No events yet");
 }

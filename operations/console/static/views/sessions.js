@@ -2,14 +2,14 @@
 
 import { get, poll } from "../api.js";
 import { el, patch } from "../dom.js";
-import { dateAndTime, grouped, words } from "../format.js";
+import { dateAndTime, grouped, toLabel } from "../format.js";
 import { errorNotice, notice, panel, scroller, status, table } from "../widgets.js";
 
 const SESSION_COLUMNS = [
   ["Session", (session) => el("b", session.name), "title"],
   ["State", (session) => (session.gateway ? status("ok", "Connected") : status("idle", "Not connected")), "aside"],
   ["Participant", (session) => session.participant],
-  ["Purpose", (session) => words(session.purpose)],
+  ["Purpose", (session) => toLabel(session.purpose)],
   ["Gateway", (session) => session.gateway],
   ["Next in", (session) => grouped(session.next_in), "number"],
   ["Next out", (session) => grouped(session.next_out), "number"],

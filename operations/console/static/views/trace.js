@@ -2,7 +2,7 @@
 
 import { attempt, get } from "../api.js";
 import { el, patch } from "../dom.js";
-import { grouped, timeOfDay, words } from "../format.js";
+import { grouped, timeOfDay, toLabel } from "../format.js";
 import { errorNotice, field, form, notice, panel, scroller, table } from "../widgets.js";
 
 const ORDER_COLUMNS = [
@@ -11,7 +11,7 @@ const ORDER_COLUMNS = [
   ["Session", (order) => order.session],
   ["ClOrdID", (order) => order.cl_ord_id, "wraps"],
   ["Symbol", (order) => order.symbol],
-  ["Side", ({ side }) => el(side === "buy" ? "span.up" : "span.down", words(side))],
+  ["Side", ({ side }) => el(side === "buy" ? "span.up" : "span.down", toLabel(side))],
   ["Quantity", (order) => grouped(order.quantity), "number"],
   ["Price", (order) => grouped(order.price) ?? "Market", "number"],
 ];
@@ -74,7 +74,7 @@ function recordColumns(first) {
   const microseconds = ({ time }) => Date.parse(`${time.slice(0, 19)}Z`) * 1000 + Number(time.slice(20, 26));
   const elapsed = (record) => `+${grouped(((microseconds(record) - microseconds(first)) / 1000).toFixed(3))} ms`;
   return [
-    ["Record", (record) => el("b", words(record.kind)), "title"],
+    ["Record", (record) => el("b", toLabel(record.kind)), "title"],
     ["Elapsed", elapsed, "number.aside"],
     ["Time (UTC)", (record) => timeOfDay(record.time, 6), "muted.minor"],
     ["Partition", (record) => record.partition],

@@ -10,7 +10,7 @@ from exchange.records.trading.market_data import BookChanged, InstrumentDefined,
 from exchange.records.trading.order_entry import Side
 from operations.console.public.messages import Subscribe
 from operations.console.public.presenter import Market
-from operations.console.public.subscriptions import StreamSession, send_updates
+from operations.console.public.subscriptions import Subscriber, send_updates
 
 
 def trade(second: int, price: int) -> BookChanged:
@@ -26,7 +26,7 @@ def build_market(*records: BookChanged) -> Market:
 
 def test_longer_candles_are_merged_from_shorter_ones() -> None:
     market = build_market(trade(5, 10), trade(6, 14), trade(7, 8), trade(9, 11), trade(20, 12))
-    assert list(map(astuple, market.find("ALFA").present_candles("5s", 10).candles)) == [
+    assert list(map(astuple, market.get_presenter("ALFA").present_candles("5s", 10).candles)) == [
         ("1970-01-01T00:00:05.000000Z", "10", "14", "8", "11", "8", 4),
         ("1970-01-01T00:00:20.000000Z", "12", "12", "12", "12", "2", 1),
     ]
@@ -34,13 +34,13 @@ def test_longer_candles_are_merged_from_shorter_ones() -> None:
 
 def test_partly_dropped_candle_is_omitted() -> None:
     market = build_market(*(trade(second, 10) for second in range(902)))
-    first = market.find("ALFA").present_candles("5s", 1000).candles[0]
+    first = market.get_presenter("ALFA").present_candles("5s", 1000).candles[0]
     assert (first.start, first.trades) == ("1970-01-01T00:00:05.000000Z", 5)
 
 
 def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
     market, sent = build_market(trade(5, 10)), []
-    session = StreamSession(sent.append, 1)
+    session = Subscriber(sent.append, 1)
     assert json.loads(session.handle(Subscribe("ALFA"), market))["statistics"]["last"] == "10"
     send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
     assert list(map(json.loads, sent)) == [
