@@ -1,6 +1,6 @@
 """The HTTP application of the monitor: metrics, health, the public API and the console's files."""
 
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
@@ -12,7 +12,9 @@ from exchange.telemetry.health import FAILED
 from operations.config.http_limits import HttpLimits
 from operations.console.access import check_access
 from operations.console.errors import send_errors
+from operations.console.openapi import build_openapi
 from operations.console.operator_routes import list_console_routes
+from operations.console.public.routes import OPENAPI_PATH
 from operations.console.public.server import PublicApi
 from operations.console.public.source import MarketDataSource
 from operations.monitoring.monitor import Monitor
@@ -41,6 +43,7 @@ def build_application(monitor: Monitor, source: MarketDataSource) -> web.Applica
             web.get("/metrics", partial(_serve_metrics, monitor)),
             web.get("/health/live", _serve_liveness),
             web.get("/health/ready", partial(_serve_readiness, monitor)),
+            web.get(OPENAPI_PATH, _serve_openapi),
             web.get("/", partial(_serve_file, _STATIC / "index.html")),
             *_list_static_routes(),
             *PublicApi(source, monitor.config.limits.select(HttpLimits)).list_routes(),
@@ -78,3 +81,12 @@ async def _serve_liveness(_request: web.Request) -> web.Response:
 async def _serve_readiness(monitor: Monitor, _request: web.Request) -> web.Response:
     health = monitor.health
     return web.json_response(msgspec.to_builtins(health), status=503 if health.status == FAILED else 200)
+
+
+async def _serve_openapi(_request: web.Request) -> web.Response:
+    return web.Response(body=_encode_openapi(), content_type="application/json")
+
+
+@cache
+def _encode_openapi() -> bytes:
+    return msgspec.json.encode(build_openapi())

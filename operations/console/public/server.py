@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Mapping
-from functools import cache, partial
+from functools import partial
 
 import msgspec
 from aiohttp import WSCloseCode, web
@@ -12,7 +12,6 @@ from exchange.market_data.updates import InstrumentUpdate
 from operations.config.http_limits import HttpLimits
 from operations.console.public.connection import WebSocketConnection
 from operations.console.public.messages import is_full_depth
-from operations.console.public.openapi import build_openapi
 from operations.console.public.pacer import Pacer
 from operations.console.public.routes import OPENAPI_PATH, ROUTES, STREAM_PATH, Handler
 from operations.console.public.source import MarketDataSource
@@ -41,7 +40,6 @@ class PublicApi:
         return [
             *(web.get(path, partial(self._serve_query, handler)) for path, handler in ROUTES.items()),
             web.get(STREAM_PATH, self._serve_stream, allow_head=False),
-            web.get(OPENAPI_PATH, _serve_openapi),
         ]
 
     async def _serve_query(self, handler: Handler, request: web.Request) -> web.StreamResponse:
@@ -101,12 +99,3 @@ class PublicApi:
             self._heartbeat = None
         for connection in self._connections.values():
             connection.close(WSCloseCode.SERVICE_RESTART, "the market data feed has stopped; reconnect and subscribe")
-
-
-async def _serve_openapi(_request: web.Request) -> web.Response:
-    return web.Response(body=_encode_openapi(), content_type="application/json")
-
-
-@cache
-def _encode_openapi() -> bytes:
-    return msgspec.json.encode(build_openapi())

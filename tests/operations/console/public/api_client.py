@@ -11,7 +11,7 @@ from typing import Any
 import aiohttp
 from jsonschema import Draft202012Validator
 
-from operations.console.public.openapi import build_openapi
+from operations.console.openapi import build_openapi
 from tests.operations.running_demo import DEADLINE_S, RunningVenue
 
 Json = dict[str, Any]
