@@ -13,7 +13,7 @@ from operations.config.http_limits import HttpLimits
 from operations.console.public.messages import is_full_depth
 from operations.console.public.pacer import Pacer
 from operations.console.public.source import MarketDataSource
-from operations.console.public.subscriptions import Subscriber, parse_message
+from operations.console.public.subscriptions import WebSocketSubscriber, parse_message
 from operations.ledger.api.errors import ApiError
 
 log = logger()
@@ -49,7 +49,7 @@ class WebSocketConnection:
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self.subscriber = Subscriber(self._enqueue, limits.websocket_subscriptions)
+        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions)
 
     async def serve(self) -> web.StreamResponse:
         """Upgrade the request, and serve it until either side closes. Raise ApiError if it is not an upgrade."""

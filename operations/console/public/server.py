@@ -15,7 +15,7 @@ from operations.console.public.messages import is_full_depth
 from operations.console.public.pacer import Pacer
 from operations.console.public.routes import OPENAPI_PATH, ROUTES, STREAM_PATH, Handler
 from operations.console.public.source import MarketDataSource
-from operations.console.public.subscriptions import Subscriber, send_heartbeats, send_updates
+from operations.console.public.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.parameters import decode_parameters
 
@@ -30,7 +30,7 @@ class PublicApi:
         self._limits = limits
         self._pacer = Pacer()
         self._unsent_bytes = 0
-        self._connections: dict[Subscriber, WebSocketConnection] = {}
+        self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._heartbeat: asyncio.TimerHandle | None = None
         source.listeners.append(self._send_updates)
         source.on_interrupted.append(self._close_connections)

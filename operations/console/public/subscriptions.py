@@ -31,7 +31,7 @@ class _Subscription:
     """The book sequence number of the latest message sent."""
 
 
-class Subscriber:
+class WebSocketSubscriber:
     """The state of one connection. `send` queues an update or heartbeat, and must not block."""
 
     def __init__(self, send: Callable[[bytes], None], max_subscriptions: int) -> None:
@@ -76,7 +76,9 @@ class Subscriber:
         return snapshot
 
 
-def send_updates(subscribers: Iterable[Subscriber], updates: Mapping[str, InstrumentUpdate], market: Market) -> None:
+def send_updates(
+    subscribers: Iterable[WebSocketSubscriber], updates: Mapping[str, InstrumentUpdate], market: Market
+) -> None:
     """Send the feed's updates. Each is encoded once per depth, however many subscribers it has."""
     encoded: dict[tuple[str, int], bytes | None] = {}
     for subscriber in subscribers:
@@ -91,7 +93,7 @@ def send_updates(subscribers: Iterable[Subscriber], updates: Mapping[str, Instru
                 subscription.book_sequence = update.instrument.sequence
 
 
-def send_heartbeats(subscribers: Iterable[Subscriber], market: Market, now_ns: int) -> None:
+def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: Market, now_ns: int) -> None:
     """Send a heartbeat to every subscriber."""
     fields = _encode_fields(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
     for subscriber in subscribers:

@@ -10,7 +10,7 @@ from exchange.records.trading.market_data import BookChanged, InstrumentDefined,
 from exchange.records.trading.order_entry import Side
 from operations.console.public.messages import Subscribe
 from operations.console.public.presenter import Market
-from operations.console.public.subscriptions import Subscriber, send_updates
+from operations.console.public.subscriptions import WebSocketSubscriber, send_updates
 
 
 def trade(second: int, price: int) -> BookChanged:
@@ -40,7 +40,7 @@ def test_partly_dropped_candle_is_omitted() -> None:
 
 def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
     market, sent = build_market(trade(5, 10)), []
-    session = Subscriber(sent.append, 1)
+    session = WebSocketSubscriber(sent.append, 1)
     assert json.loads(session.handle(Subscribe("ALFA"), market))["statistics"]["last"] == "10"
     send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
     assert list(map(json.loads, sent)) == [
