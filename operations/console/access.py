@@ -5,9 +5,9 @@ import reprlib
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from exchange.hosting.process_config import MonitorEntry
+from exchange.hosting.process_config import MonitorEntry, Permission
 from operations.ledger.api.errors import ApiError
-from operations.ledger.api.tokens import authenticate, check_permission
+from operations.ledger.api.tokens import authenticate, check_account, check_permission
 
 OPERATOR_PREFIX = "/api/v1/operator/"
 """The paths that show private data or are costly to serve."""
@@ -21,7 +21,7 @@ def check_access(entry: MonitorEntry, path: str, headers: Mapping[str, str], pee
     if path == "/metrics" or path.startswith("/health/"):
         return  # scrapers and probes use names that the operator cannot list in advance
     authority = headers.get("Host", "").lower()
-    host = _check_host(entry, authority)
+    _check_host(entry, authority)
     origin = headers.get("Origin")
     if origin is not None and origin.lower() not in (f"http://{authority}", f"https://{authority}"):
         message = (
@@ -33,21 +33,44 @@ def check_access(entry: MonitorEntry, path: str, headers: Mapping[str, str], pee
     # Browsers send no Origin with the request for an image or a script.
     if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
         raise ApiError("forbidden_origin", "another site may not request operator data; open the console itself")
+    if not _is_local(entry, headers, peer):
+        _check_token(entry, headers, "admin")
+
+
+def may_read_session_metrics(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> bool:
+    """Return whether a scrape gets the series that name sessions. Raise ApiError if its token is invalid."""
+    if _is_local(entry, headers, peer):
+        return True
+    if "Authorization" not in headers:
+        return False
+    _check_token(entry, headers, "read")
+    return True
+
+
+def _is_local(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> bool:
     # Behind a reverse proxy on the same machine, every peer is a loopback address.
     is_proxied = bool(entry.http_hosts) or any(name in headers for name in _PROXY_HEADERS)
-    if is_proxied or not all(map(_is_loopback, (entry.host, host, peer))):
-        tokens = {token.sha256: token for token in entry.tokens}
-        check_permission(authenticate(tokens, headers.get("Authorization", "")), "admin")
+    return not is_proxied and all(map(_is_loopback, (entry.host, _parse_host(headers.get("Host", "").lower()), peer)))
 
 
-def _check_host(entry: MonitorEntry, authority: str) -> str:
-    """Return the host of a Host header. DNS rebinding needs a name, so every IP address is allowed."""
+def _check_token(entry: MonitorEntry, headers: Mapping[str, str], permission: Permission) -> None:
+    tokens = {token.sha256: token for token in entry.tokens}
+    token = authenticate(tokens, headers.get("Authorization", ""))
+    check_permission(token, permission)
+    check_account(token, None)  # a token for some accounts belongs to a member
+
+
+def _parse_host(authority: str) -> str:
     match = _AUTHORITY.fullmatch(authority)
-    host = match[1] or match[2] if match else ""
+    return match[1] or match[2] if match else ""
+
+
+def _check_host(entry: MonitorEntry, authority: str) -> None:
+    """Check a Host header. DNS rebinding needs a name, so every IP address is allowed."""
+    host = _parse_host(authority)
     if _parse_address(host) is None and host not in ("localhost", entry.host.lower(), *entry.http_hosts):
         remedy = "use an IP address, or add the name to venue.http_hosts"
         raise ApiError("forbidden_host", f"Host {reprlib.repr(authority)} is not allowed; {remedy}")
-    return host
 
 
 def _parse_address(host: str) -> IPv4Address | IPv6Address | None:

@@ -10,7 +10,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from exchange.telemetry.health import FAILED
 from operations.config.http_limits import HttpLimits
-from operations.console.access import check_access
+from operations.console.access import check_access, may_read_session_metrics
 from operations.console.errors import send_errors
 from operations.console.openapi import build_openapi
 from operations.console.operator_routes import list_console_routes
@@ -69,8 +69,10 @@ async def _serve_file(file: Path, _request: web.Request) -> web.FileResponse:
     return web.FileResponse(file)
 
 
-async def _serve_metrics(monitor: Monitor, _request: web.Request) -> web.Response:
-    return web.Response(body=monitor.render_metrics(), headers={"Content-Type": CONTENT_TYPE_LATEST})
+async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response:
+    assert monitor.config.monitor is not None
+    has_sessions = may_read_session_metrics(monitor.config.monitor, request.headers, request.remote or "")
+    return web.Response(body=monitor.render_metrics(has_sessions), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
 async def _serve_liveness(_request: web.Request) -> web.Response:

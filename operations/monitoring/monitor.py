@@ -36,6 +36,7 @@ class Monitor:
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
         self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        self._metrics: dict[bool, bytes] = {}
         self._observer = PipelineObserver()
         self.pipeline = Pipeline(config.venue, datetime.now(UTC), self._health.status, {}, [], [], [])
 
@@ -71,6 +72,7 @@ class Monitor:
             emit("health changed", was=self._health.status, now=health.status, reasons=reasons)
         self._health = health
         self._collector.observe(self._poller.latest, health)
+        self._metrics.clear()
         self.pipeline = self._observer.observe(
             self.config, self._evaluator.gateways, self.polled, health, datetime.now(UTC)
         )
@@ -89,6 +91,12 @@ class Monitor:
         """Return the monitor's own status, which includes the health result for `ordinal status`."""
         return MonitorStatus(ready=True, health=self._health)
 
-    def render_metrics(self) -> bytes:
-        """Return the metrics in the Prometheus text format."""
-        return generate_latest(self._registry)
+    def render_metrics(self, has_sessions: bool) -> bytes:
+        """Return the metrics in the Prometheus text format, with or without the series that name sessions.
+
+        They are rendered once per poll, so that a flood of scrapes cannot occupy the event loop.
+        """
+        if has_sessions not in self._metrics:
+            lines = generate_latest(self._registry).splitlines(keepends=True)
+            self._metrics[has_sessions] = b"".join(line for line in lines if has_sessions or b'session="' not in line)
+        return self._metrics[has_sessions]

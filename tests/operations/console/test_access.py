@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from exchange.hosting.process_config import MonitorEntry, TokenEntry
-from operations.console.access import check_access
+from operations.console.access import check_access, may_read_session_metrics
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.tokens import hash_token
 
@@ -74,3 +74,15 @@ def test_operator_paths_need_an_admin_token_off_loopback(
     given = ({}, *({"Authorization": f"Bearer {secret}"} for secret in "XWA"))
     decisions = [decide(entry, PRIVATE, headers | token, peer) for token in given]
     assert decisions == ["unauthorized", "unauthorized", "forbidden", "served"]
+
+
+def test_session_metrics_need_any_valid_token_off_loopback() -> None:
+    assert may_read_session_metrics(LOOPBACK, {"Host": "localhost:9080"}, "127.0.0.1")
+    assert not may_read_session_metrics(LOOPBACK, {"Host": "evil.test"}, "127.0.0.1")
+    assert not may_read_session_metrics(PUBLIC, {"Host": "monitor"}, "10.0.0.7")
+    assert may_read_session_metrics(PUBLIC, {"Host": "monitor", "Authorization": "Bearer W"}, "10.0.0.7")
+    with pytest.raises(ApiError, match="unknown token"):
+        may_read_session_metrics(PUBLIC, {"Host": "monitor", "Authorization": "Bearer X"}, "10.0.0.7")
+    member = replace(PUBLIC, tokens=(TokenEntry("acme", hash_token("M"), "read", ("ACME",)),))
+    with pytest.raises(ApiError, match="only these accounts"):
+        may_read_session_metrics(member, {"Host": "monitor", "Authorization": "Bearer M"}, "10.0.0.7")

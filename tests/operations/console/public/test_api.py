@@ -130,6 +130,13 @@ async def test_foreign_host_and_origin_are_rejected(api: ApiClient) -> None:
         await api.connect(origin="http://evil.test")
 
 
+async def test_public_metrics_name_no_participant(api: ApiClient) -> None:
+    for headers, has_names in (({}, True), ({"X-Forwarded-For": "10.0.0.7"}, False)):
+        async with api.session.get("/metrics", headers=headers) as response:
+            text = await response.text()
+        assert ("ordinal_position{" in text, "ACME" in text) == (True, has_names)
+
+
 async def test_static_route_serves_no_other_file(api: ApiClient) -> None:
     for path in (
         "/static/",
