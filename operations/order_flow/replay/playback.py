@@ -76,4 +76,4 @@ class Playback:
             if code == "UNKNOWN_SYMBOL" and self._recording.symbol is not None:
                 raise UsageError(f"{problem}; pass --symbol with a symbol of the venue, such as ALFA in the demo")
             if code == SESSION_REJECT:  # it has no ClOrdID, so its request would stay unanswered
-                raise CheckFailedError(f"{self._recording.path}: the venue sent a Reject(3): {text}")
+                raise CheckFailedError(f"{self._recording.path}: the venue rejected a message: {text}")

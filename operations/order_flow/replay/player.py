@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gateway.fix.codec.fields import Fields
-from gateway.fix.dictionary.tags import EXECUTION_REPORT, REJECT
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, REJECT
 from operations.order_flow.replay.events import CancelEvent, Event, NewEvent, ReplaceEvent, Row, Skip
 from operations.order_flow.requests import (
     TERMINAL_STATUSES,
@@ -126,7 +126,7 @@ class Player:
 
     def on_message(self, fields: Fields) -> None:
         """Apply a message from the venue, which may queue a request. Reports of other runs are ignored."""
-        if fields[b"35"] == REJECT:
+        if fields[b"35"] == REJECT or (fields[b"35"] == BUSINESS_MESSAGE_REJECT and b"379" not in fields):
             self._count_reject(SESSION_REJECT, self.line, fields)
             return
         cl_ord_id = read_text(fields, b"790") or read_text(fields, b"379") or read_text(fields, b"11")

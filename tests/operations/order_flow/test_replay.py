@@ -166,6 +166,12 @@ def test_a_replay_that_cannot_work_stops(
     assert (returned, error.startswith(begins), error.endswith(f"{ends}\n")) == (code, True, True), error
 
 
+def test_a_replay_to_the_drop_copy_port_stops(venue: RunningVenue, replayer: Replayer) -> None:
+    options = ("--session", "ACME-DC", "--connect", f"127.0.0.1:{venue.port_base + 2}")
+    code, _, error = replayer.run(HEADER + "0,new,,ALFA,buy,1,1\n", *options)
+    assert (code, error.startswith("FILE: the venue rejected a message: NOT_ON_A_DROP_COPY")) == (1, True), error
+
+
 @pytest.mark.parametrize(
     ("victim", "price", "code", "error"),
     [("replay", "1.01", 1, "interrupted after line 2\n"), ("gateway-1", "1.02", 3, "lost: the venue closed it\n")],
