@@ -1,4 +1,4 @@
-"""A deterministic merge of several partitions into one sequence. Sans-I/O (decision 62).
+"""A deterministic merge of several partitions into one sequence. Sans-I/O (decision 61).
 
 The order is (sequencing time, partition name, position). It depends only on the records, and never on the order in
 which the partitions are read.

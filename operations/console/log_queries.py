@@ -54,8 +54,8 @@ class LogQueryRunner:
             raise ApiError("overloaded", f"{self._running} log queries are running (limits.console_queries); retry")
         self._running += 1
         try:
-            async with asyncio.timeout(limits.console_query_timeout_ms / 1000):
-                return msgspec.json.decode(await _run_child(config, query), type=result)
+            output = await _run_child(config, query, limits.console_query_timeout_ms / 1000)
+            return msgspec.json.decode(output, type=result)
         except TimeoutError as error:
             limit = f"{limits.console_query_timeout_ms} ms (limits.console_query_timeout_ms)"
             raise ApiError("query_timeout", f"the query took over {limit}; use the command line instead") from error
@@ -63,7 +63,8 @@ class LogQueryRunner:
             self._running -= 1
 
 
-async def _run_child(config: ProcessConfig, query: LogQuery) -> bytes:
+async def _run_child(config: ProcessConfig, query: LogQuery, timeout_s: float) -> bytes:
+    # The timeout excludes the spawn, because cancelling that would return before the child has exited.
     child = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", _ENTRY_MODULE, str(config.path)),
         stdin=asyncio.subprocess.PIPE,
@@ -73,7 +74,7 @@ async def _run_child(config: ProcessConfig, query: LogQuery) -> bytes:
     try:
         with contextlib.suppress(ProcessLookupError):
             os.setpriority(os.PRIO_PROCESS, child.pid, _NICENESS)
-        output, _ = await child.communicate(msgspec.json.encode(query))
+        output, _ = await asyncio.wait_for(child.communicate(msgspec.json.encode(query)), timeout_s)
     finally:
         if child.returncode is None:
             child.kill()

@@ -1,4 +1,4 @@
-"""Reads the trade tapes of all symbol partitions as one sequence, for a trading day or from a cut (decision 62)."""
+"""Reads the trade tapes of all symbol partitions as one sequence, for a trading day or from a cut (decision 61)."""
 
 import re
 from collections.abc import Iterator, Mapping

@@ -103,7 +103,7 @@ class Sequencer:
         self.settle_level = settle_level
         self._committers = committers
         self._levels = range(1, len(committers) + 2)
-        # Strictly later than the whole log, so that new records never reorder a merge of the old ones (decision 62).
+        # Strictly later than the whole log, so that new records never reorder a merge of the old ones (decision 61).
         self._now = Nanoseconds(max(table.sequencing_time for table in self.log.reader.partitions.values()) + 1)
         self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0

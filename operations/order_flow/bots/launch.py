@@ -25,7 +25,7 @@ def plan_bots(venue: Venue, data_dir: Path) -> BotPlan:
     ledgers = venue.processes_in_family("ledger")
     return BotPlan(
         host=_LOOPBACK.get(venue.host, venue.host),
-        port=venue.processes_in_family("gateway")[0].ports["order_entry"],
+        port=next(each.ports["order_entry"] for each in venue.processes.values() if "order_entry" in each.ports),
         target=venue.comp_id,
         password=bots.password,
         seed=bots.seed,
