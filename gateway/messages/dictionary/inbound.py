@@ -31,20 +31,27 @@ AF 1 241-247 256 305-313 315-318 336 362-365 435 436 453 457 462 463 542 584 585
   882-887 941
 AD 11 17 37 58 150 263 336 354 355 442 453 527 555 568 569 571 573 578-580 625 668 711 715 725 726 788 818 820 828-830
   855 869 870 880 898 913-919 943
-V 286 386 546 547 812 815
-e 15 205 336 555 625 668 711 869 870
+V 286 386 453 546 547 812 815
+e 15 205 336 555 625 668 711 788 869 870 898 913-919
 x 15 58 336 354 355 555 625 668 711 788 869 870 898 913-919
 BW 58 354 355 453
 A 384
 """
-"""The tags that FIX 4.2 and FIX 4.4 define for each request, whether or not the venue supports them.
+"""The tags that FIX 4.2 and FIX 4.4 define for each request, and those of them that FIX 5.0 SP2 adds to V and e.
 
-They pass session-level validation, and `order_tags` then decides on a business-level reject. `*` stands for every
+They pass session-level validation even if unsupported, and may then get a business-level reject. `*` stands for every
 MsgType here except A and BW, which name no instrument.
 """
 
-_RELATED_SYMBOL_TAGS: Final = frozenset(b"15 63 64 205 271 336 537 555 711 1151 1227".split())
-"""The members of NoRelatedSym(146) in a MarketDataRequest, other than the instrument's tags."""
+_RELATED_SYMBOL_TAGS: Final = """
+15 63 64 205 218 220-222 271 336 537 555 662 663 668 699 711 761 788 869 870 898 913-919 965-971 996 997 1018 1049 1079
+1146 1147 1151 1184-1186 1191-1200 1227 1242 1244 1435 1439 1449-1452 1457 1458 1478-1483 1500 1513 1524 1525 1527 1575
+1577 1580 1581 1647 1678 1687 1697 1698 1716 1717 1739 1787 1866 1938-1970 1976 2001 2002 2140-2145 2210 2304 2353
+2574-2579 2600-2603 2681 2685 2714-2716 2728-2732 2734-2738 2746 2752 2753 2879 2891 2897 2904-2907 2950 2952 2962 40019
+40022 40040 40042 40046 40049 40090 40181 40204 40278 40921 40922 41087-41092 41094 41096 41106-41116 41118-41137 41140
+41142-41152 41230 41232-41236 42296 42590-42597 42775 42777-42783
+"""
+"""The members of NoRelatedSym(146) in a MarketDataRequest of any version, other than those of `*`."""
 
 _FIX_5_0_SP2: Final = b"9"
 """The only ApplVerID(1128) that the venue accepts."""
@@ -56,7 +63,7 @@ def _build_dictionary(version: Version) -> DataDictionary:
     standard = {msg_type: frozenset(expand_ranges(texts)) for msg_type, *texts in split_rows(_STANDARD_TAGS)}
     # NoRelatedSym has a different layout in each message type, so it is not among GROUPS.
     market_data_groups = GROUPS | {
-        b"146": GroupDefinition(Tag.SYMBOL, standard["*"] | _RELATED_SYMBOL_TAGS, GROUPS),
+        b"146": GroupDefinition(Tag.SYMBOL, standard["*"].union(expand_ranges(_RELATED_SYMBOL_TAGS.split())), GROUPS),
         b"267": GroupDefinition(b"269", frozenset((b"269",)), GROUPS),
     }
     messages = {}

@@ -25,6 +25,7 @@ from gateway.fix.codec.fields import FieldViolation
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG
 from gateway.fix.dictionary.version import Version
 from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.market_data.encoder import MarketDataEncoder
@@ -239,6 +240,14 @@ def test_every_message_for_a_request_reverses_its_routing_fields(version: Versio
     sent += client.request("x", f"{route}320=L2|559=1|")
     sent += client.publish(level(Side.BUY, 990, 1), PhaseChanged("ALFA", 7, NOW, TradingPhase.HALTED))
     assert [text[:22] for text in sent] == [f"35={msg_type}|57=DESK|128=FUND|" for msg_type in "WYfjyyXf"]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_every_standard_tag_of_a_request_is_parsed(version: Version) -> None:
+    stock, ours = stock_of(version).messages, VENUE_DICTIONARIES[version.begin_string.encode()].messages
+    for msg_type in stock.keys() & set("Vex"):
+        assert {b"%d" % tag for tag in stock[msg_type] if tag <= LAST_FIX_4_4_TAG} <= ours[msg_type.encode()].tags
+    assert {b"%d" % tag for tag in stock["V"][146][1]} <= ours[b"V"].groups[b"146"].tags
 
 
 def test_instrument_descriptions_are_accepted_and_qualifiers_are_rejected() -> None:
