@@ -80,6 +80,10 @@ def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -
     if streams.delivery_interval_ms > (longest_ms := limits.select(SupervisionLimits).stale_after_ms // 2):
         allowed = f"at most {longest_ms}, half of limits.stale_after_ms"
         errors.add("limits.delivery_interval_ms", f"{streams.delivery_interval_ms} is too large; allowed: {allowed}")
+    market_data = limits.select(MarketDataLimits)
+    if market_data.conflation_ms > (longest_ms := market_data.market_data_stale_ms // 2):
+        allowed = f"at most {longest_ms}, half of limits.market_data_stale_ms"
+        errors.add("limits.conflation_ms", f"{market_data.conflation_ms} is too large; allowed: {allowed}")
     for key, value, bound_key, bound in (
         ("record_bytes", streams.record_bytes, "block_bytes", streams.block_bytes),
         ("block_bytes", streams.block_bytes, "frame_bytes", streams.frame_bytes),

@@ -100,4 +100,4 @@ def _name_survivors(process: str, health: Health, roles: Mapping[str, tuple[str,
         if other != process
         and any(str(role) in alive and (role.kind, role.partition) in pairs for role in map(Role.parse, texts))
     ]
-    return f"; its replicas continue in {', '.join(survivors)}" if survivors else ""
+    return f"; processing continues in {', '.join(survivors)}" if survivors else ""

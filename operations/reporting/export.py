@@ -52,7 +52,9 @@ class ExportedFile(msgspec.Struct, frozen=True):
 def check_format(file_format: FileFormat) -> None:
     """Raise UsageError if the format needs a library that is not installed."""
     if file_format is FileFormat.PARQUET and find_spec("pyarrow") is None:
-        raise UsageError("--format: parquet needs pyarrow; run: pip install 'ordinal-exchange[parquet]'")
+        raise UsageError(
+            "--format: parquet needs pyarrow; in the source directory, run: .venv/bin/pip install -e '.[parquet]'"
+        )
 
 
 def export_events(

@@ -59,7 +59,7 @@ class Recording:
         file_format: LobsterFormat | OrderCsvFormat | None = None
         for line, cells in self._read_cells():
             try:
-                if file_format is None and not cells[0][:1].isdigit():
+                if file_format is None and not any(cell[:1].isdigit() for cell in cells):
                     file_format = OrderCsvFormat(cells, self.symbol)
                     continue
                 file_format = file_format or LobsterFormat(self._resolve_symbol())

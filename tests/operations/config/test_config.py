@@ -523,3 +523,8 @@ def test_default_account_must_belong_to_the_same_participant(tmp_path: Path) -> 
 def test_a_stall_timeout_below_the_minimum_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"limits\.stall_timeout_ms: 50 is too small; allowed: at least 300"):
         load_venue(write_demo(tmp_path, append="\n[limits]\nstall_timeout_ms = 50\n"))
+
+
+def test_a_conflation_interval_that_would_make_the_feed_stale_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"limits\.conflation_ms: 3000 is too large; allowed: at most 2500"):
+        load_venue(write_demo(tmp_path, append="\n[limits]\nconflation_ms = 3000\n"))

@@ -193,7 +193,7 @@ async def test_pipeline_shows_a_replica_carry_on(page: Page, traded: TradedVenue
         await expect(page.locator(".problems")).to_contain_text("matcher:sym-1:a matcher-a did not answer within 2 s")
         await expect(page.locator("#health")).to_contain_text("Degraded")
     os.kill(traded.venue.pids()["matcher-a"], signal.SIGKILL)
-    event = "matcher-a exited with signal SIGKILL; its replicas continue in matcher-b"
+    event = "matcher-a exited with signal SIGKILL; processing continues in matcher-b"
     await expect(page.locator(".events")).to_contain_text(event)
     await expect(page.locator(f"{first}.ok .restarts")).to_have_text("↻1")
     await expect(page.locator("#health")).to_contain_text("Healthy")

@@ -120,7 +120,7 @@ def test_a_restart_between_two_polls_is_an_event() -> None:
         pipeline = rounds.advance({NODE: node(deaths)})
     assert messages(pipeline) == [
         "health is ok",
-        "matcher-a exited with signal SIGKILL; its replicas continue in matcher-b",
+        "matcher-a exited with signal SIGKILL; processing continues in matcher-b",
         "matcher-a is running again",
     ]
 
@@ -133,7 +133,7 @@ def test_without_a_supervisor_a_new_start_time_is_a_restart() -> None:
     assert pipeline.problems["matcher:sym-1:a"] == "matcher-a is not running"
     pipeline = rounds.advance({"matcher-a": {"started": 5}})
     assert messages(pipeline)[1:] == [
-        "matcher-a does not respond; its replicas continue in matcher-b",
+        "matcher-a does not respond; processing continues in matcher-b",
         "health is degraded",
         "matcher-a is running again",
         "health is ok",

@@ -59,6 +59,7 @@ def test_csv_columns_may_be_quoted_and_in_any_order(tmp_path: Path) -> None:
         (b"\x1f\x8b\x08", ":1: not UTF-8 text; decompress or convert the file"),
         (b"1" * 5000, ":1: no end of line; allowed: lines of up to 4096 bytes"),
         (b"1,1,7,100,105000,1\r2,3,7,100,105000,1\r", ":1: no end of line"),
+        (b"x,1,7,100,105000,1\n", ':1: time: "x" is not allowed'),
         (b"time,account\n", ':1: column: "account" is not allowed; allowed: time, action, '),
         (b"time,action\n", ":1: column order_id: missing; allowed: a header with at least time, action, "),
         (HEADER + b"0,new,a,X,buy,1", ':2: number of fields: "6" is not allowed; allowed: 8, as in the header'),

@@ -86,11 +86,12 @@ class MarketScreen {
     signal.addEventListener("abort", () => this.#subscription.abort());
   }
 
-  /** Until the user chooses an instrument, show the first one that has traded. */
+  /** Until the user chooses an instrument, show the one with the most trades. */
   showInstruments(instruments) {
     this.#instruments = instruments;
     const wanted = instruments.find(({ symbol }) => symbol === this.#wanted);
-    const next = wanted ?? instruments.find(hasTraded) ?? instruments.find((it) => it.bid || it.ask) ?? instruments[0];
+    const [busiest] = instruments.filter(hasTraded).sort((a, b) => b.statistics.trades - a.statistics.trades);
+    const next = wanted ?? busiest ?? instruments.find((it) => it.bid || it.ask) ?? instruments[0];
     if (hasTraded(next)) this.#wanted = next.symbol;
     const isNew = next.symbol !== this.#instrument?.symbol;
     this.#instrument = next;

@@ -57,6 +57,7 @@ export function showPipeline(root, _query, signal) {
     );
     drawWires(wires, cards, stages);
     patch(health, healthStatus(pipeline.health));
+    patch(document.getElementById("health"), healthStatus(pipeline.health)); // the header polls less often
     const alert = pipeline.events.find(
       (event) => event.process && event.severity !== "info" && isRecent(event, pipeline),
     );
