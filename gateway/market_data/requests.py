@@ -16,8 +16,8 @@ REQUEST_ID_TAGS: Final = {MARKET_DATA_REQUEST: b"262", SECURITY_STATUS_REQUEST: 
 
 _UNSUPPORTED_TAGS: Final = (b"286", b"386", b"546", b"812", b"815", b"1070", b"1310", b"2447")
 """Filters and instructions of a MarketDataRequest that the venue does not apply."""
-_QUALIFIER_TAGS: Final = (b"64", b"65", b"200", b"201", b"202", b"205", b"336", b"541", b"555", b"711")
-"""Tags that select something other than the symbol's own market, such as a future, an option or a trading session."""
+_QUALIFIER_TAGS: Final = (b"64", b"65", b"200", b"201", b"202", b"205", b"271", b"336", b"541", b"555", b"711")
+"""Tags that select something other than the symbol's own market, such as a future, a size or a trading session."""
 
 
 class RequestType(StrEnum):
@@ -88,6 +88,8 @@ def parse_book_request(
         raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_UPDATE_TYPE, fields, b"265", "0 1")
     if fields.get(b"266", b"Y") != b"Y":
         raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_AGGREGATION, fields, b"266", "Y")
+    if fields.get(b"1021", b"2") not in (b"1", b"2"):  # MDBookType: top of book and price depth follow from 264
+        raise _unsupported(b"1021")
     wanted = set()
     for entry in group_entries(fields, b"267") or ({},):
         if entry.get(b"269") not in entry_types:

@@ -260,6 +260,16 @@ def test_instrument_descriptions_are_accepted_and_qualifiers_are_rejected() -> N
     assert client.request("x", "320=L1|559=4|200=202612|") == [f"35=j|45=2|372=x|379=L1|380=0|{text}"]
 
 
+@pytest.mark.parametrize("field", ["1021=3", "271=500"])
+def test_order_depth_and_size_filters_are_rejected(field: str) -> None:
+    text = (
+        f"58=MD_UNSUPPORTED_TAG: the venue does not apply this filter or instruction (omit tag {field.split('=')[0]})|"
+    )
+    assert Client(Version.FIX_5_0_SP2).request("V", f"262=M1|263=0|264=0|{BOOK}{ALFA}{field}|") == [
+        f"35=Y|262=M1|{text}"
+    ]
+
+
 def test_request_id_is_reusable_only_after_unsubscribe() -> None:
     client = Client()
     client.request("V", f"262=M1|263=1|264=1|{BOOK}{ALFA}")
