@@ -237,7 +237,7 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     purposes: tuple[str, ...] = ("order_entry",)
     """The session purposes for which the gateway has a port. `sessions` has only those."""
     stale_market_data: list[str] = []
-    """The partitions that its market data subscribers have been told are stale."""
+    """The partitions that it has reported to its market data subscribers as stale."""
 
 
 # --- the ledger service

@@ -95,7 +95,7 @@ class FixSubscriber:
         self._pending: dict[tuple[_Subscription, str], None] = {}
         """The snapshots to send, in order."""
         self._announced_stale: dict[str, bool | None] = {}
-        """By partition: what the client was last told, or None if a gap fill may have replaced that News."""
+        """By partition: the staleness last reported to the client, or None if a gap fill may have replaced that News."""
 
     @property
     def subscription_count(self) -> int:
@@ -105,7 +105,7 @@ class FixSubscriber:
     # --- requests
 
     def clear(self) -> None:
-        """End all subscriptions, and forget what the client was told."""
+        """End all subscriptions, and forget which partitions were reported as stale."""
         self._active.clear()
         self._pending.clear()
         self._announced_stale.clear()
