@@ -95,7 +95,7 @@ class FixSubscriber:
         self._pending: dict[tuple[_Subscription, str], None] = {}
         """The snapshots to send, in order."""
         self._announced_stale: dict[str, bool | None] = {}
-        """By partition: the staleness last reported to the client, or None if a gap fill may have replaced that News."""
+        """By partition: the last staleness sent to the client, or None if a gap fill may have replaced that News."""
 
     @property
     def subscription_count(self) -> int:
