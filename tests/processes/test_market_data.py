@@ -33,7 +33,13 @@ VICTIMS = (
     ("matcher-a", "matcher-b"),
     ("sequencer",),
 )
-LIMITS = "\n[limits]\ncheckpoint_records = 500\ncrashes_per_minute = 1000\nconflation_ms = 20\n"
+LIMITS = """
+[limits]
+checkpoint_records = 500
+crashes_per_minute = 1000
+conflation_ms = 20
+stall_timeout_ms = 120_000  # restarting both matchers can take long enough to close the gate
+"""
 SYMBOLS = ("ALFA", "GAMA")
 SESSIONS = {"ACME-MD": Version.FIX_4_2, "BOLT-MD": Version.FIX_4_4, "CRUX-MD": Version.FIX_5_0_SP2}
 MAX_SUBSCRIPTIONS = 6
