@@ -10,12 +10,12 @@ mismatch in another version's output may be an intended change, so a full audit 
 continues from the checkpoint at which the next version took over.
 """
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from heapq import merge
-from itertools import chain
+from itertools import chain, takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,7 +28,6 @@ from exchange.decoding.cut import Cut
 from exchange.decoding.decisions import logged_decisions
 from exchange.decoding.decoder import Decoder
 from exchange.decoding.quarantine import under_quarantine
-from exchange.decoding.rederive import Derived, rederive
 from exchange.decoding.runner import DecoderCrashedError
 from exchange.decoding.spec import DecoderSpec
 from exchange.records.clearing.streams import TRANSACTIONS
@@ -36,7 +35,7 @@ from exchange.records.codec import encode
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.streams.api import History
+from exchange.streams.api import History, ReadRun
 from operations.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
@@ -44,6 +43,9 @@ from operations.history.record_text import RecordJson, describe_payload, payload
 from operations.history.venue_log import check_partition, read_log
 
 _REPORT_EVERY = 10_000
+
+_Derived = tuple[bytes, int]
+"""An output payload, and the input position that caused it."""
 
 
 @dataclass(slots=True)
@@ -184,9 +186,36 @@ def published_input_end(log: History, spec: DecoderSpec, partition: str) -> End:
             source = _Source(log, spec, partition, target, from_checkpoint=True)
             source.extend_input(log, log_ends(log).get(partition, End(0)))
             for record in source.read_output():
-                source.prove(record)
+                source.prove(_run_of(record), 0)
             end = max(end, source.replays[-1].proved_input)
     return end
+
+
+def _run_of(record: Record) -> ReadRun:
+    return ReadRun(
+        record.stream, record.position, record.stream_position, record.event_time, record.sequencing_time,
+        [record.payload],
+    )  # fmt: skip
+
+
+def _record_at(run: ReadRun, index: int) -> Record:
+    return Record(
+        Position(run.position + index), run.stream, StreamPosition(run.first + index), run.event_time,
+        run.sequencing_time, run.payloads[index],
+    )  # fmt: skip
+
+
+def _split_run(run: ReadRun, count: int) -> tuple[ReadRun, ReadRun | None]:
+    """Return the first `count` records of a run, and the others if there are any."""
+    if count >= len(run.payloads):
+        return run, None
+    stream, times = run.stream, (run.event_time, run.sequencing_time)
+    return (
+        ReadRun(stream, run.position, run.first, *times, run.payloads[:count]),
+        ReadRun(
+            stream, Position(run.position + count), StreamPosition(run.first + count), *times, run.payloads[count:]
+        ),
+    )
 
 
 class _Source:
@@ -241,12 +270,19 @@ class _Source:
             message = f"installed {self.kind} version {self.version} of {self.name} is not active"
             raise NotComparableError(f"{message}, {self.decisions.version or 'none'} is")
 
-    def prove(self, record: Record) -> bool:
-        """Compare an output record. Return False if it precedes the first replay or lies in an unproved range."""
+    def prove(self, run: ReadRun, start: int) -> int:
+        """Compare output records from index `start` of a run, and return how many consecutive ones matched.
+
+        The count may stop short of the run's end. It is 0 if the record at `start` precedes the first replay or lies in
+        an unproved range. Only that record can raise an error, so errors are raised in position order.
+        """
+        stop = len(run.payloads)
         for replay in reversed(self.replays):
-            if record.stream_position >= replay.begin.emitted.get((self.target, record.stream), 0):
-                return replay.prove(record)
-        return False
+            first = replay.first_outputs.get(run.stream, 0) - run.first
+            if first <= start:
+                return replay.prove(run, start, stop)
+            stop = min(stop, first)
+        return 0
 
 
 class _Replay:
@@ -260,9 +296,15 @@ class _Replay:
         self._read = begin.end
         self.proved_input = begin.end
         """One past the last input position with a proved output record."""
-        self._emitted = dict(begin.emitted)
-        self._derived: Iterator[Derived] = iter(())
-        self._waiting: dict[str, deque[Derived]] = {}
+        self.first_outputs = {
+            stream: count for (partition, stream), count in begin.emitted.items() if partition == source.target
+        }
+        """The stream position of the first derived record, by stream."""
+        self._steps: Iterator[bool] = iter(())
+        self._waiting: defaultdict[str, deque[_Derived]] = defaultdict(deque)
+        """The derived records that are not compared yet, by stream."""
+        self._next_outputs = Counter(self.first_outputs)
+        """The stream position of the first waiting record, by stream."""
         self._digest_cache: dict[str, bytes] = {}
         self.unproved: UnprovedRange | None = None
 
@@ -270,24 +312,29 @@ class _Replay:
     def _end(self) -> End:
         return self._source.input_end if self._following is None else min(self._source.input_end, self._following.end)
 
-    def prove(self, record: Record) -> bool:
-        """Compare the next record of a stream. Return False if the range is unproved; raise DifferenceError."""
-        derived = self._next_output(record.stream)
+    def prove(self, run: ReadRun, start: int, stop: int) -> int:
+        """Compare the records of a run from index `start` to `stop`; see `_Source.prove`."""
+        stream, payloads = run.stream, run.payloads
+        waiting = self._waiting[stream]
+        while not waiting and self._derive_more():
+            pass
         if self.unproved is not None:
-            return False
-        if (
-            derived is not None
-            and derived.stream_position == record.stream_position
-            and derived.payload == record.payload
-        ):
-            self.proved_input = max(self.proved_input, End(derived.cause + 1))
-            return True
+            return 0
+        index, cause = start, 0
+        if self._next_outputs[stream] == run.first + start:
+            while index < stop and waiting and waiting[0][0] == payloads[index]:
+                _, cause = waiting.popleft()
+                index += 1
+        if index > start:
+            self._next_outputs[stream] = run.first + index
+            if cause >= self.proved_input:
+                self.proved_input = End(cause + 1)
+            return index - start
         source = self._source
-        cause, payload = (self._end - 1, None) if derived is None else (derived.cause, derived.payload)
-        self._fail(
-            cause, DifferenceError(record, source.target, source.name, payload, source.decisions.version_at(cause))
-        )
-        return False
+        payload, cause = waiting[0] if waiting else (None, self._end - 1)
+        version = source.decisions.version_at(cause)
+        self._fail(cause, DifferenceError(_record_at(run, start), source.target, source.name, payload, version))
+        return 0
 
     def _fail(self, position: int, error: CheckFailedError) -> None:
         """Raise `error`, or mark the range as unproved if another version processed the input at `position`."""
@@ -298,17 +345,9 @@ class _Replay:
         self.unproved = UnprovedRange(source.kind, source.name, self.begin.end, self._end, version, error.lines[0])
         self._waiting.clear()
 
-    def _next_output(self, stream: str) -> Derived | None:
-        """Return the decoder's next record for `stream`, or None if the input is exhausted."""
-        waiting = self._waiting.setdefault(stream, deque())
-        while not waiting:
-            if not self._derive_one():
-                return None
-        return waiting.popleft()
-
     def unwritten(self) -> dict[str, int]:
         """Replay to the end of the input, and return the number of derived but uncompared records per stream."""
-        while self._derive_one():
+        while self._derive_more():
             pass
         if self._following is not None:
             self._check_all_written(self._following)
@@ -316,43 +355,65 @@ class _Replay:
 
     def _check_all_written(self, cut: Cut) -> None:
         """Fail if a derived record lies beyond the cut that closes the range: it will never be written."""
-        for derived in chain.from_iterable(self._waiting.values()):
-            if derived.stream_position >= cut.emitted.get((derived.partition, derived.stream), 0):
-                location = f"{derived.partition} {derived.stream}[{derived.stream_position}]"
-                self._fail(derived.cause, CheckFailedError(f"{location} is derived but was never written"))
-                return
+        target = self._source.target
+        for stream, waiting in self._waiting.items():
+            for stream_position, (_, cause) in enumerate(waiting, self._next_outputs[stream]):
+                if stream_position >= cut.emitted.get((target, stream), 0):
+                    location = f"{target} {stream}[{stream_position}]"
+                    self._fail(cause, CheckFailedError(f"{location} is derived but was never written"))
+                    return
 
-    def _derive_one(self) -> bool:
+    def _derive_more(self) -> bool:
+        """Take the next step of the replay. Return False if the input is exhausted or the range is unproved."""
         if self.unproved is not None:
             return False
-        try:
-            derived = next(self._derived, None)
-            if derived is None and self._read < self._end:
-                records = self._source.log.records(self._source.name, Position(self._read), self._end)
-                self._derived = rederive(
-                    lambda: self._decoder, self._verify_checkpoints(records, self._read), self._emitted
-                )
-                self._read = self._end
-                derived = next(self._derived, None)
-        except DecoderCrashedError as crash:
-            location = f"{self._source.name} position {crash.position} of {crash.stream}"
-            self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {location} ({crash})"))
+        if next(self._steps, False):
+            return True
+        if self._read >= self._end:
             return False
-        if derived is None:
-            return False
-        if derived.partition == self._source.target:
-            self._waiting.setdefault(derived.stream, deque()).append(derived)
+        self._steps = self._replay(self._read, self._end)
+        self._read = self._end
         return True
 
-    def _verify_checkpoints(self, records: Iterable[Record], since: End) -> Iterator[Record]:
-        """Yield the records unchanged, comparing the decoder's state at each replica checkpoint."""
-        checkpoints = checkpoints_from(self._source.log, self._decoder.kind, self._source.name, since)
-        following = next(checkpoints, None)
-        for record in records:
-            while following is not None and following.end <= record.position:
-                self._compare_state(following)
-                following = next(checkpoints, None)
-            yield record
+    def _replay(self, first: End, end: End) -> Iterator[bool]:
+        """Apply the input from `first` to `end`, and compare the state at each replica checkpoint below `end`.
+
+        Yields True after each run, and before a state comparison or a crash report. The output so far can then be
+        compared first, so that the earliest fault is the one reported.
+        """
+        source = self._source
+        checkpoints = checkpoints_from(source.log, self._decoder.kind, source.name, first)
+        runs = source.log.runs(source.name, Position(first), end, self._decoder.reads)
+        run = next(runs, None)
+        passed = takewhile(lambda found: found.end < end, checkpoints)
+        try:
+            for checkpoint in chain(passed, [None]):
+                stop = end if checkpoint is None else checkpoint.end
+                while run is not None and run.position < stop:
+                    run, rest = _split_run(run, stop - run.position)
+                    self._apply(run)
+                    yield True
+                    run = rest or next(runs, None)
+                if checkpoint is not None:
+                    self._compare_state(checkpoint)
+        except DecoderCrashedError as crash:
+            yield True
+            location = f"{source.name} position {crash.position} of {crash.stream}"
+            self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {location} ({crash})"))
+
+    def _apply(self, run: ReadRun) -> None:
+        """Apply a run and queue its output to the target partition. Raises DecoderCrashedError."""
+        apply, target, waiting = self._decoder.apply, self._source.target, self._waiting
+        stream, event_time, sequencing_time = run.stream, run.event_time, run.sequencing_time
+        offset = run.first - run.position
+        for position, payload in enumerate(run.payloads, run.position):
+            try:
+                outputs = apply(position, stream, position + offset, event_time, sequencing_time, payload)
+            except Exception as error:
+                raise DecoderCrashedError(Position(position), stream, error) from error
+            for (partition, name), output in outputs:
+                if partition == target:
+                    waiting[name].append((output, position))
 
     def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
         record, named = checkpoint
@@ -384,9 +445,9 @@ class PartitionAudit:
         from_checkpoint: bool,
     ) -> None:
         self._partition = partition
-        self._decoders = decoders
+        self._is_output = cache(lambda stream: any(spec.writes(partition, stream) for spec in decoders))
         self._streams: dict[str, AuditedStream] = {}
-        self._writers: dict[str, _Source | None] = {}
+        self._writers: dict[str, _Source] = {}
         self._sources = [
             _Source(log, spec, name, partition, from_checkpoint)
             for spec in decoders
@@ -423,23 +484,41 @@ class PartitionAudit:
         """
         for source in self._sources:
             source.extend_input(log, input_ends.get(source.name, End(0)))
-        for record in log.records(self._partition, Position(self.proved), end):
-            if record.position % _REPORT_EVERY == 0:
-                progress(self._partition, record.position, end)
-            if record.stream not in self._writers:
-                self._writers[record.stream] = self._find_writer(record)
-            writer = self._writers[record.stream]
-            if writer is not None and writer.prove(record):
-                self._result_for(record.stream, writer).equal += 1
-            self._check_bookkeeping(record)
-            self.proved = End(record.position + 1)
+        first, stop = Position(self.proved), min(end, log.partitions[self._partition].end)
+        if first < stop:
+            report_at: int = first
+            for run in log.runs(self._partition, first, stop, self._is_output):
+                if run.position >= report_at:
+                    progress(self._partition, run.position, end)
+                    report_at = run.position + _REPORT_EVERY
+                self._compare(run)
+            self.proved = stop
+            # Unlike `runs`, `records` reads on to the next block, and so reports damage after the last record.
+            list(log.records(self._partition, Position(stop - 1), stop))
         progress(self._partition, end, end)
 
-    def _check_bookkeeping(self, record: Record) -> None:
-        if self._bookkeeping is not None and record.stream == TRANSACTIONS:
+    def _compare(self, run: ReadRun) -> None:
+        """Compare a run of decoder output. After an error, `proved` is the position of the record that raised it."""
+        self.proved = End(run.position)
+        writer = self._writers.get(run.stream) or self._find_writer(run)
+        start = 0
+        while start < len(run.payloads):
+            equal = writer.prove(run, start)
+            if equal:
+                self._result_for(run.stream, writer).equal += equal
+            stop = start + (equal or 1)
+            if self._bookkeeping is not None and run.stream == TRANSACTIONS:
+                self._check_bookkeeping(self._bookkeeping, run, range(start, stop))
+            start = stop
+            self.proved = End(run.position + stop)
+
+    def _check_bookkeeping(self, bookkeeping: BookkeepingAudit, run: ReadRun, indexes: range) -> None:
+        for index in indexes:
             try:
-                self._bookkeeping.check(record.stream_position, record.payload)
+                bookkeeping.check(run.first + index, run.payloads[index])
             except BookkeepingError as error:
+                record = _record_at(run, index)
+                self.proved = End(record.position)
                 raise DifferenceError(record, CLEARING, "the bookkeeping rules", None, None, str(error)) from error
 
     def results(self) -> list[AuditedStream]:
@@ -465,14 +544,12 @@ class PartitionAudit:
         first = next(source.read_output(), None)
         return Position(log.partitions[self._partition].end) if first is None else first.position
 
-    def _find_writer(self, record: Record) -> _Source | None:
-        """Return the source of a record's stream, or None if the stream is not decoder output.
-
-        Raises DifferenceError for the output stream of a pair that the venue does not have.
-        """
-        writer = next((source for source in self._sources if source.writes(record.stream)), None)
-        if writer is None and any(spec.writes(self._partition, record.stream) for spec in self._decoders):
-            raise DifferenceError(record, self._partition, "the configured decoders", None, None)
+    def _find_writer(self, run: ReadRun) -> _Source:
+        """Return the source of an output stream. Raises DifferenceError if the venue does not have that pair."""
+        writer = next((source for source in self._sources if source.writes(run.stream)), None)
+        if writer is None:
+            raise DifferenceError(_record_at(run, 0), self._partition, "the configured decoders", None, None)
+        self._writers[run.stream] = writer
         return writer
 
     def _result_for(self, stream: str, source: _Source) -> AuditedStream:

@@ -3,12 +3,12 @@
 from functools import partial
 from pathlib import Path
 
-from exchange.decoding.rederive import rederive
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
+from tests.exchange.decoding.rederive import rederive
 from tests.operations.written_log import Writes, write_log
 
 _CENTS = (1, 2, 1, 0)

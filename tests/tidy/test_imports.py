@@ -12,7 +12,6 @@ SANS_IO_MODULES = (
     "exchange.symbol_partition",
     "exchange.decoding.decoder",
     "exchange.decoding.runner",
-    "exchange.decoding.rederive",
     "exchange.streams.positional_rule",
     "exchange.streams.local.protocol.block",
     "exchange.streams.local.protocol.block_reader",

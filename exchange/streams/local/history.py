@@ -4,10 +4,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from exchange.records.positions import End, Position, StreamPosition
+from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import LogError, ReadRun, StoredPartition
-from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, parse_runs
+from exchange.streams.local.protocol.block import BlockHeader, select_runs
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
 
 
@@ -49,15 +49,14 @@ class LocalHistory:
         """Yield the runs of the selected streams. Other runs are not split into payloads."""
         names = {number: name for number, name in self._stream_names(partition).items() if wants(name)}
         for header, block in self._blocks(partition, first, end):
-            for run in parse_runs(block, HEADER_SIZE):
-                position = header.first + run.offset
-                if run.stream not in names or position >= end or position + run.record_count <= first:
-                    continue
-                skip = max(0, first - position)
-                yield ReadRun(
-                    names[run.stream], Position(position + skip), StreamPosition(run.first + skip), run.event_time,
-                    header.sequencing_time, run.payloads()[skip : end - position],
-                )  # fmt: skip
+            for stream, offset, stream_position, event_time, payloads in select_runs(block, names):
+                position = header.first + offset
+                skip = first - position if position < first else 0
+                if position < end and skip < len(payloads):
+                    yield ReadRun(
+                        names[stream], Position(position + skip), StreamPosition(stream_position + skip),
+                        Nanoseconds(event_time), header.sequencing_time, payloads[skip : end - position],
+                    )  # fmt: skip
 
     def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
         """Yield the records that contain a pattern. Blocks that contain none are not parsed."""
@@ -76,7 +75,7 @@ class LocalHistory:
         reader, end = self._readers[partition], min(end, self.partitions[partition].end)
         if first >= end:
             return
-        for header, block in reader.blocks(reader.partitions[partition].number, first):
+        for header, block in reader.skim_blocks(reader.partitions[partition].number, first):
             yield header, block
             if header.end >= end:
                 return

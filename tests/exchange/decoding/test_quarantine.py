@@ -6,12 +6,12 @@ import pytest
 
 from exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
 from exchange.decoding.quarantine import under_quarantine
-from exchange.decoding.rederive import rederive
 from exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
 from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
+from tests.exchange.decoding.rederive import rederive
 from tests.exchange.streams.local.harness import until
 
 RECORDS = [

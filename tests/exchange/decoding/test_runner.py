@@ -2,12 +2,12 @@
 
 import pytest
 
-from exchange.decoding.rederive import Derived, rederive
 from exchange.decoding.runner import DecoderCrashedError, Output, Runner
 from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
+from tests.exchange.decoding.rederive import Derived, rederive
 
 
 def run(position: int, first: int, *payloads: bytes) -> ReadRun:

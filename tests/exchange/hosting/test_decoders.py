@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.decoding.rederive import rederive
 from exchange.decoding.spec import ReadLevel
 from exchange.hosting.decoders import DECODERS, decoder_specs
 from exchange.symbol_partition.projection import ProjectionEntry
+from tests.exchange.decoding.rederive import rederive
 from tests.golden import recordings
 from tests.laws.programs import CASES, DESK, Case
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from exchange.decoding.rederive import rederive
 from exchange.records.codec import encode
 from exchange.records.platform.decoder_commands import DecoderActivated
 from exchange.records.trading.clock import TICK_PAYLOAD
@@ -20,6 +19,7 @@ from operations.admin.reference_data import configured_entries
 from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
 from operations.errors import UnreachableError, UsageError
 from operations.history.record_text import describe_payload, payload_text
+from tests.exchange.decoding.rederive import rederive
 from tests.exchange.streams.local.storage.test_retention import SEALED, retain, write
 from tests.operations.running_demo import ordinal
 from tests.operations.venues import DEMO, demo_venue

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from exchange.decoding.rederive import rederive
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.history import open_history
 from exchange.records.codec import encode
@@ -13,6 +12,7 @@ from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, make_projection
 from operations.audit.replay import published_input_end
+from tests.exchange.decoding.rederive import rederive
 from tests.operations.derived_log import write_derived_log
 from tests.operations.written_log import write_log
 from tests.records import new_order

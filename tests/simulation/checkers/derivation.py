@@ -9,7 +9,6 @@ The replay uses the product's decoders, so it cannot detect a wrong rule. The bo
 from collections.abc import Iterator
 from functools import partial
 
-from exchange.decoding.rederive import rederive
 from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
 from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRANSACTIONS
 from exchange.records.partitions import CLEARING
@@ -17,6 +16,7 @@ from exchange.records.trading.connection_state import GATEWAY_STREAMS
 from exchange.records.trading.heartbeat import STREAM as HEARTBEAT
 from exchange.records.trading.market_data import STREAM as MARKET_DATA
 from exchange.records.trading.trade_tape import STREAM as TAPE
+from tests.exchange.decoding.rederive import rederive
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import simulated_venue
 

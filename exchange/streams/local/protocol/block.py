@@ -8,7 +8,7 @@ bytes, except for two fields that the appender sets. All numbers are little-endi
 import struct
 import sys
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
@@ -23,6 +23,8 @@ BINDING_NUMBER = 0
 MAGIC = b"ORDB"
 _HEADER = struct.Struct("<4sBxHIQqIIQI")
 HEADER_SIZE = _HEADER.size
+_HEADER_OUTLINE = struct.Struct("<4s2xH24xI")
+"""The magic number, the partition and the body size."""
 _CRC_OFFSET = HEADER_SIZE - 4
 _CRC = struct.Struct("<I")
 _RUN = struct.Struct("<IIQqII")
@@ -189,6 +191,48 @@ def checked_header(data: bytes, start: int = 0) -> BlockHeader:
     if crc != _CRC.unpack_from(data, start + _CRC_OFFSET)[0]:
         raise DamagedBlockError("a block's checksum does not match")
     return header
+
+
+def skip_other_partitions(data: bytes, start: int, partition: int) -> int:
+    """Return the offset of the first block from `start` that belongs to `partition`, or is invalid or incomplete.
+
+    Checksums are not verified, so damage can hide a block. The caller must check that positions are consecutive.
+    """
+    size = len(data)
+    while start + HEADER_SIZE <= size:
+        magic, number, body_size = _HEADER_OUTLINE.unpack_from(data, start)
+        following = start + HEADER_SIZE + body_size
+        if number == partition or magic != MAGIC or following > size:
+            break
+        start = following
+    return start
+
+
+def select_runs(block: bytes, streams: Container[int]) -> list[tuple[int, int, int, int, list[bytes]]]:
+    """Return the stream, offset, first stream position, event time and payloads of a block's runs of `streams`.
+
+    This is faster than `parse_runs`, because it skips the other runs. Raises MalformedRunError.
+    """
+    runs = []
+    start, size = HEADER_SIZE, len(block)
+    while start + RUN_HEADER_SIZE <= size:
+        stream, offset, first, event_time, count, body_size = _RUN.unpack_from(block, start)
+        table = start + RUN_HEADER_SIZE
+        start = table + body_size
+        if stream in streams:
+            at = table + 4 * count
+            if not table < at <= start <= size:
+                raise MalformedRunError(f"a run of {count} records in {body_size} bytes does not fit")
+            payloads = []
+            for length in memoryview(block)[table:at].cast("I"):
+                payloads.append(block[at : at + length])
+                at += length
+            if at != start:
+                raise MalformedRunError("the lengths of a run do not add up to its size")
+            runs.append((stream, offset, first, event_time, payloads))
+    if start != size:
+        raise MalformedRunError("a run is truncated")
+    return runs
 
 
 def split_blocks(data: bytes) -> Iterator[tuple[BlockHeader, bytes, list[Run]]]:

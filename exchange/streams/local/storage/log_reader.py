@@ -6,8 +6,9 @@
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import chain, pairwise
 from pathlib import Path
 
 from exchange.records.positions import End, Position, StreamPosition
@@ -160,9 +161,33 @@ class LogReader:
         Damage to other partitions is skipped: positions are dense, so the next block proves that this partition lost
         nothing. Raises LogError if it did lose records, or if no block follows the damage.
         """
+        return self._blocks_from(self.position_offset(partition, first), partition, first)
+
+    def skim_blocks(self, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
+        """Like `blocks`, but faster: other partitions' blocks are not verified unless this one may have lost records.
+
+        At a gap, an unreadable block or the end of the log, `blocks` continues from the last block yielded.
+        """
+        resume = self.position_offset(partition, first)
+        found = chain.from_iterable(
+            read_blocks(self.disk, segment, start, stop, partition) for segment, start, stop in self._extents(resume)
+        )
+        with suppress(DamagedBlockError, LogError, OSError):
+            for offset, header, block in found:
+                if header.partition != partition:
+                    continue
+                if header.first > first:
+                    break
+                resume, end = offset + len(block), header.first + header.record_count
+                if end > first:
+                    first = Position(end)
+                    yield header, block
+        yield from self._blocks_from(resume, partition, first)
+
+    def _blocks_from(self, offset: int, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
         skipped: list[Damage] = []
         position: int = first
-        for header, block in self._read_forward(self.position_offset(partition, first), skipped):
+        for header, block in self._read_forward(offset, skipped):
             if header.partition == partition and header.record_count and header.end > first:
                 if skipped and header.first > position:
                     break
@@ -387,14 +412,19 @@ class LogReader:
 
     def _read_forward(self, offset: int, skipped: list[Damage] | None = None) -> Iterator[tuple[BlockHeader, bytes]]:
         """Yield blocks starting at a log offset. If `skipped` is given, append damage to it instead of raising."""
+        for segment, start, stop in self._extents(offset):
+            for _, header, block in self._read(segment, start, stop, skipped):
+                yield header, block
+
+    def _extents(self, offset: int) -> Iterator[tuple[Segment, int, int]]:
+        """Yield each segment from a log offset on, with the range of log offsets to read from it."""
         # Capture the current extent. Otherwise a sync or seal during iteration could extend a segment past the point
         # where reading it stopped, leaving a gap before the next one.
         first = max(0, bisect_right(self.segments, offset, key=lambda segment: segment.base) - 1)
         segments, end = self.segments[first:], self.end
         for segment_idx, segment in enumerate(segments):
             stop = min(segments[segment_idx + 1].base, end) if segment_idx + 1 < len(segments) else end
-            for _, header, block in self._read(segment, max(offset, segment.base), stop, skipped):
-                yield header, block
+            yield segment, max(offset, segment.base), stop
 
     def _read(
         self, segment: Segment, offset: int, stop: int, skipped: list[Damage] | None = None

@@ -21,6 +21,7 @@ from exchange.streams.local.protocol.block import (
     DamagedBlockError,
     checked_header,
     parse_header,
+    skip_other_partitions,
 )
 from exchange.streams.local.storage.archive import Archive
 from exchange.streams.local.storage.disk import Disk
@@ -143,30 +144,35 @@ def _open_segment(disk: Disk, path: Path) -> Segment | None:
 
 
 def read_blocks(
-    disk: Disk, segment: Segment, offset: int, stop: int | None = None
+    disk: Disk, segment: Segment, offset: int, stop: int | None = None, partition: int | None = None
 ) -> Iterator[tuple[int, BlockHeader, bytes]]:
     """Yield (log offset, header, bytes) for each block from log offset `offset` to `stop` or the end of the file.
 
-    `offset` must be the start of a block. Raises DamagedBlockError at the first invalid or truncated block.
+    `offset` must be the start of a block. Raises DamagedBlockError at the first invalid or truncated block. With
+    `partition`, most blocks of other partitions are skipped unverified; see `skip_other_partitions`.
     """
     in_file = SEGMENT_HEADER_SIZE - segment.base
     file = SegmentBytes(disk, segment.path)
     buffer, start = b"", 0
     while stop is None or offset < stop:
-        if len(buffer) - start < HEADER_SIZE:
+        try:
+            header = checked_header(buffer, start)
+        except DamagedBlockError:  # usually the buffer ends before the block does, so read from the block's start
             wanted = _CHUNK if stop is None else min(_CHUNK, max(stop - offset, HEADER_SIZE))
             buffer, start = file.read(in_file + offset, wanted), 0
             if not buffer:
                 return
-        size = parse_header(buffer, start).size
-        if len(buffer) - start < size:
-            buffer, start = file.read(in_file + offset, max(_CHUNK, size)), 0
+            size = parse_header(buffer).size
             if len(buffer) < size:
-                file.read(in_file + offset + len(buffer), 1)  # raises if retention has removed the rest
-        header = checked_header(buffer, start)
-        yield offset, header, buffer[start : start + size]
-        start += size
-        offset += size
+                buffer = file.read(in_file + offset, max(_CHUNK, size))
+                if len(buffer) < size:
+                    file.read(in_file + offset + len(buffer), 1)  # raises if retention has removed the rest
+            header = checked_header(buffer)
+        following = start + HEADER_SIZE + header.body_size
+        yield offset, header, buffer[start:following]
+        if partition is not None:
+            following = skip_other_partitions(buffer, following, partition)
+        start, offset = following, offset + following - start
 
 
 def damage_is_torn_tail(disk: Disk, segment: Segment, offset: int) -> bool:

@@ -1,7 +1,4 @@
-"""Re-derivation: replays a decoder's input to compute its expected output records and their positions.
-
-A replica pair's output is verified this way, not only by comparing states (architecture, rule 7).
-"""
+"""Replays a decoder one record at a time, to compute the output that tests expect."""
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
