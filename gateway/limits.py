@@ -79,8 +79,8 @@ class GatewayLimits(Limits):
     market_data_subscriptions: int = 500
     """Maximum subscriptions per market data session, counting each symbol. Further ones are rejected with 281=2."""
 
-    cpus_awake_ms: int = 1_000
-    """Time after the last order for which CPUs are kept awake. A value below 100 disables this."""
+    cpus_awake_ms: int = 0
+    """Time after the last order for which all the host's CPUs are kept awake. A value below 100 disables this."""
 
 
 DEFAULT_GATEWAY_LIMITS = GatewayLimits()

@@ -56,8 +56,10 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
     for key, value in table.items():
         if key not in DEFAULTS:
             errors.add(f"limits.{key}", f"no such key; allowed: {', '.join(DEFAULTS)}")
-        elif type(value) is not int or not 1 <= value < 2**53:
-            errors.add(f"limits.{key}", f"{format_value(value)} is not allowed; allowed: a whole number from 1")
+            continue
+        least = min(1, DEFAULTS[key])  # a default of 0 means that a feature is off
+        if type(value) is not int or not least <= value < 2**53:
+            errors.add(f"limits.{key}", f"{format_value(value)} is not allowed; allowed: a whole number from {least}")
         else:
             values[key] = value
     return LimitTable(values)

@@ -296,5 +296,4 @@ def _limits(rng: Any) -> dict[str, int]:
         "ledger_in_flight_operations": rng.choice((4, 20_000)),
         "ledger_waiting_requests": rng.choice((2, 64)),
         "ledger_timeout_ms": rng.choice((200, 10_000)),
-        "cpus_awake_ms": 1,
     }

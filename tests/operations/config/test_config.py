@@ -251,7 +251,12 @@ def test_identifier_limit_must_fit_a_matcher_record(tmp_path: Path) -> None:
 def test_configured_limit_overrides_the_default(tmp_path: Path) -> None:
     venue = load_venue(write_demo(tmp_path, append="[limits]\nin_flight_orders = 7\n"))
     assert venue.limits.values == load_venue(DEMO).limits.values | {"in_flight_orders": 7}
-    assert venue.limits.select(GatewayLimits) == GatewayLimits(in_flight_orders=7, cpus_awake_ms=1_000)
+    assert venue.limits.select(GatewayLimits) == GatewayLimits(in_flight_orders=7, cpus_awake_ms=0)
+
+
+def test_limit_that_is_off_by_default_accepts_zero(tmp_path: Path) -> None:
+    venue = load_venue(write_demo(tmp_path, append="[limits]\ncpus_awake_ms = 0\n"))
+    assert venue.limits.select(GatewayLimits).cpus_awake_ms == 0
 
 
 def test_missing_or_malformed_file_is_rejected(tmp_path: Path) -> None:
