@@ -52,10 +52,11 @@ simulate: $(INSTALLED_TEST)
 fuzz: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.fuzzing --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
 
-# Run selected benchmarks: make bench ONLY=codec,venue
-# Compare with another commit in alternating runs: make bench BASELINE=HEAD~1
+# Run selected benchmarks: make bench ONLY=codec,book
+# Compare latency with another commit in alternating rounds (docs/performance.md): make bench ONLY=latency BASELINE=HEAD~1
+# Measure a slice of that: make bench ONLY=latency OPTIONS='--rates 2000 --sessions 8 --rounds 1 --targets current'
 bench: $(INSTALLED_BENCH) bytecode
-	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE))
+	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
 
 # Refresh the console's copy of the packages in package.json. Needs npm; running the console does not.
 vendor:

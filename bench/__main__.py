@@ -5,7 +5,7 @@ import os
 import platform
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
@@ -14,8 +14,8 @@ from typing import Annotated, Any
 import typer
 from rich.console import Console
 
+from bench.latency.options import TARGETS, Options
 from bench.summary import summary
-from bench.venue_config import ORDERS
 
 OUT = Path(__file__).parent / "out"
 LOAD_AT_START = round(os.getloadavg()[0], 2)
@@ -24,49 +24,45 @@ BUSY_LOAD = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A benchmark module with `measure` and `tables`. `arguments` maps (orders, scratch) to `measure`'s arguments."""
+    """A benchmark module with `measure` and `tables`. Most take a scratch directory."""
 
     module: str
-    arguments: Callable[[int, Path], tuple[Any, ...]]
-    by_default: bool = True
+    by_default: bool = False
+    arguments: Callable[[Options, Path], tuple[Any, ...]] = lambda options, scratch: (scratch,)
 
 
 PARTS = {
-    "codec": Part("bench.codec", lambda orders, scratch: ()),
-    "book": Part("bench.book", lambda orders, scratch: ()),
-    "quickfix": Part("bench.against_quickfix", lambda orders, scratch: (orders,)),
-    "venue": Part("bench.end_to_end", lambda orders, scratch: (orders, scratch)),
-    "recovery": Part("bench.recovery", lambda orders, scratch: (scratch,)),
-    "history": Part("bench.history", lambda orders, scratch: (scratch,)),
-    "checkpoints": Part("bench.checkpoints", lambda orders, scratch: (scratch,)),
-    "copies": Part("bench.copies", lambda orders, scratch: (scratch,)),
-    "sessions": Part("bench.sessions", lambda orders, scratch: (scratch,), by_default=False),
-    "catch_up": Part("bench.catch_up", lambda orders, scratch: (scratch,), by_default=False),
-    "compiled": Part("bench.compiled", lambda orders, scratch: (orders, scratch), by_default=False),
-    "memory": Part("bench.memory", lambda orders, scratch: (scratch,), by_default=False),
-    "ingestion": Part("bench.ingestion", lambda orders, scratch: (scratch,), by_default=False),
-    "ledger": Part("bench.ledger.throughput", lambda orders, scratch: (scratch,), by_default=False),
-    "ledger_history": Part("bench.ledger.history", lambda orders, scratch: (scratch,), by_default=False),
-    "clearing": Part("bench.ledger.clearing", lambda orders, scratch: (scratch,), by_default=False),
-    "market_data": Part("bench.market_data", lambda orders, scratch: (scratch,), by_default=False),
+    "codec": Part("bench.codec", True, lambda options, scratch: ()),
+    "book": Part("bench.book", True, lambda options, scratch: ()),
+    "latency": Part("bench.latency.rounds", True, lambda options, scratch: (options, scratch)),
+    "recovery": Part("bench.recovery", True),
+    "history": Part("bench.history", True),
+    "checkpoints": Part("bench.checkpoints", True),
+    "sessions": Part("bench.sessions"),
+    "catch_up": Part("bench.catch_up"),
+    "memory": Part("bench.memory"),
+    "ingestion": Part("bench.ingestion"),
+    "ledger": Part("bench.ledger.throughput"),
+    "ledger_history": Part("bench.ledger.history"),
+    "clearing": Part("bench.ledger.clearing"),
+    "market_data": Part("bench.market_data"),
 }
 DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
 
 
 def run(
-    only: Annotated[str, typer.Option(help=f"Parts to measure: {', '.join(PARTS)}.")] = DEFAULT,
-    orders: Annotated[int, typer.Option(min=1_000, help="Number of orders in the end-to-end run.")] = ORDERS,
-    out: Annotated[Path, typer.Option(help="Directory for latest.json and temporary venue data.")] = OUT,
-    baseline: Annotated[str, typer.Option(help="Compare with this commit instead of measuring parts.")] = "",
+    only: Annotated[str, typer.Option(help=f"Parts to measure: {', '.join(PARTS)}. Default: {DEFAULT}.")] = "",
+    out: Annotated[Path, typer.Option(help="Directory for the results and temporary venue data.")] = OUT,
+    baseline: Annotated[str, typer.Option(help="A commit to compare with. Implies `--only latency`.")] = "",
+    targets: Annotated[str, typer.Option(help="Part latency: the systems to measure.")] = ",".join(TARGETS),
+    rates: Annotated[str, typer.Option(help="Part latency: orders per second.")] = "200,1000,2000,5000,10000,20000",
+    sessions: Annotated[str, typer.Option(help="Part latency: even numbers of sessions, up to 250.")] = "8,100",
+    rounds: Annotated[int, typer.Option(min=1, help="Part latency: rounds for each target and rate.")] = 5,
 ) -> None:
     """Benchmark the venue and comparable implementations on this machine."""
-    names = only.split(",")
-    unknown = [name for name in names if name not in PARTS]
-    if unknown:
-        raise typer.BadParameter(f"unknown part {unknown[0]}; choose from {', '.join(PARTS)}")
-    parts = {name: PARTS[name] for name in names}
-    if baseline:
-        parts = {"baseline": Part("bench.baseline", lambda orders, scratch: (baseline, orders // 16, scratch))}
+    parts = {name: PARTS[name] for name in _choose(only or ("latency" if baseline else DEFAULT), PARTS)}
+    numbers = ([int(number) for number in text.split(",")] for text in (rates, sessions))
+    options = Options(baseline, _choose(targets, TARGETS), *numbers, rounds)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     console = Console()
     if LOAD_AT_START > BUSY_LOAD:
@@ -81,16 +77,22 @@ def run(
                 raise
             console.print(f"{error.name} is not installed; `make bench ONLY={name}` installs what it needs")
             raise typer.Exit(1) from error
-        results[name] = module.measure(*part.arguments(orders, out))
+        results[name] = module.measure(*part.arguments(options, out))
         for result_table in module.tables(results[name]):
             console.print(result_table)
         _write(out, results)
     summary_table = summary(results)
     if summary_table.row_count:
-        reasons = [f"the machine was busy (load {LOAD_AT_START})"] if LOAD_AT_START > BUSY_LOAD else []
-        reasons += [f"{orders:,} orders are fewer than the standard {ORDERS:,}"] if orders < ORDERS else []
-        summary_table.caption = f"not representative: {', and '.join(reasons)}" if reasons else None
+        if LOAD_AT_START > BUSY_LOAD:
+            summary_table.caption = f"not representative: the machine was busy (load {LOAD_AT_START})"
         console.print(summary_table)
+
+
+def _choose(text: str, known: Collection[str]) -> list[str]:
+    names = text.split(",")
+    if unknown := [name for name in names if name not in known]:
+        raise typer.BadParameter(f"unknown name {unknown[0]}; choose from {', '.join(known)}")
+    return names
 
 
 def _write(out: Path, results: dict[str, Any]) -> None:

@@ -15,7 +15,7 @@ from bench.network_config import VenueLayout
 from bench.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL, MIDDLE_TICKS, SELL, SYMBOLS, OrderProgram
 from bench.process_usage import resident_bytes
 from bench.reader_process import reader_process
-from bench.sessions import FEW_OPEN, LIVE_SESSIONS, live_run, p99_pair
+from bench.sessions import LIVE_SESSIONS, live_run, p99_pair
 from bench.tables import table
 from bench.venue_process import VenueProcess, generated_venue
 
@@ -24,6 +24,7 @@ BACKLOG_REPORTS, FILLS_PER_RUN = 1_000_000, 25_000
 LAYOUT = VenueLayout(gateways=1, drop_copy_count=1)
 BUFFERS_FILL_S, BUFFERS_DRAIN_S = 1.0, 0.5
 IDLE_SAMPLE_S = 1.0
+IN_FLIGHT = 4_000
 
 
 def measure(scratch: Path) -> dict[str, Any]:
@@ -102,7 +103,7 @@ async def _build_backlog(venue: VenueProcess, lagging: str, others: list[str]) -
             program.add_order(
                 fill % len(others), SYMBOLS[fill % len(SYMBOLS)], SELL, 1, MIDDLE_TICKS + 1_000, IMMEDIATE_OR_CANCEL
             )
-        await run_window(takers, program, FEW_OPEN // len(others), {}, trades=False)
+        await run_window(takers, program, IN_FLIGHT // len(others), {}, trades=False)
     await takers.close()
 
 

@@ -16,12 +16,11 @@ from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, run_window
 from bench.order_program import seeded_program
 from bench.tables import table
-from bench.venue_config import COMP_IDS, WINDOW, config_with
+from bench.venue_config import COMP_IDS, WARM_UP_ORDERS, WINDOW, config_with
 from bench.venue_process import VenueProcess, running_venue
 
 ROUNDS, ROUND_ORDERS = 4, 87_500
 """The total ends just after a cut, so the checkpoints written are in proportion to the orders entered."""
-WARM_UP_ORDERS = 4_000
 NEVER = 1_000_000_000
 WITH, WITHOUT = "with", "without"
 

@@ -1,11 +1,17 @@
 """A session that only counts reports, for drop copies and members with a backlog."""
 
 import asyncio
+import socket
 from typing import TypeVar
 
 from bench.load_client import LoadSession
 
 _Session = TypeVar("_Session", bound=LoadSession)
+
+
+def count_reports(data: bytes) -> int:
+    """Count the ExecutionReport(8) and OrderCancelReject(9) messages in `data`."""
+    return data.count(b"\x0135=8\x01") + data.count(b"\x0135=9\x01")
 
 
 class CountingSession(LoadSession):
@@ -18,10 +24,14 @@ class CountingSession(LoadSession):
     def data_received(self, data: bytes) -> None:
         """See LoadSession."""
         data = self._complete_messages(data)
-        reports = data.count(b"\x0135=8\x01")
+        reports = count_reports(data)
         self.received += reports
         if reports != data.count(b"8=FIX.4.4\x01"):  # over twice as fast as counting trailers
             self._handle_administrative(data)
+
+    def set_low_water_mark(self, size: int) -> None:
+        """Read only once `size` bytes have arrived, which saves wake-ups."""
+        self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
     def set_reading(self, enabled: bool) -> None:
         """Resume or pause reading."""

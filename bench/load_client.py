@@ -5,10 +5,10 @@ parses the chunks and verifies that each request was answered exactly once.
 """
 
 import asyncio
+import math
 import re
 import time
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import cast
 
@@ -21,6 +21,9 @@ TEST_REQUEST_ID = re.compile(rb"\x01112=([^\x01]*)\x01")
 TEXT = re.compile(rb"\x0158=([^\x01]*)\x01")
 LOGON_DEADLINE_S = 30.0
 QUIET_S = 0.3
+POLL_S = 0.02
+MIN_TICK_NS = 200_000
+"""At higher rates one wake-up sends several requests. Their wait for it counts as latency."""
 REFILL_PARTS = 16
 """The window is refilled when a sixteenth of it is free: a member with 500 open requests does not send them singly."""
 CHECKSUM_LENGTH = len(b"\x0110=000\x01")
@@ -43,7 +46,6 @@ class LoadSession(asyncio.Protocol):
         self.unanswered = 0
         self.window = 0
         self._refill = 1
-        self.on_failure: Callable[[], None] = lambda: None
         self._bodies: Sequence[str] = ()
         self._kinds: bytes | bytearray = b""
         self._messages: list[bytes] = []
@@ -86,7 +88,7 @@ class LoadSession(asyncio.Protocol):
         self._refill = max(1, window // REFILL_PARTS)
         self.unanswered = 0
         self.arrivals, self.sends = [], []
-        self._encode_unsent()
+        self._messages = self._encode(0, len(bodies))
 
     @property
     def unsent(self) -> int:
@@ -96,8 +98,8 @@ class LoadSession(asyncio.Protocol):
     def send_some(self, count: int, at: int) -> None:
         """Send the next `count` requests; `at` is the time they are measured from, nanoseconds."""
         first = self._sent
-        batch = self._messages[first : first + count]
-        if not batch:
+        batch = self._messages[first : first + count] or self._encode(first, count)
+        if not batch or self.failure:
             return
         count = len(batch)
         self._sent = first + count
@@ -106,15 +108,12 @@ class LoadSession(asyncio.Protocol):
         self.sends.append((at, first, count))
         self._transport.write(batch[0] if count == 1 else b"".join(batch))
 
-    def _encode_unsent(self) -> None:
-        """Encode the unsent requests. Repeated whenever an administrative message takes a MsgSeqNum."""
-        now = utc_timestamp()
-        base = self.next_out - self._sent
-        del self._messages[self._sent :]
-        kinds, comp_id = self._kinds, self.comp_id
-        self._messages += [
-            frame(chr(kinds[index]), comp_id, base + index, now, self._bodies[index])
-            for index in range(self._sent, len(self._bodies))
+    def _encode(self, first: int, count: int) -> list[bytes]:
+        """Encode up to `count` requests from index `first`, with the next MsgSeqNums."""
+        now, base = utc_timestamp(), self.next_out - first
+        return [
+            frame(chr(self._kinds[index]), self.comp_id, base + index, now, body)
+            for index, body in enumerate(self._bodies[first : first + count], first)
         ]
 
     def _write_administrative(self, message_type: str, body: str) -> None:
@@ -125,8 +124,8 @@ class LoadSession(asyncio.Protocol):
             message = frame(message_type, self.comp_id, self.next_out, now, body)
         self.next_out += 1
         self._transport.write(message)
-        if self.unsent:
-            self._encode_unsent()
+        # The prerendered MsgSeqNums are now wrong. Encoding all requests again at once would delay the run.
+        self._messages = []
 
     # -- receiving ----------------------------------------------------------------------------------------------------
 
@@ -141,7 +140,7 @@ class LoadSession(asyncio.Protocol):
         self.arrivals.append((now, data))
         self.unanswered -= count(b"\x01150=0\x01") + count(b"\x01150=8\x01") + count(b"\x0141=")
         room = self.window - self.unanswered
-        if room >= self._refill and self._sent < len(self._messages):
+        if self.window and room >= self._refill and self.unsent:
             self.send_some(room, now)
 
     def _complete_messages(self, data: bytes) -> bytes:
@@ -176,7 +175,6 @@ class LoadSession(asyncio.Protocol):
         self.failure = f"{self.comp_id}: {reason}"
         if not self.logged_on.done():
             self.logged_on.set_exception(LoadError(self.failure))
-        self.on_failure()
 
 
 class LoadClient:
@@ -214,35 +212,42 @@ class LoadClient:
         for session, bodies, kinds in zip(self.sessions, program.bodies, program.kinds, strict=True):
             session.load(bodies, kinds, window)
 
-    async def run_window(self, deadline_s: float) -> None:
+    async def run_window(self, deadline_s: float, quiet_s: float = QUIET_S) -> None:
         """Send the loaded requests as fast as the window allows, and return after the last report."""
         now = time.perf_counter_ns()
         for session in self.sessions:
             session.send_some(session.window, now)
-        await self._until_answered(deadline_s)
+        await self._until_answered(deadline_s, quiet_s)
 
-    async def run_rate(self, turns_of_sessions: Iterable[int], rate: float, deadline_s: float) -> None:
-        """Send in an open loop: request n is due n / rate seconds after the start, regardless of responses."""
-        turns = deque(turns_of_sessions)
-        start = time.perf_counter_ns()
-        step = 1e9 / rate
+    async def run_rate(self, turns: Sequence[int], rate: float, deadline_s: float, quiet_s: float = QUIET_S) -> None:
+        """Send in an open loop: request n is due n / rate seconds after the start, regardless of responses.
+
+        `turns` has the session of each request.
+        """
+        senders = [self.sessions[turn].send_some for turn in turns]
+        step = round(1e9 / rate)
+        start = time.perf_counter_ns() + step  # the monotonic clock, on Linux
         sent = 0
-        async with interval_timer(0.5 / rate) as ticks, asyncio.timeout(deadline_s):
-            while turns:
-                await ticks.wait()
-                due = int((time.perf_counter_ns() - start) / step) + 1
-                while turns and sent < due:
-                    self.sessions[turns.popleft()].send_some(1, start + int(sent * step))
-                    sent += 1
-                self._raise_failure()
-        await self._until_answered(deadline_s)
 
-    async def _until_answered(self, deadline_s: float) -> None:
-        """Wait for the last response and then for silence, because fills can follow the responses."""
+        def send_due() -> None:
+            nonlocal sent
+            due = (time.perf_counter_ns() - start) // step + 1
+            for send in senders[sent:due]:
+                send(1, start + sent * step)
+                sent += 1
+
+        with interval_timer(start, step * math.ceil(MIN_TICK_NS / step), send_due):
+            while sent < len(senders):
+                await asyncio.sleep(POLL_S)
+                self._raise_failure()
+        await self._until_answered(deadline_s, quiet_s)
+
+    async def _until_answered(self, deadline_s: float, quiet_s: float) -> None:
+        """Wait for the last response and then for `quiet_s` of silence, because fills can follow the responses."""
         end = time.monotonic() + deadline_s
         arrived = -1
         while True:
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(POLL_S)
             self._raise_failure()
             if time.monotonic() > end:
                 missing = sum(session.unanswered + session.unsent for session in self.sessions)
@@ -250,10 +255,10 @@ class LoadClient:
             if any(session.unsent or session.unanswered > 0 for session in self.sessions):
                 continue
             now_arrived = sum(len(session.arrivals) for session in self.sessions)
-            if now_arrived == arrived:
+            if now_arrived == arrived or not quiet_s:
                 return
             arrived = now_arrived
-            await asyncio.sleep(QUIET_S)
+            await asyncio.sleep(quiet_s)
 
     def _raise_failure(self) -> None:
         for session in self.sessions:

@@ -20,14 +20,13 @@ import msgspec
 import uvloop
 from rich.table import Table
 
-from bench.end_to_end import WARM_UP_ORDERS
 from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, delays, percentiles_us, run_rate, run_window
 from bench.network_config import VenueLayout
 from bench.order_program import SYMBOLS, seeded_program
 from bench.subscribers import DEPTH, Books, RoundReport
 from bench.tables import as_range, spread, table
-from bench.venue_config import WINDOW
+from bench.venue_config import WARM_UP_ORDERS, WINDOW
 from bench.venue_process import VenueError, VenueProcess, running_venue
 from operations.config.loader import load_venue
 from operations.inspection.book import view_book

@@ -31,20 +31,6 @@ class MeasuredRun:
         share["total"] = round(sum(self.cpu.values()) / self.reports.requests, 2)
         return share
 
-    def figures(self) -> dict[str, Any]:
-        """Return the run's results for the tables."""
-        reports = self.reports
-        return {
-            "orders": reports.requests,
-            "seconds": round(reports.seconds, 3),
-            "orders_per_second": round(reports.orders_per_second),
-            "reports": reports.reports,
-            "trades": reports.trades,
-            "rejected": reports.rejected,
-            "cpu_us_per_order": self.cpu_per_order(),
-            "answer_us": delays(reports),
-        }
-
 
 def delays(reports: RunReports) -> dict[str, float]:
     """Return p50 and p99 latency from a NewOrderSingle(D) to its first report, in microseconds."""

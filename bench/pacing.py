@@ -3,57 +3,32 @@
 import asyncio
 import ctypes
 import os
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 _libc = ctypes.CDLL(None, use_errno=True)
-CLOCK_MONOTONIC = 1
-NON_BLOCKING = os.O_NONBLOCK | os.O_CLOEXEC
+_ABSOLUTE_TIME = 1
 
 
-class _Timespec(ctypes.Structure):
-    _fields_ = [("seconds", ctypes.c_long), ("nanoseconds", ctypes.c_long)]
-
-
-class _IntervalSpec(ctypes.Structure):
-    _fields_ = [("interval", _Timespec), ("first", _Timespec)]
-
-
-class IntervalTicks:
-    """Wakes a waiter at each timer tick. Missed ticks are coalesced."""
-
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
-        self._event = asyncio.Event()
-
-    async def wait(self) -> None:
-        """Wait for the next tick."""
-        await self._event.wait()
-        self._event.clear()
-
-    def on_readable(self) -> None:
-        """Handle a timer expiry."""
-        os.read(self._descriptor, 8)
-        self._event.set()
-
-
-@asynccontextmanager
-async def interval_timer(seconds: float) -> AsyncIterator[IntervalTicks]:
-    """Yield a timer that fires every `seconds`."""
-    descriptor = _libc.timerfd_create(CLOCK_MONOTONIC, NON_BLOCKING)
+@contextmanager
+def interval_timer(first_ns: int, interval_ns: int, on_tick: Callable[[], None]) -> Iterator[None]:
+    """Call `on_tick` at `first_ns` on the monotonic clock, and then every `interval_ns`. Missed ticks are coalesced."""
+    descriptor = _libc.timerfd_create(time.CLOCK_MONOTONIC, os.O_NONBLOCK | os.O_CLOEXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), "timerfd_create")
+
+    def on_readable() -> None:
+        os.read(descriptor, 8)
+        on_tick()
+
     loop = asyncio.get_running_loop()
     try:
-        whole, part = divmod(int(seconds * 1e9), 1_000_000_000)
-        spec = _IntervalSpec(_Timespec(whole, part), _Timespec(whole, part))
-        if _libc.timerfd_settime(descriptor, 0, ctypes.byref(spec), None):
+        itimerspec = (ctypes.c_long * 4)(*divmod(interval_ns, 10**9), *divmod(first_ns, 10**9))
+        if _libc.timerfd_settime(descriptor, _ABSOLUTE_TIME, itimerspec, None):
             raise OSError(ctypes.get_errno(), "timerfd_settime")
-        ticks = IntervalTicks(descriptor)
-        loop.add_reader(descriptor, ticks.on_readable)
-        try:
-            yield ticks
-        finally:
-            loop.remove_reader(descriptor)
+        loop.add_reader(descriptor, on_readable)
+        yield
     finally:
+        loop.remove_reader(descriptor)
         os.close(descriptor)

@@ -1,7 +1,11 @@
 """CPU and memory of processes from /proc."""
 
 import os
+import re
+import time
+from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -12,9 +16,21 @@ def cpu_microseconds(pid: int) -> int:
     """Return the user and system time of a process and its exited children, or 0 if it does not exist."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        # The ID that clock_getcpuclockid(3) returns. It counts nanoseconds, whereas /proc counts clock ticks.
+        own_ns = time.clock_gettime_ns(~pid << 3 | 2)
     except OSError:
         return 0
-    return sum(map(int, fields[11:15])) * 1_000_000 // _TICKS_PER_SECOND
+    return own_ns // 1000 + sum(map(int, fields[13:15])) * 1_000_000 // _TICKS_PER_SECOND
+
+
+def read_counters(pid: int) -> Counter[str]:
+    """Return a process's CPU time, voluntary context switches, and calls of the read(2) and write(2) families."""
+    io = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    counters = Counter(cpu_us=cpu_microseconds(pid), reads=int(io["syscr"]), writes=int(io["syscw"]))
+    for status in Path(f"/proc/{pid}/task").glob("*/status"):
+        with suppress(OSError):  # the thread has exited
+            counters["wake_ups"] += int(re.search(r"\nvoluntary_ctxt_switches:\s+(\d+)", status.read_text())[1])
+    return counters
 
 
 def resident_bytes(pid: int) -> int:

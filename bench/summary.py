@@ -7,11 +7,6 @@ from rich.table import Table
 
 from bench.tables import table
 
-ORDERS_PER_SECOND_FLOOR = 25_000
-TIMES_QUICKFIX_FLOOR = 2.0
-CPU_US_CEILING, DROP_COPY_US_CEILING = 40.0, 8.0
-SINGLE_US_CEILING = 700.0
-SINGLE_FDATASYNC_TIMES = 3.0
 RECOVERY_MS_CEILING = 2_000.0
 RESTART_S_CEILING = 2.0
 PARSE_TIMES_FLOOR, ENCODE_TIMES_FLOOR = 8.0, 12.0
@@ -20,9 +15,8 @@ CHECKPOINT_HOLD_MS_CEILING = 10.0
 SLOWER_WITH_HISTORY_TIMES = 1.5
 """Each figure comes from a single kill, and varies by this factor between identical runs."""
 MEMORY_GROWTH_PERCENT_CEILING = 10.0
-THROUGHPUT_LOSS_PERCENT_CEILING = 15.0
-CATCH_UP_FLOOR = 2 * ORDERS_PER_SECOND_FLOOR
-"""An acknowledgement and a fill for each order: a slower replay would fall further behind."""
+CATCH_UP_FLOOR = 50_000
+"""An acknowledgement and a fill for each of 25,000 orders/s: a slower replay would fall further behind."""
 CATCH_UP_GROWTH_MIB_CEILING = 50.0
 TIMES_DATABASE_FLOOR, TIMES_WASM_CEILING = 2.0, 5.0
 CLEARING_LATENCY_PERCENT_CEILING = 10.0
@@ -36,19 +30,12 @@ def summary(parts: Mapping[str, Any]) -> Table:
     if "codec" in parts:
         rows.append(_floor("parse, times simplefix", parts["codec"]["parse_times_simplefix"], PARSE_TIMES_FLOOR))
         rows.append(_floor("encode, times simplefix", parts["codec"]["encode_times_simplefix"], ENCODE_TIMES_FLOOR))
-    if "venue" in parts:
-        rows += _venue_rows(parts["venue"], parts.get("quickfix"))
     if "recovery" in parts:
         rows += _recovery_rows(parts["recovery"])
     if "history" in parts:
         rows += _history_rows(parts["history"]["samples"])
     if "checkpoints" in parts:
         rows += _checkpoint_rows(parts["checkpoints"])
-    if "copies" in parts:
-        added = parts["copies"]["shared_us_per_order"]["median"]
-        rows.append(_ceiling("drop copies, CPU µs per order", added, DROP_COPY_US_CEILING))
-    if "sessions" in parts:
-        rows += _session_rows(parts["sessions"])
     if "catch_up" in parts:
         rows += _catch_up_rows(parts["catch_up"])
     if "memory" in parts:
@@ -76,24 +63,6 @@ def _ledger_rows(parts: Mapping[str, Any]) -> list[Row]:
         for name, added in parts["clearing"]["added_percent"].items():
             label = f"order latency added by clearing, {name}, %"
             rows.append(_ceiling(label, added["median"], CLEARING_LATENCY_PERCENT_CEILING))
-    return rows
-
-
-def _venue_rows(venue: Mapping[str, Any], quickfix: Mapping[str, Any] | None) -> list[Row]:
-    run = venue["throughput"]
-    single_ceiling = max(SINGLE_US_CEILING, SINGLE_FDATASYNC_TIMES * venue["fdatasync_us"]["p50"])
-    rows = [
-        _floor(
-            "orders/s, each participant with a drop copy",
-            venue["with_drop_copies"]["orders_per_second"],
-            ORDERS_PER_SECOND_FLOOR,
-        ),
-        _ceiling("CPU µs per order, all processes", run["cpu_us_per_order"]["total"], CPU_US_CEILING),
-        _ceiling("order to report one at a time, µs p50", venue["one_at_a_time_us"]["p50"], round(single_ceiling)),
-    ]
-    if quickfix is not None:
-        times = run["orders_per_second"] / quickfix["throughput"]["orders_per_second"]
-        rows.append(_floor("orders/s, times QuickFIX", round(times, 2), TIMES_QUICKFIX_FLOOR))
     return rows
 
 
@@ -128,11 +97,6 @@ def _checkpoint_rows(checkpoints: Mapping[str, Any]) -> list[Row]:
         _ceiling("CPU added by checkpoints, %", cost["cpu_us_per_order"], CHECKPOINT_COST_PERCENT_CEILING),
         _ceiling("matcher pause per checkpoint, ms", max(hold["fork"], hold["batch"]), CHECKPOINT_HOLD_MS_CEILING),
     ]
-
-
-def _session_rows(sessions: Mapping[str, Any]) -> list[Row]:
-    lost = sessions["participants"]["window"]["throughput_loss_percent"]["median"]
-    return [_ceiling("orders/s lost with many participants, %", lost, THROUGHPUT_LOSS_PERCENT_CEILING)]
 
 
 def _catch_up_rows(catch_up: Mapping[str, Any]) -> list[Row]:

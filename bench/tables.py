@@ -1,6 +1,6 @@
-"""Tables for the terminal."""
+"""Tables for the terminal and for Markdown."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from statistics import median
 
 from rich.table import Table
@@ -22,12 +22,13 @@ def _text(cell: Cell) -> str:
     return f"{cell:,}" if isinstance(cell, int) else str(cell)
 
 
-def cpu_table(title: str, cpu: Mapping[str, float], resident: Mapping[str, float] | None = None) -> Table:
-    """Tabulate CPU per order and, if given, memory by process."""
-    memory = resident or {}
-    columns = ["process", "CPU µs per order", "RSS MiB"] if memory else ["process", "CPU µs per order"]
-    rows = [[name, used, *([memory.get(name, "")] if memory else [])] for name, used in cpu.items()]
-    return table(title, columns, rows)
+def as_markdown(source: Table) -> str:
+    """Format a table with its title and caption as Markdown."""
+    header = [str(column.header) for column in source.columns]
+    rule = ["---:" if column.justify == "right" else "---" for column in source.columns]
+    rows = zip(*(column.cells for column in source.columns), strict=True)
+    lines = "".join(f"| {' | '.join(row)} |\n" for row in (header, rule, *rows))
+    return f"### {source.title}\n\n{lines}" + (f"\n{source.caption}\n" if source.caption else "")
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:

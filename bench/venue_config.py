@@ -5,11 +5,9 @@ from pathlib import Path
 CONFIG = Path(__file__).with_name("bench.toml")
 SHIPPED_CONFIGS = Path(__file__).parents[1] / "config"
 PARTICIPANTS = ("ACME", "BOLT", "CRUX", "DUNE")
-DROP_COPIES = tuple(f"{participant}-C" for participant in PARTICIPANTS)
 COMP_IDS = tuple(f"{participant}-{number}" for participant in PARTICIPANTS for number in (1, 2))
 WINDOW = 500
-ORDERS = 200_000
-SEED = 1
+WARM_UP_ORDERS = 4_000
 ORDER_ENTRY_OFFSET, DROP_COPY_OFFSET, MARKET_DATA_OFFSET, LEDGER_OFFSET = 1, 2, 3, 70
 PORT_OFFSETS = (1, 2, 3, 70, 80)
 
@@ -17,6 +15,12 @@ PORT_OFFSETS = (1, 2, 3, 70, 80)
 def config_with(directory: Path, **limits: int) -> Path:
     """Copy the bench config to `directory`, appending `limits` to its last table, `[limits]`."""
     return extend_config(CONFIG, directory, "".join(f"{name} = {value}\n" for name, value in limits.items()))
+
+
+def read_clearing_section() -> str:
+    """Return the tables of the demo's config that add clearing to a venue with two symbol partitions."""
+    demo = (SHIPPED_CONFIGS / "demo.toml").read_text()
+    return demo[demo.index("# --- Clearing") :]
 
 
 def extend_config(original: Path, directory: Path, added: str) -> Path:

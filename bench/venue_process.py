@@ -109,15 +109,22 @@ def running_venue(scratch: Path, config: Path = CONFIG) -> Iterator[VenueProcess
         shutil.rmtree(root, ignore_errors=True)
 
 
+def ordinal_command(tree: Path | None, site: Path | None = None) -> list[str]:
+    """Return the `ordinal` command of a source tree, or the installed one. `site` is added to the tree's PYTHONPATH."""
+    if tree is None:
+        return [str(Path(sys.executable).with_name("ordinal"))]
+    module, main = tomllib.loads((tree / "pyproject.toml").read_text())["project"]["scripts"]["ordinal"].split(":")
+    python_path = f"PYTHONPATH={tree}:{site}" if site else f"PYTHONPATH={tree}"
+    return ["env", python_path, sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
+
+
 @contextmanager
-def venue_on(data: Path, log: Path, config: Path = CONFIG, tree: Path | None = None) -> Iterator[VenueProcess]:
-    """Start a venue on a data directory, and stop it on exit. `tree` is a source tree to run instead of this one."""
+def venue_on(
+    data: Path, log: Path, config: Path = CONFIG, tree: Path | None = None, site: Path | None = None
+) -> Iterator[VenueProcess]:
+    """Start a venue on a data directory, and stop it on exit. See `ordinal_command` for `tree` and `site`."""
     port_base = free_port_base(PORT_OFFSETS)
-    ordinal = [str(Path(sys.executable).with_name("ordinal"))]
-    if tree is not None:
-        module, main = tomllib.loads((tree / "pyproject.toml").read_text())["project"]["scripts"]["ordinal"].split(":")
-        ordinal = ["env", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
-    command = [*ordinal, "run", str(config), "--data", str(data), "--port-base", str(port_base)]
+    command = [*ordinal_command(tree, site), "run", str(config), "--data", str(data), "--port-base", str(port_base)]
     with log.open("ab") as output:
         supervisor = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True

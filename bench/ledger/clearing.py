@@ -15,13 +15,12 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.end_to_end import WARM_UP_ORDERS
 from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, delays, run_rate, run_window
 from bench.order_program import seeded_program
 from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
-from bench.venue_config import COMP_IDS, CONFIG, SHIPPED_CONFIGS, WINDOW, extend_config
+from bench.venue_config import COMP_IDS, CONFIG, WARM_UP_ORDERS, WINDOW, extend_config, read_clearing_section
 from bench.venue_process import VenueError, VenueProcess, running_venue
 from exchange.hosting.history import open_history
 from exchange.records.clearing.statuses import Status
@@ -34,7 +33,6 @@ from exchange.records.positions import StreamPosition
 RATE = 1_000
 ROUNDS, ROUND_ORDERS = 50, 1_000
 IDLE_S = 10
-_CLEARING_SECTION = "# --- Clearing"
 
 
 @dataclass(slots=True)
@@ -53,11 +51,10 @@ def measure(scratch: Path, rounds: int = ROUNDS) -> dict[str, Any]:
 
 
 async def _measure(scratch: Path, rounds: int) -> dict[str, Any]:
-    demo = (SHIPPED_CONFIGS / "demo.toml").read_text()
     async with AsyncExitStack() as stack:
         directory = Path(stack.enter_context(TemporaryDirectory(dir=scratch)))
         off = await _start(stack, scratch, CONFIG)
-        on = await _start(stack, scratch, extend_config(CONFIG, directory, demo[demo.index(_CLEARING_SECTION) :]))
+        on = await _start(stack, scratch, extend_config(CONFIG, directory, read_clearing_section()))
         for seed in range(rounds):
             program = seeded_program(ROUND_ORDERS, len(COMP_IDS), seed, f"r{seed}-")
             for venue in (off, on) if seed % 2 else (on, off):

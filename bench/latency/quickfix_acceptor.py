@@ -1,11 +1,11 @@
 """A QuickFIX acceptor (C++ engine, Python callback) that answers each order with one report, for comparison.
 
-Usage: `python -m bench.quickfix_acceptor PORT COMP_ID...`. It uses a memory store and has no dictionary, log, matching
-or drop copy. It prints `ready` once it listens, and exits when standard input closes.
+Usage: `python -m bench.latency.quickfix_acceptor PORT DIRECTORY COMP_ID...`. It sends each report to the participant's
+drop copy too, and keeps both in its file store, which it never syncs. It has no dictionary, log or matching. It prints
+`ready` once it listens, and exits when standard input closes.
 """
 
 import sys
-import tempfile
 from pathlib import Path
 
 import quickfix as fix
@@ -20,9 +20,12 @@ class Acknowledger(fix.Application):
     def __init__(self) -> None:
         super().__init__()
         self._reports = 0
+        self._drop_copies: dict[str, fix.SessionID] = {}
 
     def onCreate(self, session: fix.SessionID) -> None:  # noqa: N802
-        """Nothing to do."""
+        """Look up the drop copy of the session's participant."""
+        participant = session.getTargetCompID().getValue().partition("-")[0]
+        self._drop_copies[session.toString()] = fix.SessionID("FIX.4.4", VENUE, f"{participant}-C")
 
     def onLogon(self, session: fix.SessionID) -> None:  # noqa: N802
         """Nothing to do."""
@@ -66,13 +69,14 @@ class Acknowledger(fix.Application):
         set_field(6, "0")
         set_field(60, message.getField(60))
         fix.Session.sendToTarget(report, session)
+        fix.Session.sendToTarget(report, self._drop_copies[session.toString()])
 
 
-def _settings(port: int, comp_ids: list[str]) -> str:
+def _settings(port: int, store: Path, comp_ids: list[str]) -> str:
     default = [
         "[DEFAULT]", "ConnectionType=acceptor", "BeginString=FIX.4.4", f"SenderCompID={VENUE}",
         f"SocketAcceptPort={port}", "SocketAcceptHost=127.0.0.1", "SocketReuseAddress=Y", "SocketNodelay=Y",
-        "UseDataDictionary=N", "StartTime=00:00:00", "EndTime=00:00:00", "PersistMessages=N", "CheckLatency=N",
+        "UseDataDictionary=N", "StartTime=00:00:00", "EndTime=00:00:00", f"FileStorePath={store}", "CheckLatency=N",
     ]  # fmt: skip
     for comp_id in comp_ids:
         default += ["[SESSION]", f"TargetCompID={comp_id}"]
@@ -81,13 +85,12 @@ def _settings(port: int, comp_ids: list[str]) -> str:
 
 def main() -> None:
     """Serve until standard input ends."""
-    port, comp_ids = int(sys.argv[1]), sys.argv[2:]
-    with tempfile.TemporaryDirectory() as directory:
-        path = Path(directory) / "acceptor.cfg"
-        path.write_text(_settings(port, comp_ids))
-        settings = fix.SessionSettings(str(path))
-    application = Acknowledger()
-    acceptor = fix.SocketAcceptor(application, fix.MemoryStoreFactory(), settings)
+    port, directory, comp_ids = int(sys.argv[1]), Path(sys.argv[2]), sys.argv[3:]
+    path = directory / "acceptor.cfg"
+    path.write_text(_settings(port, directory, comp_ids))
+    settings = fix.SessionSettings(str(path))
+    application, store = Acknowledger(), fix.FileStoreFactory(settings)
+    acceptor = fix.SocketAcceptor(application, store, settings)
     acceptor.start()
     print("ready", flush=True)
     sys.stdin.read()
