@@ -191,7 +191,7 @@ class DropCopyDispatcher:
                 self._owned.fix.send_stored(msg_type, POSS_RESEND + body if is_poss_resend else body, now)
                 self._owned.store.request_state()  # or the next owner would build the message again
             elif output.positions:
-                send_reports(feed, Batch(session, *output), now)
+                send_reports(feed, Batch(session, output.positions, output.messages, output.causes), now)
         while self.feed_state.completed_requests:
             self.feed_state.completed_requests -= 1
             session.on_response()

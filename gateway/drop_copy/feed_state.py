@@ -4,7 +4,6 @@ The state is saved in the session's journal, so any gateway can resume from it a
 """
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
 
 import msgspec
 
@@ -40,7 +39,7 @@ class _SavedState(msgspec.Struct, array_like=True, frozen=True):
     mass_status: bytes
 
 
-class DropCopyBatch(NamedTuple):
+class DropCopyBatch(msgspec.Struct, frozen=True, gc=False):
     """Drop copies from one user stream, with the position and cause of each record."""
 
     positions: list[int]

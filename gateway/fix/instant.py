@@ -1,9 +1,9 @@
 """The current time, passed as an argument because the session reads no clock."""
 
-from typing import NamedTuple
+import msgspec
 
 
-class Instant(NamedTuple):
+class Instant(msgspec.Struct, frozen=True, gc=False):
     """A reading of both clocks, in nanoseconds.
 
     `monotonic` measures intervals (heartbeats, timeouts) and never jumps. `wall` is UTC since 1970-01-01, used to set

@@ -285,7 +285,7 @@ class RequestConverter:
         of ADMISSION_REJECTS, every target partition rejects the request; see `convert_slow_path` for why. The home
         partition rejects a request that cannot be routed.
         """
-        msg_seq_num, msg_type, fields, sequence_index = message
+        msg_type, fields = message.msg_type, message.fields
         reject = self._validate_mass_request(msg_type, fields)
         if reject is not None:
             return reject
@@ -310,8 +310,8 @@ class RequestConverter:
                 reject_reason, detail = error.reject_reason, error.detail
         schema: type[MassCancel | MassStatusRequest] = MassCancel if cancels else MassStatusRequest
         return targets, schema(
-            sequence_index,
-            msg_seq_num,
+            message.sequence_index,
+            message.msg_seq_num,
             route,
             fields[b"11" if cancels else b"584"].decode("latin-1"),
             scope,
@@ -481,7 +481,7 @@ def _build_invalid_request(
     partition: str, message: ApplicationMessage, route: Route, reject_reason: RejectReason, detail: str
 ) -> InvalidOrder | InvalidCancel | InvalidReplace:
     """Build the record of an order, cancel or replace for the matcher of `partition` to reject."""
-    msg_seq_num, msg_type, fields, sequence_index = message
+    msg_type, fields = message.msg_type, message.fields
     side = _FIX_SIDES[fields[b"54"]]
     if msg_type == ORDER_CANCEL_REQUEST:
         return InvalidCancel(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
@@ -490,7 +490,9 @@ def _build_invalid_request(
     assert msg_type == NEW_ORDER_SINGLE, "a status request is not subject to admission"
     cl_ord_id, symbol = fields[b"11"].decode("latin-1"), fields[b"55"].decode("latin-1")
     account = _get_text(fields, b"1")
-    return InvalidOrder(sequence_index, msg_seq_num, route, cl_ord_id, account, symbol, side, reject_reason, detail)
+    return InvalidOrder(
+        message.sequence_index, message.msg_seq_num, route, cl_ord_id, account, symbol, side, reject_reason, detail
+    )
 
 
 def _get_text(fields: Fields, tag: bytes) -> str | None:

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import NamedTuple, Protocol
 
+import msgspec
+
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderReport, Report
 from exchange.records.trading.user_feed import (
@@ -85,7 +87,7 @@ ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
 """Receives a symbol partition's name and its report."""
 
 
-class Batch(NamedTuple):
+class Batch(msgspec.Struct, frozen=True, gc=False):
     """Reports of one stream to one session, (MsgType, body) each, with their stream positions and causes."""
 
     session: SessionContext
@@ -308,7 +310,7 @@ def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:
     """Send reports under new sequence numbers. Possible duplicates carry PossResend(97)=Y."""
     assert batch.session.owned is not None
     fix, state = batch.session.owned.fix, batch.session.owned.journal.state
-    _, positions, messages, causes = batch
+    positions, messages, causes = batch.positions, batch.messages, batch.causes
     position_end = state.poss_resend_below_position.get(feed.name, 0)
     cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
     if positions[0] >= position_end and causes[0] >= cause_end:

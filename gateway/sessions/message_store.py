@@ -3,7 +3,8 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+
+import msgspec
 
 from exchange.records.platform.session_journal import StateChangeReason
 from exchange.streams.api import ExclusivePublication, StreamClient
@@ -11,7 +12,7 @@ from gateway.fix.session.session import Session
 from gateway.sessions.journal import SessionJournal
 
 
-class _UnsettledBatch(NamedTuple):
+class _UnsettledBatch(msgspec.Struct, frozen=True, gc=False):
     """Inbound messages staged for a stream: their sequence index, first MsgSeqNum and end position."""
 
     sequence_index: int

@@ -1,11 +1,11 @@
 """Parsed inbound application messages, and the type of an outbound one."""
 
-from typing import NamedTuple
+import msgspec
 
 from gateway.fix.codec.fields import Fields
 
 
-class ApplicationMessage(NamedTuple):
+class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
     """An in-sequence application message of a supported type, with its required tags present.
 
     It carries its own `sequence_index`, because a sequence reset may follow in the same read.
@@ -17,19 +17,15 @@ class ApplicationMessage(NamedTuple):
     sequence_index: int
 
 
-class RoutedMessage(ApplicationMessage):
+class RoutedMessage(ApplicationMessage, frozen=True):
     """A message with routing fields, which its replies must reverse; see gateway.fix.codec.routing."""
 
-    __slots__ = ()
 
-
-class SlowPathRequest(ApplicationMessage):
+class SlowPathRequest(ApplicationMessage, frozen=True):
     """A message that the session's policy has flagged for further checks. Its layout is never learned.
 
     Handling it as an ordinary message would skip those checks.
     """
-
-    __slots__ = ()
 
 
 Message = tuple[bytes, bytes]

@@ -44,9 +44,6 @@ from gateway.fix.session.writer import MessageWriter
 
 _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
 
-# Builds an event without the overhead of the NamedTuple constructor.
-_event = tuple.__new__
-
 
 class MessageReceiver:
     """The inbound side of a session. It appends its events to the shared state."""
@@ -135,7 +132,7 @@ class MessageReceiver:
                 self._on_message(InboundMessage(fields), now)
                 return True
             state.next_in = msg_seq_num + 1
-            events.append(_event(layout.event, (msg_seq_num, layout.msg_type, fields, state.sequence_index)))
+            events.append(layout.event(msg_seq_num, layout.msg_type, fields, state.sequence_index))
         if state.next_in > expected:
             self._garbled_before = framing.garbled
         return False

@@ -3,8 +3,10 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+import msgspec
 
-class ReportsSent(NamedTuple):
+
+class ReportsSent(msgspec.Struct, frozen=True, gc=False):
     """Messages rendered from records of one stream, numbered consecutively from `msg_seq_num`.
 
     The driver defines `stream` and `positions`. `poss_resend` means that the messages carried PossResend(97)=Y, and

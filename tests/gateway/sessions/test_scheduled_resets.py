@@ -25,8 +25,8 @@ class Days:
         self.passed = 0
 
     def now(self) -> Instant:
-        monotonic, wall = instant()
-        return Instant(monotonic, wall + self.passed * _A_DAY_NS)
+        now = instant()
+        return Instant(now.monotonic, now.wall + self.passed * _A_DAY_NS)
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ import quickfix
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES
 from gateway.fix.dictionary.version import Version
+from gateway.fix.instant import Instant
 from gateway.fix.limits import Limits
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.fix.session.events import (
@@ -806,7 +807,7 @@ def test_test_request_reply_restarts_inbound_timer(venue: Venue) -> None:
 def test_wall_clock_step_does_not_affect_timers() -> None:
     venue = Venue()
     venue.log_on(10)
-    stepped = at(5)._replace(wall=at(3_605).wall)
+    stepped = Instant(at(5).monotonic, at(3_605).wall)
     venue.session.on_time(stepped)
     assert venue.session.data_to_send() == b""
     assert venue.session.next_deadline == at(10).monotonic
