@@ -220,6 +220,8 @@ class MassRequests:
 
     def next_deadline(self) -> int | None:
         """Return when to call `overdue` next, or None if no request can time out."""
+        if not self._open and self._at_logon is None:
+            return None
         times = [request.requested_at for request in self._unanswered() if request.requested_at is not None]
         return min(times) + self._timeout if times else None
 

@@ -5,9 +5,8 @@ session uses to user stream names.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
 
 from exchange.records.codec import encode
 from exchange.records.platform.session_journal import (
@@ -117,11 +116,15 @@ class JournalState:
         self.settled_inbound_seq_num = record.settled_inbound_seq_num
         ends: dict[str, int] = {}
         for run in record.runs:
-            self.next_out += run.count
-            if isinstance(run, ReportRun) and not run.replayed:
-                end = ends[run.stream] = run.positions[-1] + 1
-                self.read[run.stream] = max(end, self.read.get(run.stream, 0))
-            if not isinstance(run, AdministrativeRun):
+            if type(run) is ReportRun:
+                self.next_out += len(run.positions)
+                if not run.replayed:
+                    end = ends[run.stream] = run.positions[-1] + 1
+                    if end > self.read.get(run.stream, 0):
+                        self.read[run.stream] = end
+            else:
+                self.next_out += run.count
+            if type(run) is not AdministrativeRun:
                 self.last_application = self.next_out - 1
         return ends
 
@@ -205,34 +208,56 @@ class SessionJournal:
     def record_used(self, used: Sequence[SentEntry], feeds: Sequence[str]) -> list[bytes]:
         """Return the records for used outbound sequence numbers, at least one per sending time."""
         payloads: list[bytes] = []
-        for sending_time, batch in groupby(used, _sending_time):
-            if sending_time is None:
-                payloads += map(self._reset, batch)
+        runs: list[Run] = []
+        sending_time = size = 0
+        for sent in used:
+            run: Run
+            if type(sent) is ReportsSent:
+                run = ReportRun(feeds[sent.stream], tuple(sent.positions), sent.poss_resend, sent.replayed)
+                run_bytes = len(sent.positions) * _POSITION_BYTES
+            elif isinstance(sent, StoredMessageSent):
+                run, run_bytes = StoredRun(sent.msg_type, sent.body), len(sent.body)
+            elif isinstance(sent, SeqNumsReset):
+                self._record_runs(payloads, sending_time, runs)
+                runs, size = [], 0
+                self.acknowledge(sent.acked_seq_num)
+                payloads.append(self.reset(sent.sequence_index, self.state.settled_inbound_seq_num))
                 continue
-            all_runs = _runs_of(batch, feeds)
-            for runs in (all_runs,) if len(all_runs) == 1 else _split_runs(all_runs):
-                if self.position % STATE_EVERY == 0:
-                    payloads.append(self.record_state(StateChangeReason.UPDATED))
-                record = MessagesSent(self.state.next_out, sending_time, self.state.settled_inbound_seq_num, runs)
-                payloads.append(encode(record))
-                self.position += 1
-                ends = self.state.apply(record)
-                if len(self._unacked) > _MIN_UNACKED_RECORDS and self._supersedes_last_unacked():
-                    self._unacked.pop()
-                self._track_unacked(ends)
+            elif runs and isinstance(runs[-1], AdministrativeRun) and sent.sending_time == sending_time:
+                runs[-1] = AdministrativeRun(runs[-1].count + 1)
+                continue
+            else:
+                run, run_bytes = AdministrativeRun(1), 0
+            # The size matters because thousands of orders may be rejected or canceled at once.
+            if runs and (sent.sending_time != sending_time or size + run_bytes > _MAX_RUNS_BYTES):
+                self._record_runs(payloads, sending_time, runs)
+                runs, size = [], 0
+            runs.append(run)
+            sending_time = sent.sending_time
+            size += run_bytes
+        self._record_runs(payloads, sending_time, runs)
         return payloads
 
-    def _reset(self, began: SentEntry) -> bytes:
-        assert isinstance(began, SeqNumsReset)
-        self.acknowledge(began.acked_seq_num)
-        return self.reset(began.sequence_index, self.state.settled_inbound_seq_num)
-
-    def _supersedes_last_unacked(self) -> bool:
-        """Return whether the newest record can be tracked in place of its predecessor: neither has anything to resend.
-
-        Market data writes ten such records a second. Some are kept, so that acknowledgements still make progress.
-        """
-        return self.state.last_application <= self._unacked[-2][0] and self.position % STATE_EVERY != 0
+    def _record_runs(self, payloads: list[bytes], sending_time: int, runs: list[Run]) -> None:
+        """Append the record of `runs`, if there are any, preceded by the state if that is due."""
+        if not runs:
+            return
+        state, unacked = self.state, self._unacked
+        if self.position % STATE_EVERY == 0:
+            payloads.append(self.record_state(StateChangeReason.UPDATED))
+        record = MessagesSent(state.next_out, sending_time, state.settled_inbound_seq_num, runs)
+        payloads.append(encode(record))
+        self.position += 1
+        ends = state.apply(record)
+        # The new record is tracked in place of its predecessor if neither has anything to resend. Market data writes
+        # ten such records a second. Some are kept, so that acknowledgements still make progress.
+        if (
+            len(unacked) > _MIN_UNACKED_RECORDS
+            and state.last_application <= unacked[-2][0]
+            and self.position % STATE_EVERY != 0
+        ):
+            unacked.pop()
+        self._track_unacked(ends)
 
     def _track_unacked(self, read: dict[str, int]) -> None:
         if len(self._unacked) >= _MAX_UNACKED_RECORDS:
@@ -288,39 +313,3 @@ class SessionJournal:
             )
             state.requeued_range = JournalRange(first, self.position)
             state.read = {stream: state.acked_read.get(stream, 0) for stream in state.read}
-
-
-def _sending_time(used: SentEntry) -> int | None:
-    """Return the sending time, or None for a reset, which sends nothing."""
-    return None if isinstance(used, SeqNumsReset) else used.sending_time
-
-
-def _runs_of(used: Iterable[SentEntry], feeds: Sequence[str]) -> list[Run]:
-    runs: list[Run] = []
-    for sent in used:
-        if isinstance(sent, ReportsSent):
-            runs.append(ReportRun(feeds[sent.stream], tuple(sent.positions), sent.poss_resend, sent.replayed))
-        elif isinstance(sent, StoredMessageSent):
-            runs.append(StoredRun(sent.msg_type, sent.body))
-        elif runs and isinstance(runs[-1], AdministrativeRun):
-            runs[-1] = AdministrativeRun(runs[-1].count + 1)
-        else:
-            runs.append(AdministrativeRun(1))
-    return runs
-
-
-def _split_runs(runs: Iterable[Run]) -> Iterator[list[Run]]:
-    """Split runs into groups that fit in a record. Thousands of orders may be rejected or canceled at once."""
-    group: list[Run] = []
-    size = 0
-    for run in runs:
-        if isinstance(run, ReportRun):
-            run_bytes = len(run.positions) * _POSITION_BYTES
-        else:
-            run_bytes = len(run.body) if isinstance(run, StoredRun) else 0
-        if size + run_bytes > _MAX_RUNS_BYTES and group:
-            yield group
-            group, size = [], 0
-        group.append(run)
-        size += run_bytes
-    yield group

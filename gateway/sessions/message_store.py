@@ -4,21 +4,10 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 
-import msgspec
-
 from exchange.records.platform.session_journal import StateChangeReason
 from exchange.streams.api import ExclusivePublication, StreamClient
 from gateway.fix.session.session import Session
 from gateway.sessions.journal import SessionJournal
-
-
-class _UnsettledBatch(msgspec.Struct, frozen=True, gc=False):
-    """Inbound messages staged for a stream: their sequence index, first MsgSeqNum and end position."""
-
-    sequence_index: int
-    first_seq_num: int
-    writer: ExclusivePublication
-    end: int
 
 
 class MessageStore:
@@ -41,31 +30,33 @@ class MessageStore:
         self.writer = writer
         self.held_bytes = 0
         """The output added since the store was last empty."""
-        self.empty = asyncio.Event()
-        self.empty.set()
         self.processing_from: int | None = None
         """The first inbound MsgSeqNum being processed. If processing fails, the member must resend from there."""
         self._fix = fix
+        self._progress = fix.progress
         self._feed_names = feed_names
         self._held: deque[tuple[int, bytes]] = deque()
         """Pairs of (journal end that must be sequenced first, output)."""
+        self._emptied: asyncio.Event | None = None
+        """Exists only while a task waits in `wait_empty`."""
         self._is_state_due = False
         self._update_state: Callable[[], None] | None = None
         self._unsettled_out: deque[tuple[int, int]] = deque()
         """Pairs of (journal end, next outbound MsgSeqNum)."""
         self._settled_out = fix.next_out
-        self._unsettled_in: deque[_UnsettledBatch] = deque()
+        self._unsettled_in: deque[tuple[int, int, ExclusivePublication, int]] = deque()
+        """Per batch of inbound messages: (sequence index, first MsgSeqNum, its stream, the end after the batch)."""
 
     # --- outbound messages
 
-    def store_output(self) -> None:
-        """Journal the session's new output, and hold it for `pop_sendable`."""
-        data = self._fix.data_to_send()
+    def store_output(self) -> bool:
+        """Journal the session's new output, and hold it for `pop_sendable`. Return whether any output is sendable."""
+        data, held = self._fix.data_to_send(), self._held
         self.record_sent()
         if data:
-            self._held.append((self.writer.next, data))
+            held.append((self.writer.next, data))
             self.held_bytes += len(data)
-            self.empty.clear()
+        return held[0][0] <= self.writer.appended if held else False
 
     def pop_sendable(self) -> bytes:
         """Remove and return the output whose journal records are sequenced."""
@@ -74,49 +65,59 @@ class MessageStore:
             ready.append(held.popleft()[1])
         if not held:
             self.held_bytes = 0
-            self.empty.set()
+            if self._emptied is not None:
+                self._emptied.set()
+                self._emptied = None
         return b"".join(ready)
+
+    async def wait_empty(self) -> None:
+        """Wait until no output is held."""
+        if self._held:
+            self._emptied = self._emptied or asyncio.Event()
+            await self._emptied.wait()
 
     def record_sent(self) -> None:
         """Journal the sequence numbers used since the last call, followed by the state if that is due."""
-        fix, journal = self._fix, self.journal
-        used = fix.drain_sent()
-        if not used and not journal.state.settled_inbound_seq_num and fix.next_in > 1:
-            self._is_state_due = True  # the first message after a venue-side reset, which must not be announced again
-        if not used and not self._is_state_due:
-            return
+        fix, progress, journal = self._fix, self._progress, self.journal
+        if not progress.sent:
+            if not journal.state.settled_inbound_seq_num and progress.next_in > 1:
+                # The first message after a venue-side reset, which must not be announced again.
+                self._is_state_due = True
+            if not self._is_state_due:
+                return
         self.update_settled_inbound()
-        payloads = journal.record_used(used, self._feed_names)
+        payloads = journal.record_used(fix.drain_sent(), self._feed_names)
         journal.acknowledge(fix.acked_seq_num)
         if self._is_state_due:
             if self._update_state is not None:
                 self._update_state()
             self._is_state_due, self._update_state = False, None
             payloads.append(journal.record_state(StateChangeReason.UPDATED))
-        self._unsettled_out.append((journal.position, fix.next_out))
+        self._unsettled_out.append((journal.position, progress.next_out))
         self.writer.stage(payloads)
 
-    @property
-    def unsettled_seq_nums(self) -> int:
-        """The count of used outbound sequence numbers whose journal records are not settled."""
-        while self._unsettled_out and self._unsettled_out[0][0] <= self.writer.settled:
-            _, self._settled_out = self._unsettled_out.popleft()
-        return self._fix.next_out - self._settled_out
+    def count_unsettled(self) -> int:
+        """Return the count of used outbound sequence numbers whose journal records are not settled."""
+        unsettled = self._unsettled_out
+        while unsettled and unsettled[0][0] <= self.writer.settled:
+            _, self._settled_out = unsettled.popleft()
+        return self._progress.next_out - self._settled_out
 
     # --- inbound messages
 
     def on_published(self, sequence_index: int, first_seq_num: int, writer: ExclusivePublication) -> None:
         """Count the inbound messages from MsgSeqNum `first_seq_num` as unsettled until `writer` has settled them."""
-        self._unsettled_in.append(_UnsettledBatch(sequence_index, first_seq_num, writer, writer.next))
+        self._unsettled_in.append((sequence_index, first_seq_num, writer, writer.next))
 
     def update_settled_inbound(self) -> None:
         """Recompute the MsgSeqNum up to which all inbound messages are settled."""
-        unsettled = self._unsettled_in
-        while unsettled and (
-            unsettled[0].end <= unsettled[0].writer.settled or unsettled[0].sequence_index < self._fix.sequence_index
-        ):
+        unsettled, expected = self._unsettled_in, self._progress.next_in
+        while unsettled:
+            sequence_index, first_seq_num, writer, end = unsettled[0]
+            if end > writer.settled and sequence_index >= self._fix.sequence_index:
+                expected = first_seq_num
+                break
             unsettled.popleft()
-        expected = unsettled[0].first_seq_num if unsettled else self._fix.next_in
         if self.processing_from is not None:
             expected = min(expected, self.processing_from)
         self.journal.state.settled_inbound_seq_num = expected - 1

@@ -58,6 +58,12 @@ class OwnedSession:
         self.batch_size = batch_size(limits.unsettled_seq_nums)
         """The maximum number of backlog messages to send between two calls of `drained`."""
         self._limits = limits
+        self._max_journal_lag = limits.unsettled_seq_nums // 2
+        """Above this many unsettled sequence numbers, reports wait, because a failover skips only `unsettled_seq_nums`.
+
+        The other half is reserved for reports in progress and for other messages: mostly replies to the client, and the
+        rest for heartbeats.
+        """
         self._pacer = pacer
         self._replay: asyncio.Task[None] | None = None
         self._reset_unsettled = False
@@ -91,7 +97,7 @@ class OwnedSession:
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
         fix = self.fix
-        self.store.processing_from = fix.next_in
+        self.store.processing_from = fix.progress.next_in
         self._handle_events(fix.receive(data, now), now)
         self.store.processing_from = None
         if fix.has_inbound_gap:
@@ -190,24 +196,27 @@ class OwnedSession:
         if not self.active:
             return
         fix, store, connection, limits = self.fix, self.store, self.connection, self._limits
-        store.store_output()
+        is_sendable = store.store_output()
         if self.must_abort:
             connection.abort()
             return
         if store.held_bytes > limits.outbound_bytes:
             connection.pause_reading("journal")  # or replies would accumulate while the journal lags
-        if self._is_journal_lagging():
+        if (unsettled := store.count_unsettled()) > self._max_journal_lag:
             if self.live:
                 self.catch_up()
-            if fix.established and store.unsettled_seq_nums * 5 > limits.unsettled_seq_nums * 4:
+            if fix.established and unsettled * 5 > limits.unsettled_seq_nums * 4:
                 connection.pause_reading("unsettled_seq_nums")  # each reply consumes a MsgSeqNum; heartbeats continue
-        if fix.close_expected:
+        if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
         else:
-            for deadline in (fix.next_deadline, self.handler.next_deadline()):
-                if deadline is not None:
-                    connection.set_timer(deadline)
-        self._write_journalled()
+            deadline, other = fix.next_deadline, self.handler.next_deadline()
+            if deadline is not None:
+                connection.set_timer(deadline)
+            if other is not None:
+                connection.set_timer(other)
+        if is_sendable or self._pending_close_reason is not None:
+            self._write_journalled()
 
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
@@ -215,7 +224,8 @@ class OwnedSession:
             return
         self.connection.write(self.store.pop_sendable())
         if not self.store.held_bytes:
-            self.connection.resume_reading("journal")
+            if self.connection.pause_reasons:
+                self.connection.resume_reading("journal")
             if self._pending_close_reason is not None:
                 self.connection.close(self._pending_close_reason)
 
@@ -256,19 +266,14 @@ class OwnedSession:
     async def drained(self) -> None:
         """Wait until the journal and the socket can accept more output."""
         if self.store.held_bytes >= min(_JOURNAL_WINDOW_BYTES, self._limits.outbound_bytes // 2):
-            await self.store.empty.wait()
+            await self.store.wait_empty()
         await self.connection.writable.wait()
         if self.active and self._is_journal_lagging():
             await self.store.writer.drain()
         self.connection.resume_reading("unsettled_seq_nums")
 
     def _is_journal_lagging(self) -> bool:
-        """Return whether reports must wait for the journal, because a failover skips only `unsettled_seq_nums`.
-
-        Half of that margin is reserved for reports in progress and for other messages: mostly replies to the client,
-        and the rest for heartbeats.
-        """
-        return self.store.unsettled_seq_nums * 2 > self._limits.unsettled_seq_nums
+        return self.store.count_unsettled() > self._max_journal_lag
 
 
 def _log_reject(session: str, rejected: MessageRejected) -> None:

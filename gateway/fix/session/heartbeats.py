@@ -31,12 +31,16 @@ class HeartbeatTimer:
     def next_deadline(self) -> int:
         """Return when `check_peer` or `send_due` next has work."""
         state = self._state
-        grace = state.heart_bt_int * _GRACE
+        # This runs after every read and write, and a comparison costs a fraction of min().
         if self._test_request_at > state.last_received:
-            deadline = state.last_received + 2 * grace
+            deadline = state.last_received + 2 * state.heart_bt_int * _GRACE
         else:
-            deadline = min(state.last_received + grace, state.last_sent + state.heart_bt_int * NANOSECONDS_PER_SECOND)
-        return min(deadline, state.acks.request_at or deadline, self._probe_deadline or deadline)
+            silent_at = state.last_received + state.heart_bt_int * _GRACE
+            heartbeat_at = state.last_sent + state.heart_bt_int * NANOSECONDS_PER_SECOND
+            deadline = silent_at if silent_at < heartbeat_at else heartbeat_at
+        if 0 < state.acks.request_at < deadline:
+            deadline = state.acks.request_at
+        return self._probe_deadline if 0 < self._probe_deadline < deadline else deadline
 
     def check_peer(self, now: Instant) -> Reason | None:
         """Return the reason to disconnect if the peer has been silent for too long."""

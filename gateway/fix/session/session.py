@@ -33,7 +33,7 @@ from gateway.fix.session.inbound_gap import InboundMessage
 from gateway.fix.session.receiver import MessageReceiver
 from gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
 from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import ProtocolState, SequenceState
+from gateway.fix.session.state import ProtocolState, SequenceState, SessionProgress
 from gateway.fix.session.transitions import SessionTrigger, State
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.fix.session.validator import MessageValidator
@@ -52,6 +52,8 @@ class Session:
         # No part refers back to the session, so it is freed without the garbage collector.
         validator = MessageValidator(settings)
         self._state = state = ProtocolState(settings, numbers)
+        self.progress: SessionProgress = state
+        """The values that a driver reads for every message, without the cost of a property call."""
         self._writer = writer = MessageWriter(settings, state)
         self._heartbeats = HeartbeatTimer(settings.limits, state, writer)
         self._handshake = Handshake(settings, state, writer, validator)

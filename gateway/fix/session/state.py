@@ -1,7 +1,8 @@
 """The state that the parts of a session share."""
 
 from collections import Counter
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
 
 from gateway.fix.codec.fields import parse_seq_num
 from gateway.fix.dictionary.tags import Tag
@@ -28,6 +29,26 @@ class SequenceState(NamedTuple):
     next_out: int = 1
     acked_seq_num: int = 0
     last_application: int = 0
+
+
+class SessionProgress(Protocol):
+    """A read-only view of ProtocolState."""
+
+    @property
+    def next_in(self) -> int:
+        """The next MsgSeqNum expected from the peer."""
+
+    @property
+    def next_out(self) -> int:
+        """The MsgSeqNum of the next outbound message."""
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether the driver must close the connection."""
+
+    @property
+    def sent(self) -> Sequence[SentEntry]:
+        """The entries that `Session.drain_sent` has yet to return."""
 
 
 class ProtocolState:

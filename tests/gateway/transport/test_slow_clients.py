@@ -209,14 +209,14 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums() -> None:
             await client.frames(3_000)
         owned = running.session().owned
         assert owned is not None
-        await until(lambda: owned.store.unsettled_seq_nums == 0 and running.is_live())
+        await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
         journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
         end = journal.end
         running.disk.released.clear()
         running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         canceled = await client.frames(8_000)
-        assert owned.store.unsettled_seq_nums <= 8_200
+        assert owned.store.count_unsettled() <= 8_200
         running.disk.held = lambda: False
         running.disk.released.set()
         canceled += await client.until("35=r|")
