@@ -17,9 +17,9 @@ _BODY_LENGTH_DIGITS = 20
 """The maximum length of BodyLength(9), including padding."""
 _TRAILER_BYTES = 7
 """`10=nnn` and SOH."""
-CHECKSUM_CHUNK_BYTES = 256
+_CHECKSUM_CHUNK_BYTES = 256
 """This many bytes sum to at most 65,280, which is below adler32's modulus of 65,521."""
-_ASCII_CHUNK_BYTES = 515
+ASCII_CHUNK_BYTES = 515
 """The corresponding limit for ASCII, which covers nearly all FIX messages."""
 
 TRAILERS = tuple(b"10=%03d\x01" % total for total in range(256))
@@ -31,11 +31,11 @@ def checksum(data: bytes) -> int:
 
     The low 16 bits of adler32 are the byte sum plus one, provided that the chunk is too short to reach the modulus.
     """
-    if len(data) <= CHECKSUM_CHUNK_BYTES or (len(data) <= _ASCII_CHUNK_BYTES and data.isascii()):
+    if len(data) <= _CHECKSUM_CHUNK_BYTES or (len(data) <= ASCII_CHUNK_BYTES and data.isascii()):
         return (adler32(data) - 1) & 0xFF
     total = 0
-    for at in range(0, len(data), CHECKSUM_CHUNK_BYTES):
-        total += adler32(data[at : at + CHECKSUM_CHUNK_BYTES]) - 1
+    for at in range(0, len(data), _CHECKSUM_CHUNK_BYTES):
+        total += adler32(data[at : at + _CHECKSUM_CHUNK_BYTES]) - 1
     return total & 0xFF
 
 
@@ -161,7 +161,7 @@ class Framing:
                 end = match.end()
                 size = end - at
                 frame = buffer[at:end]
-                total = adler32(frame) - 1 if size <= CHECKSUM_CHUNK_BYTES else checksum(frame)
+                total = adler32(frame) - 1 if size <= _CHECKSUM_CHUNK_BYTES else checksum(frame)
                 if (
                     frame.startswith(prefixes.get(size) or self._build_prefix(size))
                     and buffer[end : end + _TRAILER_BYTES] == TRAILERS[total & 0xFF]
