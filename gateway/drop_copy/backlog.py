@@ -95,7 +95,7 @@ class DropCopyBacklog:
         if payloads is None:
             return
         records = [decode_user_feed(payload) for payload in payloads]
-        self._drop_copy.send(feed, first, records, [None] * len(records), read, instant())
+        self._drop_copy.on_records(feed, first, records, [None] * len(records), instant(), read)
         self._owned.flush()
         state.read[name] = max(read, first + len(records))
         await self._send_requested()

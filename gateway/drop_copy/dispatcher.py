@@ -167,27 +167,17 @@ class DropCopyDispatcher:
             else:
                 self._owned.fix.send_stored(*message, now)
 
-    def on_records(self, feed: Feed, first: int, records: Records, reports: list[Message | None], now: Instant) -> None:
-        """Deliver new records to a live session. See DropCopyReader."""
-        self.send(feed, first, records, reports, first, now)
-
-    def send(
-        self,
-        feed: Feed,
-        first: int,
-        records: Records,
-        reports: list[Message | None],
-        unsent: int,
-        now: Instant,
+    def on_records(
+        self, feed: Feed, first: int, records: Records, reports: list[Message | None], now: Instant, unsent: int = 0
     ) -> None:
         """Send drop copies of a feed's records from position `first`. Those below `unsent` were already sent."""
         session = self._session
-        poss_resend_below_cause = self._owned.journal.state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
         for output in self.feed_state.on_records(feed.name, first, records, reports, unsent):
             if not isinstance(output, DropCopyBatch):
                 msg_type, body = output
                 # Built from one of these records, so it is a possible resend if the first record is.
-                is_poss_resend = cause_of(records[0]) < poss_resend_below_cause
+                cause_ends = self._owned.journal.state.poss_resend_below_cause
+                is_poss_resend = cause_of(records[0]) < cause_ends.get(feed.symbol_partition_name, 0)
                 self._owned.fix.send_stored(msg_type, POSS_RESEND + body if is_poss_resend else body, now)
                 self._owned.store.request_state()  # or the next owner would build the message again
             elif output.positions:

@@ -6,7 +6,7 @@ name, and ApplSeqNum(1181) is the record's stream position + 1. FIX 4.4 lacks th
 HopCompID(628) and HopRefID(630).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from exchange.records.trading.order_entry import MassScope, MassStatusRequest, ScopedStatusRequest, StatusRequest
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.trade_tape import MassCanceled, Report
-from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
+from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.tags import (
@@ -69,19 +69,6 @@ class DropCopyEncoder:
         self.symbol_partition, _, self.participant = name.partition("/")
         self._heads: dict[str, bytes] = {}
         self._sequence_fields = _SEQUENCE_FIELDS[dialect] % name.encode("latin-1")
-
-    def copies(self, first: int, events: Sequence[OrderEvent], reports: list[Message | None]) -> list[Message]:
-        """Return drop copies of the events from position `first`, each of the report to the event's own session.
-
-        `reports` caches those reports. Missing ones are added, so that all drop copies share one rendering.
-        """
-        copies = []
-        for index, event in enumerate(events):
-            report = reports[index]
-            if report is None:
-                report = reports[index] = self.report(event, event.session)
-            copies.append(self.wrap(first + index, event.session, report))
-        return copies
 
     def report(self, record: Report, session: str) -> Message:
         """Render a record as order entry reports it to `session`, but without the reply routing fields.

@@ -109,7 +109,7 @@ class DropCopyFeedState:
         Records below `unsent` were already sent and only update the totals. Records resent after a reset count once.
         `reports` caches each record's order-entry report, without reply routing fields; missing entries are added.
         """
-        stream = self.encoder_for(name)
+        stream = self._streams.get(name) or self.encoder_for(name)
         totals = self._totals.get(name)
         if totals is None:
             totals = self._totals[name] = RunningTotals(name, TotalsState(first))
@@ -156,13 +156,17 @@ class DropCopyFeedState:
         reports: list[Message | None],
     ) -> DropCopyBatch:
         """Fast path of `on_records` for the usual case in which every record is in scope."""
-        counted, end = totals.end, first + len(records)
-        if self._counts:
-            for record in records[max(0, counted - first) :]:
+        counted, batch = totals.end, DropCopyBatch([], [], [])
+        for index, record in enumerate(records):
+            position = first + index
+            report = reports[index] = reports[index] or stream.report(record, record.session)
+            batch.positions.append(position)
+            batch.messages.append(stream.wrap(position, record.session, report))
+            batch.causes.append(record.cause)
+            if self._counts and position >= counted:
                 totals.add(record)
-        totals.end = max(counted, end)
-        copies = stream.copies(first, records, reports)
-        return DropCopyBatch(list(range(first, end)), copies, [record.cause for record in records])
+        totals.end = max(counted, first + len(records))
+        return batch
 
     def _on_mass_response(
         self, stream: DropCopyEncoder, position: int, record: MassCanceled | MassStatusReported, scope: Scope

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TypeGuard, get_args
 
-from exchange.records.trading.trade_tape import OrderReport, Report
+from exchange.records.trading.trade_tape import OrderReport
 from exchange.records.trading.user_feed import UserFeedPayload
 from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, OrderEvent, Scope
 
@@ -64,9 +64,12 @@ class ScopeHistory:
         if participant not in scope.participants or scope.projections:
             return False
         # Time never decreases within a stream, so the first record is the oldest.
-        if not records or not isinstance(records[0], Report) or records[0].transact_time < self._since:
+        if not records or getattr(records[0], "transact_time", -1) < self._since:
             return False
-        return all(scope.in_scope(record) for record in records if type(record) not in _ALWAYS_COPIED)
+        for record in records:  # noqa: SIM110 (a generator costs more than the usual batch of one record)
+            if type(record) not in _ALWAYS_COPIED and not scope.in_scope(record):
+                return False
+        return True
 
     def reporting_session(self, event: OrderEvent) -> str | None:
         """Apply `Scope.reporting_session` as of the event's time.

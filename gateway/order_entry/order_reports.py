@@ -112,7 +112,7 @@ class OrderReports:
         if payloads is None:
             return
         records = self._truncate_at_order_list([decode_user_feed(payload) for payload in payloads])
-        for batch in render_reports(feed, records, first, {self._session.name: self._session}):
+        for batch in render_reports(feed, records, first, {self._session.name: self._session}, [None] * len(records)):
             if isinstance(batch, Batch):
                 send_reports(feed, batch, instant())
             else:

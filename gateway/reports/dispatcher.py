@@ -8,7 +8,7 @@ gateway.sessions.replayer.
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -16,8 +16,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderReport, Report
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderReport
 from exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
     FeedHeartbeat,
@@ -51,7 +51,7 @@ class Feed:
 
     name: str
     number: int
-    end: StreamPosition
+    end: int
     live: dict[str, SessionContext]
     """The participant's live sessions, by name."""
     watched: "dict[str, ConnectionStateCallback]"
@@ -128,7 +128,7 @@ class ReportDispatcher:
         """Start at the current ends on the first subscription. Later subscriptions keep the existing positions."""
         if not self.ready.is_set():
             for stream, end in ends.items():
-                self._add_feed(stream, StreamPosition(end))
+                self._add_feed(stream, end)
             self.ready.set()
         self._notify_update()
 
@@ -140,13 +140,13 @@ class ReportDispatcher:
         """Deliver records of one participant's stream to its live sessions."""
         feed = self._feeds.get(run.stream)
         if feed is None:
-            feed = self._add_feed(run.stream, StreamPosition(0))
+            feed = self._add_feed(run.stream, 0)
         expected, payloads = feed.end, run.payloads
         if run.first != expected:
             if run.first > expected:
                 raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
             payloads = payloads[expected - run.first :]
-        feed.end = StreamPosition(expected + len(payloads))
+        feed.end += len(payloads)
         if feed.watched:
             _forward_connection_states(feed, payloads)
         live, drop_copies = feed.live, feed.drop_copies
@@ -156,15 +156,14 @@ class ReportDispatcher:
             return
         now = self._now = self._now or instant()
         records = list(map(decode_user_feed, payloads))
-        batches = render_reports(feed, records, expected, live) if live else ()
-        for batch in batches:
+        reports: list[Message | None] = [None] * len(records)
+        for batch in render_reports(feed, records, expected, live, reports) if live else ():
             if isinstance(batch, Batch):
                 send_reports(feed, batch, now)
             else:
                 self._control_callbacks[batch.session](feed, batch, now)
             self._touched[batch.session] = None
         if drop_copies:
-            reports = _original_reports(batches, expected, records)
             for session, drop_copy in drop_copies.items():
                 drop_copy.on_records(feed, expected, records, reports, now)
                 self._touched[session] = None
@@ -206,7 +205,7 @@ class ReportDispatcher:
             self._next_update.set_result(None)
             self._next_update = None
 
-    def _add_feed(self, stream: str, end: StreamPosition) -> Feed:
+    def _add_feed(self, stream: str, end: int) -> Feed:
         participant = stream.partition("/")[2]
         live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
         feed = Feed(stream, len(self._feed_names), end, live, watched, self.drop_copies_of(participant))
@@ -257,11 +256,12 @@ def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
 
 
 def render_reports(
-    feed: Feed, records: Records, first: int, sessions: Mapping[str, SessionContext]
+    feed: Feed, records: Records, first: int, sessions: Mapping[str, SessionContext], reports: list[Message | None]
 ) -> Collection[Batch | ControlRecord]:
     """Render a feed's records, starting at position `first`, for `sessions`, and update their in-flight counts.
 
-    A response is counted once, even if it is sent again.
+    A response is counted once, even if it is sent again. `reports` has a slot for each record, and receives the report
+    to the record's own session for drop copies to reuse, unless it has routing fields.
     """
     batches: dict[str, Batch] = {}
     completed: list[Batch | ControlRecord] = []
@@ -271,9 +271,7 @@ def render_reports(
             session = sessions.get(name)
             if session is None:
                 continue
-            is_response = request_sequence_index is not None and position >= session.poss_resend_end(feed.name)
-            if is_response:
-                session.on_response()
+            is_response = request_sequence_index is not None and session.count_response(feed.name, position)
             # The exact types come first, because a test for a base class of a schema is three times slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
@@ -288,22 +286,11 @@ def render_reports(
             if batch is None:
                 batch = batches[name] = Batch(session, [], [], [])
             batch.positions.append(position)
-            batch.messages.append(render(record, partition, name))
+            batch.messages.append(message := render(record, partition, name))
             batch.causes.append(record.cause)
+            if name == record.session and not record.route:
+                reports[position - first] = message
     return [*completed, *batches.values()] if completed else batches.values()
-
-
-def _original_reports(batches: Iterable[Batch | ControlRecord], first: int, records: Records) -> list[Message | None]:
-    """Return, per record, the report sent to the originating session; None if absent or it has routing fields."""
-    reports: list[Message | None] = [None] * len(records)
-    for batch in batches:
-        if isinstance(batch, Batch):
-            name = batch.session.name
-            for position, message in zip(batch.positions, batch.messages, strict=True):
-                record = records[position - first]
-                if isinstance(record, Report) and record.session == name and not record.route:
-                    reports[position - first] = message
-    return reports
 
 
 def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:

@@ -56,10 +56,13 @@ class SessionContext:
             return self.owned.fix.next_in, self.owned.fix.next_out
         return self.last_numbers or (None, None)
 
-    def poss_resend_end(self, stream: str) -> int:
-        """Return the user stream position below which reports were already sent before a reset."""
+    def count_response(self, stream: str, position: int) -> bool:
+        """Count a response in a user stream. Return False instead if it was already sent, before a reset."""
         assert self.owned is not None
-        return self.owned.journal.state.poss_resend_below_position.get(stream, 0)
+        if position < self.owned.journal.state.poss_resend_below_position.get(stream, 0):
+            return False
+        self.on_response()
+        return True
 
     def on_response(self) -> None:
         """Record that one in-flight request has been answered."""
