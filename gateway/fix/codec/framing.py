@@ -127,6 +127,8 @@ class Framing:
         # Fast path for a complete, valid frame.
         buffer = self._buffer
         at = self._at
+        if at == len(buffer):
+            return None
         if buffer.startswith(self._prefix, at):
             digits_at = at + len(self._prefix)
             body_at = buffer.find(SOH, digits_at, digits_at + 7) + 1

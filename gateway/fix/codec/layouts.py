@@ -8,7 +8,8 @@ so a layout affects only speed.
 import re
 from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter
-from typing import NamedTuple
+
+import msgspec
 
 from gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
 from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage
@@ -23,10 +24,10 @@ _MAX_LAYOUTS = 8
 _MAX_TAGS = 64
 """The maximum number of tags in a layout. Groups and data fields are never learned: their lengths need checking."""
 _MAX_CANDIDATES = 64
-_ANY_VALUE = rb"[^\x01]+"
+_ANY_VALUE = rb"[^\x01]++"
 
 
-class Layout(NamedTuple):
+class Layout(msgspec.Struct, frozen=True):
     """A compiled layout. `match` matches a frame from 8= to the SOH before 10=, with one capture group per tag.
 
     The caller must still check BodyLength, CheckSum and the groups that `pick` returns: MsgSeqNum, SendingTime and the
@@ -55,7 +56,7 @@ class Layouts:
         fixed: Mapping[bytes, bytes],
         value_dependent_tags: frozenset[bytes] = frozenset(),
     ) -> None:
-        self._begin = b"8=" + re.escape(dictionary.begin_string) + rb"\x019=\d{1,6}\x01"
+        self._begin = b"8=" + re.escape(dictionary.begin_string) + rb"\x019=\d{1,6}+\x01"
         self._dictionary = dictionary
         self._value_dependent_tags = value_dependent_tags
         self._fixed = fixed
@@ -93,7 +94,7 @@ class Layouts:
             if tag in known:
                 patterns.append(re.escape(known[tag]))
             elif tag == Tag.MSG_SEQ_NUM:
-                patterns.append(rb"\d{1,%d}" % SEQ_NUM_DIGITS)
+                patterns.append(rb"\d{1,%d}+" % SEQ_NUM_DIGITS)
             else:
                 patterns.append(field.pattern.pattern if field and field.pattern else _ANY_VALUE)
             if field and field.type == TIMESTAMP:
