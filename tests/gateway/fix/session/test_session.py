@@ -3,7 +3,7 @@
 import pytest
 import quickfix
 
-from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES
 from gateway.fix.dictionary.version import Version
 from gateway.fix.instant import Instant
@@ -47,7 +47,8 @@ def venue(request: pytest.FixtureRequest) -> Venue:
 def order(number: int, body: str = ORDER, sequence_index: int = 7) -> ApplicationMessage:
     """Return the event for a NewOrderSingle built by `from_client`."""
     fields = dict(field.split(b"=", 1) for field in from_client("D", number, body)[:-7].split(b"\x01")[2:] if field)
-    return ApplicationMessage(number, b"D", fields, sequence_index)
+    event = SlowPathRequest if fields.get(b"43") == b"Y" else ApplicationMessage
+    return event(number, b"D", fields, sequence_index)
 
 
 def sent(msg_type: str, number: int, body: str = "", seconds: float = 0) -> str:
