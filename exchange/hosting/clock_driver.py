@@ -5,36 +5,36 @@ import time
 
 from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
 from exchange.streams.api import StreamClient
-from exchange.symbol_partition.clock_pair import TICK_INTERVAL_MS, Clock
+from exchange.symbol_partition.clock_pair import Clock
 from exchange.telemetry.status import DecoderStatus
 
-_HALF_NS = TICK_INTERVAL_MS * 1_000_000 // 2
+_MILLISECOND = 1_000_000
+_TIMER_ERROR_NS = 2 * _MILLISECOND
+"""How early an event loop timer can fire. A tick sequenced just before `day_end` would not end the day."""
 
 
 class ClockDriver:
     """Drives one clock replica of a partition."""
 
-    def __init__(self, partition: str, tag: str, client: StreamClient) -> None:
+    def __init__(self, partition: str, tag: str, client: StreamClient, interval_ms: int) -> None:
         self._partition = partition
         self._tag = tag
+        self._interval_ns = interval_ms * _MILLISECOND
         self._clock = Clock()
         self._writer = client.publication(partition, STREAM, tag)
         self._ticked_ns = time.monotonic_ns()
-        self._loop = asyncio.get_running_loop()
-        self._schedule()
+        self._task = asyncio.get_running_loop().create_task(self._run())
 
-    def _schedule(self) -> None:
-        now = time.time_ns()
-        half = now // _HALF_NS + 1
-        self._loop.call_later((half * _HALF_NS - now) / 1_000_000_000, self._on_half_interval, half % 2 == 0)
-
-    def _on_half_interval(self, is_tick: bool) -> None:
-        self._schedule()
-        if not self._writer.is_open:
-            return  # ticks are not queued while the sequencer is unreachable
-        if not is_tick:
+    async def _run(self) -> None:
+        while True:
+            await self._writer.wait_open()
             self._clock.between_ticks(self._writer.end)
-            return
+            await asyncio.sleep((self._interval_ns - time.time_ns() % self._interval_ns + _TIMER_ERROR_NS) / 1e9)
+            if self._writer.is_open:  # ticks are not queued while the sequencer is unreachable
+                self._tick()
+            await asyncio.sleep(self._interval_ns / 2e9)
+
+    def _tick(self) -> None:
         position = self._clock.tick(self._writer.end)
         if position is not None:
             self._ticked_ns = time.monotonic_ns()

@@ -30,6 +30,7 @@ from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
+from exchange.symbol_partition.limits import MatcherLimits
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
@@ -153,7 +154,7 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     assert partition is not None
     assert tag is not None
     if role.kind == CLOCK:
-        return ClockDriver(partition, tag, clients[partition])
+        return ClockDriver(partition, tag, clients[partition], config.limits.select(MatcherLimits).tick_interval_ms)
     spec = decoder_specs(config.projections)[role.kind]
     level = SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level
     encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process

@@ -15,6 +15,7 @@ from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import heartbeat, market_data, reference_data, trade_tape
 from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from exchange.records.trading.market_data import (
     BookChanged,
     InputSkipped,
@@ -27,7 +28,13 @@ from exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
-from exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, decode_reference_data
+from exchange.records.trading.reference_data import (
+    TICK_INTERVAL_MS,
+    DayEndSet,
+    InstrumentAdded,
+    LimitSet,
+    decode_reference_data,
+)
 from exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
     OrderAccepted,
@@ -41,14 +48,15 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
-VERSION = 1
+VERSION = 2
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM)
-_CLOCK_TICKS_PER_HEARTBEAT = 10
+_HEARTBEAT_INTERVAL_MS = 1_000
 _RESTING_TIMES_IN_FORCE = (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
 _BULK_CANCELS = (CancelReason.MASS_CANCEL, CancelReason.CANCEL_ON_DISCONNECT)
 _PRIVATE_PART = "orders"
+_CLOCK_PART = "clock"
 
 _RestingOrder = tuple[str, Side, int, int]
 """Symbol, BUY or SELL, price and leaves quantity."""
@@ -76,6 +84,7 @@ class MarketDataDecoder:
         self._destination = (partition, market_data.STREAM)
         self.state = MarketState(partition)
         self._private = _PrivateState()
+        self._tick_interval_ms = BASE_TICK_MS
         self._outputs: list[tuple[Destination, bytes]] = []
         self._changed_levels: dict[tuple[Side, int], LevelUpdate] = {}
 
@@ -112,16 +121,22 @@ class MarketDataDecoder:
         """Yield the public state, which readers also restore, and the resting orders."""
         yield Part(STATE_PART, False, lambda: encode_state(self.state))
         yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
+        if self._tick_interval_ms != BASE_TICK_MS:  # the snapshots of older logs keep their bytes
+            yield Part(_CLOCK_PART, False, lambda: msgspec.msgpack.encode(self._tick_interval_ms))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
         self.state = decode_state(parts[STATE_PART])
         self._private = _decode_private_state(parts[_PRIVATE_PART])
+        if _CLOCK_PART in parts:
+            self._tick_interval_ms = msgspec.msgpack.decode(parts[_CLOCK_PART], type=int)
 
     def _on_reference_data(self, payload: bytes, now: int) -> None:
         record = decode_reference_data(payload)
         if isinstance(record, DayEndSet):
             self._private.day.set(record.time_of_day, now)
+        elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
+            self._tick_interval_ms = record.value
         elif isinstance(record, InstrumentAdded) and record.symbol not in self.state.instruments:
             self._emit(
                 InstrumentDefined(
@@ -135,7 +150,7 @@ class MarketDataDecoder:
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
         if self._private.expects_more:
             return
-        if self.state.is_mid_event or tick.tick % _CLOCK_TICKS_PER_HEARTBEAT == 0:
+        if self.state.is_mid_event or tick.tick * self._tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:

@@ -1,12 +1,10 @@
 """One replica of the clock pair. Both replicas publish identical ticks, and the duplicate is absorbed. Sans-I/O.
 
 Tick k is at stream position k and all ticks have the same payload. A clock publishes at the stream end that it last
-observed, so a replica that lagged can still take over. The driver calls it every half interval.
+observed, so a replica that lagged can still take over. The driver alternates its two methods.
 """
 
 from exchange.records.positions import StreamEnd, StreamPosition
-
-TICK_INTERVAL_MS = 100
 
 
 class Clock:

@@ -13,3 +13,5 @@ class MatcherLimits:
     """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
     stall_timeout_ms: int = 3_000
     """Maximum lag of a symbol partition. Beyond it, new orders and replaces are rejected."""
+    tick_interval_ms: int = 1_000
+    """Interval between clock ticks. It determines the CPU use and the log growth of an idle venue."""

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterable, Mapping
 
 from exchange.records.codec import encode
+from exchange.records.trading.clock import BASE_TICKS_PER_SECOND
 from exchange.records.trading.connection_state import GatewayAlive, gateway_stream
 from exchange.streams.api import ExclusivePublication, StreamClient
 from exchange.telemetry.log import logger
@@ -19,7 +20,6 @@ from gateway.reports.dispatcher import ReportDispatcher
 from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd
 
-_TICKS_PER_SECOND = 10
 _HEARTBEAT_INTERVAL_S = 1.0
 """Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""
 log = logger()
@@ -41,7 +41,7 @@ class CancelOnDisconnect:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect."""
         options = session.entry.options
         settings = DisconnectSettings(
-            options.cancel_on_disconnect, options.disconnect_grace_s * _TICKS_PER_SECOND,
+            options.cancel_on_disconnect, options.disconnect_grace_s * BASE_TICKS_PER_SECOND,
             options.cancel_good_till_cancel, options.cancel_on_logout,
         ).at_logon(logon)  # fmt: skip
         if not settings.cancels and not orders.saved.cancel_on_disconnect:
@@ -98,7 +98,8 @@ class CancelOnDisconnect:
     def end(self, orders: OrderStreams, end: ConnectionEnd) -> None:
         """Publish the disconnect."""
         if orders.connection_state is not None:
-            orders.broadcast(orders.connection_state.end(end, *orders.last_received))
+            for payload in orders.connection_state.end(end, *orders.last_received):
+                orders.broadcast(payload)
 
     def _start_heartbeats(self, partitions: Iterable[str]) -> None:
         for partition in partitions:

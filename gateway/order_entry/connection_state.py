@@ -20,7 +20,7 @@ from gateway.sessions.handler import ConnectionEnd
 class DisconnectSettings:
     """A session's cancel on disconnect settings.
 
-    `cancels` enables it, `grace_ticks` clock ticks after the disconnect. `good_till_cancel` includes GTC orders.
+    `cancels` enables it, `grace_ticks` base ticks after the disconnect. `good_till_cancel` includes GTC orders.
     `always` treats every end of a connection as a disconnect, including a Logout.
     """
 
@@ -99,10 +99,17 @@ class SessionConnectionState:
         self._completed |= dict.fromkeys(due, latest.canceled_for)
         return [(partition, payload) for partition in due]
 
-    def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> bytes:
-        """Return the disconnect record, which goes to every partition."""
-        cancels = self._settings.cancels and (end is ConnectionEnd.LOST or self._settings.always)
-        return encode(SessionDisconnected(sequence_index, last_number, self._fencing_token, cancels))
+    def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> list[bytes]:
+        """Return the disconnect records, which go to every partition.
+
+        Without a grace period, they include the cancel, so that the orders do not stay open until the next clock tick.
+        """
+        settings, token = self._settings, self._fencing_token
+        cancels = settings.cancels and (end is ConnectionEnd.LOST or settings.always)
+        payloads = [encode(SessionDisconnected(sequence_index, last_number, token, cancels))]
+        if cancels and not settings.grace_ticks:
+            payloads.append(encode(DisconnectCompleted(sequence_index, last_number, token, settings.good_till_cancel)))
+        return payloads
 
     def _latest(self) -> ConnectionStateReported | None:
         """Return the report with the most recent cancel on disconnect, or None if no partition has canceled."""

@@ -15,10 +15,12 @@ from typing import TypeGuard
 import msgspec
 
 from exchange.records.codec import encode
+from exchange.records.trading.clock import BASE_TICK_MS
 from exchange.records.trading.reference_data import (
     CONFIG,
     STALL_TIMEOUT_MS,
     STREAM,
+    TICK_INTERVAL_MS,
     AccountAdded,
     DayEndSet,
     DropCopyScopeSet,
@@ -154,6 +156,7 @@ def _differences(configured: ReferenceData, published: ReferenceData) -> list[st
     ]
 
 
+_CHANGEABLE_LIMITS = (STALL_TIMEOUT_MS, TICK_INTERVAL_MS)
 _ABSENT = "none"
 
 
@@ -203,7 +206,7 @@ def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> lis
             sessions[entry.session] = entry
         elif isinstance(entry, SessionRemoved):
             sessions.pop(entry.session, None)
-        elif not isinstance(entry, DropCopyScopeSet | ResetScheduleSet) and not _is_stall_timeout(entry):
+        elif not isinstance(entry, DropCopyScopeSet | ResetScheduleSet) and not _is_changeable(entry):
             entries.append(entry)
     return [*entries, *sessions.values()]
 
@@ -251,7 +254,7 @@ def missing_records(venue: Venue, recorded: Mapping[str, Sequence[bytes]]) -> di
             *missing,
             *missing_scopes(venue, partition, recorded[partition]),
             *_missing_schedule(venue, recorded[partition]),
-            *_missing_stall_timeout(venue, recorded[partition]),
+            *_missing_limits(venue, recorded[partition]),
         ]
         for partition, missing in missing_at_start(venue, published).items()
     }
@@ -263,15 +266,16 @@ def _missing_schedule(venue: Venue, payloads: Iterable[bytes]) -> list[ResetSche
     return [] if ["", *recorded][-1] == venue.session_reset else [ResetScheduleSet(venue.session_reset)]
 
 
-def _missing_stall_timeout(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
-    """Return the record that sets the configured stall timeout, unless that value is already in force."""
-    configured = venue.limits.select(MatcherLimits).stall_timeout_ms
-    published = [entry.value for entry in map(decode_reference_data, payloads) if _is_stall_timeout(entry)]
-    return [] if published[-1:] == [configured] else [LimitSet(STALL_TIMEOUT_MS, configured)]
+def _missing_limits(venue: Venue, payloads: Iterable[bytes]) -> list[LimitSet]:
+    """Return the records that set the changeable limits, except for values that are already in force."""
+    in_force = {TICK_INTERVAL_MS: BASE_TICK_MS}
+    in_force |= {entry.name: entry.value for entry in map(decode_reference_data, payloads) if _is_changeable(entry)}
+    configured = venue.limits.values
+    return [LimitSet(name, configured[name]) for name in _CHANGEABLE_LIMITS if in_force.get(name) != configured[name]]
 
 
-def _is_stall_timeout(entry: RefdataRecord | None) -> TypeGuard[LimitSet]:
-    return isinstance(entry, LimitSet) and entry.name == STALL_TIMEOUT_MS
+def _is_changeable(entry: RefdataRecord | None) -> TypeGuard[LimitSet]:
+    return isinstance(entry, LimitSet) and entry.name in _CHANGEABLE_LIMITS
 
 
 def missing_at_start(venue: Venue, published: Mapping[str, Sequence[ReferenceData]]) -> dict[str, list[RefdataRecord]]:

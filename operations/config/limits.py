@@ -12,6 +12,7 @@ from exchange.hosting.limits import LimitTable, SupervisionLimits
 from exchange.market_data.limits import MarketDataLimits
 from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES
 from exchange.records.codec import MAX_PAYLOAD_BYTES
+from exchange.records.trading.clock import TICK_INTERVALS_MS
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
 from gateway.limits import GatewayLimits
@@ -38,8 +39,6 @@ GROUPS = (
 DEFAULTS: dict[str, int] = {key: default for group in GROUPS for key, default in asdict(group).items()}
 """The default of each `[limits]` key."""
 
-_MIN_STALL_TIMEOUT_MS = 300
-"""A stall timeout near the heartbeat interval of 100 ms would keep admission closed."""
 _MAX_IDENTIFIER_BYTES = MAX_PAYLOAD_BYTES // 64
 """Three identifiers, at up to two encoded bytes per input byte, must fit in a matcher's input record together with a
 drop-copy scope, which takes up to three quarters of it."""
@@ -74,8 +73,7 @@ def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -
         errors.add("limits.replay_loop_percent", f"too large; allowed: at most {_MAX_REPLAY_LOOP_PERCENT}")
     if (percent := limits.select(LedgerServiceLimits).ledger_read_percent) > 100:
         errors.add("limits.ledger_read_percent", f"{percent} is too large; allowed: at most 100")
-    if (timeout_ms := limits.select(MatcherLimits).stall_timeout_ms) < _MIN_STALL_TIMEOUT_MS:
-        errors.add("limits.stall_timeout_ms", f"{timeout_ms} is too small; allowed: at least {_MIN_STALL_TIMEOUT_MS}")
+    _check_tick_interval(limits, errors)
     if has_clearing and streams.record_bytes < MAX_TRANSACTION_BYTES:
         allowed = f"at least {MAX_TRANSACTION_BYTES}, the size of the largest ledger transaction"
         errors.add("limits.record_bytes", f"{streams.record_bytes} is too small; allowed: {allowed}")
@@ -96,3 +94,16 @@ def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -
     ):
         if value > bound:
             errors.add(f"limits.{key}", f"above limits.{bound_key}; allowed: at most {bound}")
+
+
+def _check_tick_interval(limits: LimitTable, errors: ConfigErrors) -> None:
+    """Check the tick interval, and that no timeout that waits for clock ticks can expire in a healthy venue."""
+    interval_ms = limits.select(MatcherLimits).tick_interval_ms
+    if interval_ms not in TICK_INTERVALS_MS:
+        allowed = ", ".join(map(str, TICK_INTERVALS_MS))
+        errors.add("limits.tick_interval_ms", f"{interval_ms} is not allowed; allowed: {allowed}")
+        return
+    for key, ticks in (("stall_timeout_ms", 3), ("stale_after_ms", 2), ("market_data_stale_ms", 2)):
+        if limits.values[key] < ticks * interval_ms:
+            allowed = f"at least {ticks * interval_ms}, {ticks} times limits.tick_interval_ms"
+            errors.add(f"limits.{key}", f"{limits.values[key]} is too small; allowed: {allowed}")

@@ -2,7 +2,7 @@
 
 The input is the status of each process; the output is one check per partition, decoder replica and gateway. A reply to
 a poll shows only that a process is up, so checks are based on positions: whether a reader has reached a recent position
-of its source, and whether it keeps advancing, as it must with a clock tick every 100 ms.
+of its source, and whether it keeps advancing, as it must with every clock tick.
 """
 
 import math

@@ -1,6 +1,7 @@
 """Builds test configs by modifying the demo config.
 
-Most tests use the demo without its optional sections (market data, bots and clearing), which starts faster.
+Most tests use the demo without its optional sections (market data, bots and clearing), which starts faster. For
+the same reason, its clocks tick every 100 ms unless a test sets `tick_interval_ms`.
 """
 
 import os
@@ -17,6 +18,7 @@ LEDGER = CONFIGS / "ledger.toml"
 NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
 """A replacement for tests that assert every message that ACME-DC receives."""
 _CREDENTIALS = "demo.credentials.toml"
+_FAST_CLOCK = "[limits]\ntick_interval_ms = 100\n"
 _SECTION = "\n# --- "
 
 
@@ -34,9 +36,12 @@ def write_demo(
     for old, new in replacements:
         assert old in text, f"the demo config no longer says {old!r}"
         text = text.replace(old, new, 1)
+    text += append
+    if "tick_interval_ms" not in text:
+        text = text.replace("[limits]\n", _FAST_CLOCK) if "[limits]\n" in text else f"{text}\n{_FAST_CLOCK}"
     directory.mkdir(parents=True, exist_ok=True)
     _write_atomically(directory / _CREDENTIALS, credentials)
-    return _write_atomically(directory / "venue.toml", text + append)
+    return _write_atomically(directory / "venue.toml", text)
 
 
 def _select_sections(file: Path, wanted: dict[str, bool]) -> str:

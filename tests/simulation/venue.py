@@ -291,6 +291,7 @@ def _limits(rng: Any) -> dict[str, int]:
         "checkpoint_records": rng.choice((10, 50, 300)),
         "checkpoint_s": rng.choice((1, 60)),
         "stall_timeout_ms": rng.choice((400, 3_000, 3_000)),
+        "tick_interval_ms": 100,
         "delivery_interval_ms": rng.choice((1, 20, 50)),
         "conflation_ms": rng.choice((1, 100)),
         "ledger_in_flight_operations": rng.choice((4, 20_000)),

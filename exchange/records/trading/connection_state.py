@@ -16,15 +16,16 @@ GATEWAY_STREAMS = "gateways/"
 """The name prefix of gateway heartbeat streams."""
 
 GATEWAY_TIMEOUT_TICKS = 30
-"""Clock ticks without a GatewayAlive (3 seconds) after which a gateway's sessions count as disconnected."""
+"""Base ticks without a GatewayAlive (3 seconds) after which a gateway's sessions count as disconnected."""
 
 
 class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.value):
     """A session logged on at `gateway`. This voids any pending cancel on disconnect for an earlier connection.
 
     `fencing_token` starts at 1 and increases with each connection of the session. `instance_id` increases with each
-    start of the gateway. If `cancels` is set, the session's orders are canceled `grace_ticks` after the connection
-    ends, unless a SessionDisconnected says to keep them. GTC orders are included only with `good_till_cancel`.
+    start of the gateway. If `cancels` is set, the session's orders are canceled `grace_ticks` base ticks after the
+    connection ends, unless a SessionDisconnected says to keep them. GTC orders are included only with
+    `good_till_cancel`.
     """
 
     fencing_token: Unsigned
@@ -49,9 +50,10 @@ class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
 
 
 class DisconnectCompleted(SessionRecord, frozen=True, tag=Kind.DISCONNECT_COMPLETED.value):
-    """Another partition ran cancel on disconnect for the connection with `fencing_token`, so this one must too.
+    """Cancel on disconnect is due now for the connection with `fencing_token`.
 
-    Orders that the session entered on later connections are not affected.
+    Either another partition has run it, or the session has no grace period. Orders that the session entered on later
+    connections are not affected.
     """
 
     fencing_token: Unsigned

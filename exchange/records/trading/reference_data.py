@@ -21,6 +21,9 @@ Units = tuple[int, int, int, int]
 STALL_TIMEOUT_MS = "stall_timeout_ms"
 """The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
 
+TICK_INTERVAL_MS = "tick_interval_ms"
+"""The name of the LimitSet that tells decoders how much time one clock tick stands for."""
+
 CONFIG = "config"
 """The `who` of records published from the config file."""
 

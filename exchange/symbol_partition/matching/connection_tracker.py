@@ -1,8 +1,8 @@
 """Tracks session connections from sequenced records and decides when to cancel on disconnect.
 
 A session is disconnected by a SessionDisconnected record, or when its gateway times out or restarts. Time is counted in
-clock ticks (architecture, rule 1), and timers restart with each epoch: gateways cannot send heartbeats while the
-partition is down, and a recovery must not cancel every session's orders.
+base ticks of 100 ms, which clock ticks advance (architecture, rule 1). Timers restart with each epoch: gateways cannot
+send heartbeats while the partition is down, and a recovery must not cancel every session's orders.
 
 Partitions interleave ticks and records differently, so one may cancel for a disconnect that a new logon has voided in
 another. The gateway detects this from `canceled_for` and makes the others follow, so the cancel runs exactly once in
@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.records.trading.clock import BASE_TICK_MS
 from exchange.records.trading.connection_state import (
     GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
@@ -107,6 +108,7 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
     ticks_before_epoch: int = 0
     gateways: dict[str, GatewayState] = msgspec.field(default_factory=dict)
     sessions: dict[SessionKey, ConnectionState] = msgspec.field(default_factory=dict)
+    tick_interval_ms: int = BASE_TICK_MS
 
     def state_of(self, participant: str, session: str) -> ConnectionState:
         """Return a session's connection state, creating it if necessary."""
@@ -156,7 +158,7 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
     def complete(
         self, participant: str, session: str, completed: DisconnectCompleted, requested_at: int
     ) -> Disconnect | None:
-        """Apply another partition's cancel on disconnect, as of `requested_at`. Return None if it already ran here."""
+        """Apply a cancel on disconnect that is due, as of `requested_at`. Return None if it already ran here."""
         connection = self.state_of(participant, session)
         if completed.fencing_token <= connection.canceled_for:
             return None
@@ -169,7 +171,7 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
 
         Returns the disconnects whose grace period has expired, in the order in which the sessions were first seen.
         """
-        self.ticks += 1
+        self.ticks += self.tick_interval_ms // BASE_TICK_MS
         timed_out = {
             name: deadline for name, gateway in self.gateways.items() if (deadline := self._timed_out_at(gateway))
         }

@@ -6,6 +6,7 @@ import msgspec
 
 from exchange.records.codec import MAX_INT
 from exchange.records.trading import reference_data
+from exchange.records.trading.clock import TICK_INTERVALS_MS
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import (
     AccountAdded,
@@ -71,6 +72,8 @@ class Market:
                 self.remembered_orders = record.value
             case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
                 self.stall_timeout_ns = min(record.value * MILLISECOND, MAX_INT)
+            case LimitSet(name=reference_data.TICK_INTERVAL_MS) if record.value in TICK_INTERVALS_MS:
+                self.connections.tick_interval_ms = record.value
 
     def find_source(self, stream: str) -> OrderSource | None:
         """Parse a stream name of the form `orders/<participant>/<session>`. Return None for any other form."""

@@ -20,7 +20,7 @@ from exchange.records.trading.market_data import (
 )
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
 from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
-from exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, ParticipantAdded
+from exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, LimitSet, ParticipantAdded
 from exchange.records.trading.trade_tape import TradingPhase
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import SubscriberBook, book_of
@@ -240,6 +240,15 @@ def test_heartbeat_is_written_for_every_tenth_tick(market: Market) -> None:
     for _ in range(21):
         market.put("clock", None)
     assert [type(record) for record in market.unread] == [MarketHeartbeat] * 3
+
+
+@pytest.mark.parametrize(("interval_ms", "heartbeats"), [(500, 5), (1000, 10)])
+def test_restored_decoder_writes_a_heartbeat_per_second_at_any_tick_interval(interval_ms: int, heartbeats: int) -> None:
+    original, restored = MarketDataDecoder("sym-1"), MarketDataDecoder("sym-1")
+    original.apply(0, "refdata", 0, 0, 0, encode(LimitSet("tick_interval_ms", interval_ms)))
+    restored.restore({part.name: part.encode() for part in original.snapshot()})
+    outputs = [restored.apply(1 + k, "heartbeat", k, 0, 0, encode(MatcherHeartbeat(k, 0))) for k in range(10)]
+    assert sum(map(len, outputs)) == heartbeats
 
 
 def test_malformed_tape_record_is_reported(market: Market) -> None:

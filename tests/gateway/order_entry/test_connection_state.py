@@ -46,7 +46,17 @@ def test_only_a_lost_connection_cancels_unless_always_is_set(end: ConnectionEnd)
         (DisconnectSettings(cancels=True, always=True), True),
         (DisconnectSettings(always=True), False),
     ):
-        assert SessionConnectionState((), settings, 5).end(end, 2, 17) == encode(SessionDisconnected(2, 17, 5, cancels))
+        payloads = SessionConnectionState((), settings, 5).end(end, 2, 17)
+        assert payloads == [encode(SessionDisconnected(2, 17, 5, cancels))]
+
+
+def test_disconnect_without_a_grace_period_does_not_wait_for_a_clock_tick() -> None:
+    connection_state = SessionConnectionState((), DisconnectSettings(True, grace_ticks=0, good_till_cancel=True), 5)
+    assert connection_state.end(ConnectionEnd.LOST, 2, 17) == [
+        encode(SessionDisconnected(2, 17, 5, True)),
+        encode(DisconnectCompleted(2, 17, 5, True)),
+    ]
+    assert connection_state.end(ConnectionEnd.LOGOUT, 2, 17) == [encode(SessionDisconnected(2, 17, 5, False))]
 
 
 def test_cancel_is_completed_once_in_each_lagging_partition() -> None:
@@ -150,7 +160,7 @@ class Network:
 
     def log_out(self, end: ConnectionEnd) -> None:
         assert self.connection_state is not None
-        payload = self.connection_state.end(end, 1, 1)
+        (payload,) = self.connection_state.end(end, 1, 1)
         self.connection_state = None
         self.write_session(payload)
 

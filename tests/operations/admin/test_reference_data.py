@@ -265,11 +265,15 @@ def test_changed_reset_schedule_is_published(tmp_path: Path) -> None:
     assert missing_records(without, recorded) == {"sym-1": [ResetScheduleSet("")], "sym-2": []}
 
 
-def test_a_changed_stall_timeout_is_published() -> None:
+@pytest.mark.parametrize(("name", "value"), [("stall_timeout_ms", 900), ("tick_interval_ms", 1000)])
+def test_a_changed_limit_is_published(name: str, value: int) -> None:
     venue = demo_venue()
     published = {"sym-1": [*map(encode, missing_records(venue, {"sym-1": []})["sym-1"])]}
-    changed = replace(venue, limits=LimitTable({**venue.limits.values, "stall_timeout_ms": 900}))
-    assert missing_records(changed, published) == {"sym-1": [LimitSet("stall_timeout_ms", 900)]}
+    changed = replace(venue, limits=LimitTable({**venue.limits.values, name: value}))
+    assert missing_records(changed, published) == {"sym-1": [LimitSet(name, value)]}
+    published["sym-1"].append(encode(LimitSet(name, value)))
+    assert missing_records(changed, published) == {"sym-1": []}
+    assert missing_records(venue, published) == {"sym-1": [LimitSet(name, venue.limits.values[name])]}
 
 
 def test_drop_copy_of_projections_gets_their_combined_scope(tmp_path: Path) -> None:

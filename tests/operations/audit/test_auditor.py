@@ -17,7 +17,7 @@ from tests.operations.running_demo import (
     running_demo,
     wait_until_healthy,
 )
-from tests.operations.venues import DEMO
+from tests.operations.venues import write_demo
 
 AUDITED = ("sym-1", "sym-2", "user-1", "user-2")
 
@@ -25,10 +25,8 @@ AUDITED = ("sym-1", "sym-2", "user-1", "user-2")
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     scratch = tmp_path_factory.mktemp("audited")
-    config = scratch / "audited.toml"
     roles = ", ".join(f'"auditor:{partition}"' for partition in AUDITED)
-    text = DEMO.read_text().replace("demo.credentials.toml", str(DEMO.with_name("demo.credentials.toml")))
-    config.write_text(f"{text}\n[process.auditor-1]\nruns = [{roles}]\n\n[limits]\ncheckpoint_s = 2\n")
+    config = write_demo(scratch, append=f"\n[process.auditor-1]\nruns = [{roles}]\n\n[limits]\ncheckpoint_s = 2\n")
     with running_demo(scratch / "data", config) as running:
         yield running
 

@@ -530,6 +530,21 @@ def test_a_stall_timeout_below_the_minimum_is_rejected(tmp_path: Path) -> None:
         load_venue(write_demo(tmp_path, append="\n[limits]\nstall_timeout_ms = 50\n"))
 
 
+def test_timeouts_must_cover_several_clock_ticks(tmp_path: Path) -> None:
+    limits = "stall_timeout_ms = 2999\nstale_after_ms = 1999\nmarket_data_stale_ms = 1999\n"
+    assert config_errors(tmp_path, append=f"[limits]\ntick_interval_ms = 1000\n{limits}") == [
+        f"venue.toml: limits.{error} times limits.tick_interval_ms"
+        for error in (
+            "stall_timeout_ms: 2999 is too small; allowed: at least 3000, 3",
+            "stale_after_ms: 1999 is too small; allowed: at least 2000, 2",
+            "market_data_stale_ms: 1999 is too small; allowed: at least 2000, 2",
+        )
+    ]
+    assert config_errors(tmp_path, append="[limits]\ntick_interval_ms = 300\n") == [
+        "venue.toml: limits.tick_interval_ms: 300 is not allowed; allowed: 100, 200, 500, 1000"
+    ]
+
+
 def test_a_conflation_interval_that_would_make_the_feed_stale_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"limits\.conflation_ms: 3000 is too large; allowed: at most 2500"):
         load_venue(write_demo(tmp_path, append="\n[limits]\nconflation_ms = 3000\n"))

@@ -185,6 +185,7 @@ class SlowMatcher:
         self.position = self.event_time = self.now = 0
         self.stall_timeout_ms: int | None = None
         self.ticks = self.ticks_before_epoch = 0
+        self.tick_interval_ms = 100
         self.sessions: list[tuple[str, str]] = []
         """(participant, session), in the order of their first connection record."""
         self.accounts: list[tuple[str, str]] = []
@@ -273,6 +274,8 @@ class SlowMatcher:
                 self.remembered_orders = added.value
             case LimitSet(name="stall_timeout_ms"):
                 self.stall_timeout_ms = added.value
+            case LimitSet(name="tick_interval_ms", value=100 | 200 | 500 | 1000):
+                self.tick_interval_ms = added.value
             case DayEndSet():
                 self.day_is_over = self.is_day_over()  # an end of day that has already passed still applies
                 self.day_end, self.days_ended_until = added.time_of_day, self.now
@@ -670,7 +673,7 @@ class SlowMatcher:
         return deadline if self.ticks > deadline else None
 
     def cancel_disconnected(self) -> list[Any]:
-        self.ticks += 1
+        self.ticks += self.tick_interval_ms // 100
         due = []
         for participant, session in self.sessions:
             connection = self.latest(participant, session)

@@ -340,7 +340,7 @@ class RandomProgram:
             AccountAdded("HOUSE", self.choice.choice(("ACME", "BOLT"))),
             AccountAdded("DESK", "BOLT"),
             LimitSet("remembered_orders", self.choice.choice((1, 3, 50))),
-            LimitSet("in_flight_orders", 1),
+            LimitSet("in_flight_orders", 1) if self.slow.ticks % 2 else LimitSet("tick_interval_ms", 200),
             LimitSet("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
             DayEndSet(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
         )

@@ -16,6 +16,7 @@ from exchange.records.trading.connection_state import (
     SessionDisconnected,
 )
 from exchange.records.trading.order_entry import OrderAttributes
+from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.trade_tape import ConnectionStateReported, InputRejected, OrderCanceled
 from exchange.symbol_partition.matching.connection_tracker import MAX_TRACKED_CONNECTIONS
 from tests.exchange.symbol_partition.tape import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
@@ -107,6 +108,13 @@ def test_gateway_heartbeat_restarts_the_timeout() -> None:
     assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS + GRACE) is None
     partition.send_heartbeat()
     assert partition.ticks_until_canceled() == GATEWAY_TIMEOUT_TICKS + GRACE + 1
+
+
+@pytest.mark.parametrize(("interval_ms", "ticks"), [(100, 34), (200, 17), (1000, 4), (300, 34)])
+def test_timeouts_are_independent_of_the_tick_interval(interval_ms: int, ticks: int) -> None:
+    partition = ConnectedPartition()
+    partition.put("refdata", LimitSet("tick_interval_ms", interval_ms))  # 300 is invalid, and ignored
+    assert partition.ticks_until_canceled() == ticks  # the first tick after 3.3 s
 
 
 def test_gateway_restart_disconnects_its_sessions() -> None:
