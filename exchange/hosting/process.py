@@ -29,8 +29,6 @@ from exchange.telemetry.status_socket import serve_status
 
 log = logger()
 
-_CONFIG_POLL_S = 0.25
-"""Interval between checks for a changed config file."""
 _TRIM_BYTES, _MMAP_BYTES = 16 * 1024 * 1024, 1024 * 1024
 """Free bytes that malloc(3) keeps at the top of its heap, and the allocation size from which it uses mmap(2)."""
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
@@ -187,9 +185,12 @@ async def serve(
 ) -> "ProcessServices":
     """Open the status socket. If `stop` and `reload` are given, also watch the config file for changes."""
     services = ProcessServices(config)
-    services.server = await serve_status(
-        config.status_path, config.name, lambda: replace(status(), config=services.digest)
-    )
+
+    def report_status() -> ProcessStatus:
+        services.status_requested.set()
+        return replace(status(), config=services.digest)
+
+    services.server = await serve_status(config.status_path, config.name, report_status)
     if stop is not None and reload is not None:
         services.watcher = asyncio.ensure_future(services.watch_config(stop, reload))
     return services
@@ -206,16 +207,18 @@ class ProcessServices:
 
     def __init__(self, config: ProcessConfig) -> None:
         self.config, self.digest = config, config.digest
+        self.status_requested = asyncio.Event()
 
     async def watch_config(self, stop: Stop, reload: ReloadHandler) -> None:
-        """Poll the config file and apply changes. An error stops the process.
+        """Check the config file after each status request, and apply changes. An error stops the process.
 
-        No notification is needed, and a process that starts during a reload reads the same file. If the file is
-        missing, the current config stays in effect.
+        A reload polls the status until the change is applied, so no timer is needed. A process that starts during a
+        reload reads the same file. If the file is missing, the current config stays in effect.
         """
         last_mtime: int | None = 0
         while True:
-            await asyncio.sleep(_CONFIG_POLL_S)
+            await self.status_requested.wait()
+            self.status_requested.clear()
             try:
                 mtime = _read_mtime(self.config.path)
                 if mtime == last_mtime:

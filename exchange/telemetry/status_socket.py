@@ -6,8 +6,10 @@ as disconnected.
 """
 
 import asyncio
+import io
 import os
 import resource
+import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,6 +21,7 @@ import msgspec
 from exchange.telemetry.status import ProcessStatus, StatusDocument
 from exchange.unix_sockets import listen_unix, unix_address
 
+_READ_BYTES = 65_536
 _DECODER: msgspec.json.Decoder[StatusDocument] = msgspec.json.Decoder(StatusDocument)
 
 
@@ -68,7 +71,7 @@ def read_progress_mark(path: Path) -> int:
 
 
 def _resident_bytes() -> int:
-    with Path("/proc/self/statm").open() as statm:
+    with io.FileIO("/proc/self/statm") as statm:
         return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
@@ -79,10 +82,12 @@ async def fetch_status(path: Path, timeout_s: float = 2.0) -> StatusDocument:
 
 async def read_status(path: Path, timeout_s: float | None = 2.0) -> bytes:
     """Read a status document without decoding it. Raises OSError, such as TimeoutError, if there is no response."""
-    async with asyncio.timeout(timeout_s):
+    loop, chunks = asyncio.get_running_loop(), []
+    # A plain socket, because setting up a transport and a stream would cost more than the rest of a poll.
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
         with unix_address(path) as address:
-            reader, writer = await asyncio.open_unix_connection(address)
-        try:
-            return await reader.read(-1)
-        finally:
-            writer.close()
+            connection.connect(address)  # on a Unix socket, this completes or fails at once
+        async with asyncio.timeout(timeout_s):
+            while chunk := await loop.sock_recv(connection, _READ_BYTES):
+                chunks.append(chunk)
+    return b"".join(chunks)

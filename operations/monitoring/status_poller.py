@@ -58,7 +58,8 @@ class StatusPoller:
     async def _poll_one_forever(self, name: str) -> None:
         while True:
             await self._poll(name)
-            await asyncio.sleep(INTERVAL_S)
+            # All polls start at the same instants, so that they share wake-ups.
+            await asyncio.sleep(INTERVAL_S * (round(time.monotonic() / INTERVAL_S) + 1) - time.monotonic())
 
     async def _poll(self, name: str) -> None:
         try:

@@ -11,6 +11,7 @@ import pytest
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.run_sequencer import run_sequencer
+from exchange.telemetry.status_socket import read_status
 from operations.audit.run_auditor import Auditor
 from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes
@@ -31,6 +32,7 @@ async def running_sequencer(data: Path, stop: Stop) -> tuple[ProcessConfig, "asy
 async def test_sequencer_exits_with_the_reason_on_invalid_config(tmp_path: Path) -> None:
     config, running = await running_sequencer(tmp_path, Stop())
     config.path.write_text("{")
+    await read_status(config.status_path)
     with pytest.raises(msgspec.DecodeError, match="Input data was truncated"):
         await asyncio.wait_for(running, 10)
 
@@ -44,8 +46,10 @@ async def test_process_survives_a_missing_config_and_loads_the_next(
     stop = Stop()
     config, running = await running_sequencer(tmp_path, stop)
     config.path.unlink()
+    await read_status(config.status_path)
     assert await asyncio.wait_for(events.get(), 10) == "config file missing"
     write_process_config(replace(config, port_base=config.port_base + 100))
+    await read_status(config.status_path)
     assert await asyncio.wait_for(events.get(), 10) == "config changed"
     stop.requested.set_result(None)
     assert await running == 0
