@@ -559,7 +559,7 @@ class LocalClient(asyncio.Protocol):
             runs = [_with_stream_number(run, writer) for writer in writers for run in writer.take_unsent()]
             if runs:
                 hosted = self._partitions[partition]
-                frames += publish_frames(hosted.number, hosted.epoch, runs, self._limits.frame_bytes)
+                frames += publish_frames(hosted.number, hosted.epoch, runs, self.run_bytes)
         self._dirty.clear()
         if frames:
             self._transport.write(b"".join(frames))
@@ -604,13 +604,16 @@ def _with_stream_number(run: Run, writer: StreamWriter) -> bytes:
     return run.data if run.stream == writer.number else writer.number.to_bytes(4, "little") + run.data[4:]
 
 
-def publish_frames(partition: int, epoch: int, runs: list[bytes], frame_bytes: int) -> list[bytes]:
-    """Pack runs into as few PUBLISH frames as possible, each within half the limit unless a single run is longer."""
+def publish_frames(partition: int, epoch: int, runs: list[bytes], max_bytes: int) -> list[bytes]:
+    """Pack runs into as few PUBLISH frames as possible, each within `max_bytes` unless a single run is longer.
+
+    The sequencer seals blocks between frames, so readers can start on a large output before all of it has arrived.
+    """
     frames: list[bytes] = []
     gathered: list[bytes] = []
     size = 0
     for run in runs:
-        if gathered and size + len(run) > frame_bytes // 2:
+        if gathered and size + len(run) > max_bytes:
             frames.append(publish_frame(partition, epoch, gathered))
             gathered, size = [], 0
         gathered.append(run)

@@ -300,7 +300,7 @@ class Peer(asyncio.Protocol):
             if key not in self._open_streams:
                 raise ProtocolError(f"stream number {run.stream} of {appender.name} is not open for writing")
             if len(run.data) > self._sequencer.limits.record_bytes:
-                self._check_lengths(run.payloads())
+                self._check_length(run.max_payload_size())
             stream = appender.streams[run.stream]
             agreed = stream.differing_at is None
             gap = appender.publish(stream, self._open_streams[key], run)
@@ -331,8 +331,8 @@ class Peer(asyncio.Protocol):
             peer=self.process,
         )  # fmt: skip
 
-    def _check_lengths(self, payloads: list[bytes]) -> None:
-        longest, limit = max(map(len, payloads)), self._sequencer.limits.record_bytes
+    def _check_length(self, longest: int) -> None:
+        limit = self._sequencer.limits.record_bytes
         if longest > limit:
             raise ProtocolError(f"a record of {longest} bytes exceeds record_bytes {limit}")
 

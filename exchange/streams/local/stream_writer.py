@@ -110,6 +110,10 @@ class StreamWriter:
     def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
         """Stage the next records. A batch below the settled end would be absorbed and is not sent."""
         assert not self._from_end, "staged before the end was known"
+        if len(payloads) > _RUN_RECORDS:
+            for start in range(0, len(payloads), _RUN_RECORDS):
+                self.stage(payloads[start : start + _RUN_RECORDS], event_time)
+            return
         first = self.next
         self.next = StreamPosition(first + len(payloads))
         if self.next <= self.settled or not payloads:
@@ -118,8 +122,7 @@ class StreamWriter:
             event_time = Nanoseconds(self._connection.wall_clock())
         whole = make_run(self.number or 0, first, event_time, payloads)
         max_bytes = self._connection.run_bytes
-        fits = whole.record_count <= _RUN_RECORDS and len(whole.data) <= max_bytes
-        for run in (whole,) if fits else split_run(whole, _RUN_RECORDS, max_bytes):
+        for run in (whole,) if len(whole.data) <= max_bytes else split_run(whole, max_bytes):
             self._retained.append(run)
             self._unsent.append(run)
             self.retained_bytes += len(run.data)

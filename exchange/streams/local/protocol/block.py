@@ -76,6 +76,10 @@ class Run(NamedTuple):
         """One more than the run's last stream position."""
         return StreamEnd(self.first + self.record_count)
 
+    def max_payload_size(self) -> int:
+        """Return the size of the largest payload, from the length table."""
+        return max(memoryview(self.data)[RUN_HEADER_SIZE : RUN_HEADER_SIZE + 4 * self.record_count].cast("I"))
+
     def payloads(self) -> list[bytes]:
         """Split the run into payloads using its length table."""
         data = self.data
@@ -104,13 +108,13 @@ def make_run(stream: int, first: StreamPosition, event_time: Nanoseconds, payloa
     return Run(stream, 0, first, event_time, Count(count), data)
 
 
-def split_run(run: Run, max_records: int, max_bytes: int) -> Iterator[Run]:
-    """Split an unplaced run into runs within both limits. A record that exceeds `max_bytes` gets its own run."""
+def split_run(run: Run, max_bytes: int) -> Iterator[Run]:
+    """Split an unplaced run into runs of at most `max_bytes`. A record that exceeds the limit gets its own run."""
     payloads = run.payloads()
     start, size = 0, RUN_HEADER_SIZE
     for index, payload in enumerate(payloads):
         record_size = 4 + len(payload)  # including its entry in the length table
-        if index > start and (index - start == max_records or size + record_size > max_bytes):
+        if index > start and size + record_size > max_bytes:
             yield make_run(run.stream, StreamPosition(run.first + start), run.event_time, payloads[start:index])
             start, size = index, RUN_HEADER_SIZE
         size += record_size
