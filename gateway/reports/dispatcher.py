@@ -23,6 +23,7 @@ from exchange.records.trading.user_feed import (
     FeedHeartbeat,
     Fill,
     UserFeedPayload,
+    cause_of,
     decode_user_feed,
     feed_heartbeat_stream,
     user_stream,
@@ -43,6 +44,8 @@ Records = Sequence[UserFeedPayload]
 
 _FLUSH_RECORDS = 1_000
 """Flush after a run of this many records, because a block may exceed a session's `unsettled_seq_nums`."""
+_BULK_RECORDS = 100
+"""This many reports with one cause, as from a mass cancel, are sent as backlog so that they delay no other member."""
 
 
 @dataclass(slots=True, eq=False)
@@ -146,6 +149,10 @@ class ReportDispatcher:
             if run.first > expected:
                 raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
             payloads = payloads[expected - run.first :]
+        if len(payloads) >= _BULK_RECORDS and _is_bulk(payloads):
+            for session in (*feed.live.values(), *feed.drop_copies):
+                assert session.owned is not None
+                session.owned.catch_up()  # before the end advances, so that the backlog starts with this run
         feed.end += len(payloads)
         if feed.watched:
             _forward_connection_states(feed, payloads)
@@ -246,6 +253,16 @@ class ReportDispatcher:
     def status(self) -> ReaderStatus:
         """Return the end position read in the user partition."""
         return ReaderStatus(self._subscription.end)
+
+
+def _is_bulk(payloads: Sequence[bytes]) -> bool:
+    """Return whether the _BULK_RECORDS records in the middle of a run have one cause.
+
+    The length alone would also select the runs of a busy member, for whom live delivery is cheaper.
+    """
+    start = (len(payloads) - _BULK_RECORDS) // 2
+    first, last = decode_user_feed(payloads[start]), decode_user_feed(payloads[start + _BULK_RECORDS - 1])
+    return cause_of(first) == cause_of(last)
 
 
 def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
