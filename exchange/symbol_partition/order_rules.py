@@ -12,12 +12,13 @@ from exchange.symbol_partition.book.instrument import Instrument
 # Module globals, because looking up an enum member on its class is slow.
 MARKET = int(OrderType.MARKET)
 LIMIT = int(OrderType.LIMIT)
+DAY = int(TimeInForce.DAY)
 GOOD_TILL_CANCEL = int(TimeInForce.GOOD_TILL_CANCEL)
 IMMEDIATE_OR_CANCEL = int(TimeInForce.IMMEDIATE_OR_CANCEL)
 FILL_OR_KILL = int(TimeInForce.FILL_OR_KILL)
 
 _TIMES_IN_FORCE = tuple(int(time_in_force) for time_in_force in TimeInForce)
-_RESTING_TIMES_IN_FORCE = (None, int(TimeInForce.DAY), GOOD_TILL_CANCEL)
+_RESTING_TIMES_IN_FORCE = (None, DAY, GOOD_TILL_CANCEL)
 _HALTED = TradingPhase.HALTED
 
 

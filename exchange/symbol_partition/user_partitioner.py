@@ -54,7 +54,14 @@ class UserPartitioner:
     ) -> Outputs:
         """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         if stream == _TAPE:
-            return self._deliver(payload)
+            try:
+                record = decode_tape(payload)
+            except DECODE_ERRORS:
+                return ()
+            if type(record) is Trade:
+                return self._deliver_fills(record)
+            destination = self._destinations.get(record.participant) if isinstance(record, Report) else None
+            return () if destination is None else ((destination, payload),)
         if stream == heartbeat.STREAM:
             return self._deliver_heartbeats(position, payload)
         if stream == reference_data.STREAM:
@@ -67,16 +74,6 @@ class UserPartitioner:
         """Send NotDelivered to every participant; see exchange.decoding.decoder.Decoder."""
         output = encode(NotDelivered(position))
         return [(destination, output) for destination in self._destinations.values()]
-
-    def _deliver(self, payload: bytes) -> Outputs:
-        try:
-            record = decode_tape(payload)
-        except DECODE_ERRORS:
-            return ()
-        if type(record) is Trade:
-            return self._deliver_fills(record)
-        destination = self._destinations.get(record.participant) if isinstance(record, Report) else None
-        return () if destination is None else ((destination, payload),)
 
     def _deliver_fills(self, trade: Trade) -> Outputs:
         outputs: list[tuple[Destination, bytes]] = []

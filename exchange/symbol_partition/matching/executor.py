@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from msgspec.structs import force_setattr
 
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import OrderAttributes, TimeInForce
+from exchange.records.trading.order_entry import OrderAttributes
 from exchange.records.trading.trade_tape import Requester
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import MakerFill, Order
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.order_rules import FILL_OR_KILL, IMMEDIATE_OR_CANCEL, MARKET
+from exchange.symbol_partition.order_rules import DAY, FILL_OR_KILL, IMMEDIATE_OR_CANCEL, MARKET
 
 
 class Executor:
@@ -88,7 +88,7 @@ class Executor:
     def end_day(self) -> None:
         """Expire all Day orders, then restate the orders that carry over."""
         for order in list(self._market.resting_orders()):
-            if order.attributes.time_in_force == TimeInForce.DAY:
+            if order.attributes.time_in_force == DAY:
                 self._remove(order, self._tape.write_expired(order))
         for order in self._market.resting_orders():
             self._tape.write_restated(order)

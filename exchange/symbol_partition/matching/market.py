@@ -1,6 +1,8 @@
 """The state of a matcher, which its handlers share."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 
 import msgspec
 
@@ -17,7 +19,7 @@ from exchange.records.trading.reference_data import (
     RefdataRecord,
 )
 from exchange.symbol_partition.book.instrument import Instrument
-from exchange.symbol_partition.book.order_book import Order
+from exchange.symbol_partition.book.order_book import Level, Order
 from exchange.symbol_partition.matching.accounts import Accounts
 from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
@@ -27,6 +29,8 @@ from exchange.symbol_partition.matching.trading_day import TradingDay
 
 MILLISECOND = 1_000_000
 """One millisecond, in nanoseconds."""
+
+_ORDER_ID = attrgetter("position")
 
 
 class OrderSource(msgspec.Struct, frozen=True):
@@ -110,9 +114,12 @@ class Market:
         Sorting by time priority would require walking every participant's orders at each price.
         """
         created = {symbol: number for number, symbol in enumerate(self.instruments)}
+        by_level: defaultdict[Level, list[Order]] = defaultdict(list)
+        for order in orders:
+            by_level[order.level].append(order)
 
-        def key(order: Order) -> tuple[int, ...]:
-            sign = order.level.side.sign
-            return created[order.attributes.symbol], -sign, -sign * order.price, order.position
+        def key(level: Level) -> tuple[int, ...]:
+            sign = level.side.sign
+            return created[level.next.attributes.symbol], -sign, -sign * level.price
 
-        return sorted(orders, key=key)
+        return [order for level in sorted(by_level, key=key) for order in sorted(by_level[level], key=_ORDER_ID)]

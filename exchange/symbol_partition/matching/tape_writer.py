@@ -1,6 +1,6 @@
 """Builds the tape records of one input record and numbers them."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 from msgspec import structs
@@ -20,6 +20,7 @@ from exchange.records.trading.order_entry import (
     MassStatusRequest,
     NewOrder,
     OrderAttributes,
+    OrdStatus,
     Request,
     Route,
     StatusRequest,
@@ -110,8 +111,14 @@ class TapeWriter:
         return self._append(record, 2)
 
     def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:
-        """Write an OrderCanceled."""
-        return self._append(OrderCanceled(*self._order_fields(order, 0), requester, reason))
+        """Write an OrderCanceled. A mass cancel calls this for every order, so it inlines `_order_fields`."""
+        attributes = order.attributes
+        record = OrderCanceled(
+            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
+            order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, attributes.quantity - order.leaves,
+            0, pack_notional(order.notional), requester, reason,
+        )  # fmt: skip
+        return self._append(record)
 
     def write_replaced(self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool) -> bytes:
         """Write an OrderReplaced for an order that has its new attributes."""
@@ -129,13 +136,27 @@ class TapeWriter:
 
     # Responses
 
-    def write_status(
-        self, source: OrderSource, request: StatusRequest | MassStatusRequest, target: ResolvedOrder
-    ) -> None:
-        """Write an OrderStatus or, for a mass request, an OrderListed."""
-        schema = OrderStatus if isinstance(request, StatusRequest) else OrderListed
+    def write_listed(self, source: OrderSource, request: MassStatusRequest, orders: Iterable[Order]) -> None:
+        """Write an OrderListed for each live order. This inlines `_order_fields` and `_append` for large lists."""
+        new, partly_filled = OrdStatus.NEW, OrdStatus.PARTLY_FILLED
+        for order in orders:
+            attributes = order.attributes
+            cum_qty = attributes.quantity - order.leaves
+            record = OrderListed(
+                self.cause, self._ordinal, self.now, order.participant, source.session, request.route, order.position,
+                order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, cum_qty, order.leaves,
+                pack_notional(order.notional), request.sequence_index, request.msg_seq_num, request.request_id,
+                partly_filled if cum_qty else new,
+            )  # fmt: skip
+            self._outputs.append((self._destination, encode(record)))
+            self._ordinal += 1
+
+    def write_status(self, source: OrderSource, request: StatusRequest, target: ResolvedOrder) -> None:
+        """Write an OrderStatus."""
         fields = self._order_fields(target.order, target.order.leaves if target.terminal_status is None else 0)
-        record = schema(*fields, request.sequence_index, request.msg_seq_num, request.request_id, target.ord_status)
+        record = OrderStatus(
+            *fields, request.sequence_index, request.msg_seq_num, request.request_id, target.ord_status
+        )
         self._append(structs.replace(record, session=source.session, route=request.route))
 
     def write_status_unknown(self, source: OrderSource, request: StatusRequest, reason: RejectReason) -> None:

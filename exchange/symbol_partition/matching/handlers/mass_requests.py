@@ -11,9 +11,10 @@ from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.status import OrdersInScope
 from exchange.symbol_partition.matching.market import Market, OrderSource
-from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
 from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
+
+_MASS_CANCEL = CancelReason.MASS_CANCEL
 
 
 class MassRequestHandler:
@@ -31,15 +32,14 @@ class MassRequestHandler:
         orders = [] if reject else self._select(source, request)
         requester = Requester(source.session, request.sequence_index, request.msg_seq_num, request.request_id)
         for order in orders:
-            self._executor.cancel(order, CancelReason.MASS_CANCEL, requester)
+            self._executor.cancel(order, _MASS_CANCEL, requester)
         self._tape.write_mass_response(source, request, len(orders), reject)
 
     def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:
         """List the selected orders within `scope`, or reject the request. Its ID may be reused."""
         reject = self._validate(source, request)
         orders = [] if reject else self._select(source, request, scope)
-        for order in orders:
-            self._tape.write_status(source, request, ResolvedOrder(order))
+        self._tape.write_listed(source, request, orders)
         self._tape.write_mass_response(source, request, len(orders), reject)
 
     def _validate(self, source: OrderSource, request: MassRequest) -> Reject | None:
@@ -60,7 +60,7 @@ class MassRequestHandler:
             order
             for order in self._market.participants[source.participant].live_positions.values()
             if (request.whole_participant or order.session == source.session)
-            and request.symbol in (None, order.attributes.symbol)
-            and request.side in (None, order.attributes.side, BOOK_SIDES[order.attributes.side])
+            and (request.symbol is None or request.symbol == order.attributes.symbol)
+            and (request.side is None or request.side in (order.attributes.side, BOOK_SIDES[order.attributes.side]))
             and (scope is None or scope.includes(order))
         )
