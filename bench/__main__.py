@@ -40,6 +40,7 @@ PARTS = {
     "checkpoints": Part("bench.checkpoints", True),
     "sessions": Part("bench.sessions"),
     "catch_up": Part("bench.catch_up"),
+    "pauses": Part("bench.pauses"),
     "memory": Part("bench.memory"),
     "ingestion": Part("bench.ingestion"),
     "ledger": Part("bench.ledger.throughput"),
