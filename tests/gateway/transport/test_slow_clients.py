@@ -199,8 +199,13 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         await until(lambda: not running.connection().pause_reasons and running.is_live())
 
 
+@pytest.mark.parametrize(("is_live", "sent_unsettled"), [(False, 4_000), (True, 8_000)])
 @on_uvloop
-async def test_mass_cancel_reports_respect_unsettled_seq_nums() -> None:
+async def test_mass_cancel_reports_respect_unsettled_seq_nums(
+    is_live: bool, sent_unsettled: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if is_live:  # as for a block of reports with different causes
+        monkeypatch.setattr("gateway.reports.dispatcher._BULK_RECORDS", 10_000)
     async with venue(unsettled_seq_nums=8_200) as running:
         client = await running.logged_on()
         for start in range(0, 9_000, 3_000):
@@ -215,7 +220,7 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums() -> None:
         running.disk.released.clear()
         running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
-        canceled = await client.frames(8_000)
+        canceled = await client.frames(sent_unsettled)
         assert owned.store.count_unsettled() <= 8_200
         running.disk.held = lambda: False
         running.disk.released.set()
