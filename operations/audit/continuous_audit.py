@@ -24,9 +24,9 @@ from operations.audit.replay import (
     DifferenceError,
     NotComparableError,
     PartitionAudit,
-    Progress,
-    collect_results,
+    unique_results,
 )
+from operations.audit.workers import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
 from operations.history.venue_log import check_partition, sequencer_status
@@ -167,4 +167,5 @@ def follow_audit(
                 raise CheckFailedError(reason)
             time.sleep(INTERVAL_S)
     except KeyboardInterrupt:  # the normal way to end --follow
-        return collect_results(audit.audits.values()), {name: found.proved for name, found in audit.audits.items()}
+        results = unique_results(entry for found in audit.audits.values() for entry in found.results())
+        return results, {name: found.proved for name, found in audit.audits.items()}

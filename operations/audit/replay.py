@@ -11,7 +11,7 @@ continues from the checkpoint at which the next version took over.
 """
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
 from heapq import merge
@@ -35,8 +35,9 @@ from exchange.records.codec import encode
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.streams.api import History, ReadRun
+from exchange.streams.api import History, LogError, ReadRun
 from operations.audit.bookkeeping import BookkeepingAudit, BookkeepingError
+from operations.audit.workers import Progress, map_partitions
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, describe_payload, payload_text, record_to_json
@@ -139,33 +140,40 @@ class AuditReport(NamedTuple):
     unproved: list[UnprovedRange]
 
 
-Progress = Callable[[str, int, int], None]
-"""Called with the partition, the number of records compared or skipped, and the total."""
-
-
 def audit_venue(
-    venue: Venue, data_dir: Path, only: str | None, progress: Progress, from_checkpoint: bool = False
+    venue: Venue, data_dir: Path, only: str | None, progress: Progress, from_checkpoint: bool = False, jobs: int = 1
 ) -> AuditReport:
-    """Audit one partition or all. Raises DifferenceError at the first difference, and as `read_log` does."""
+    """Audit one partition or all, up to `jobs` of them in parallel. The outcome does not depend on `jobs`.
+
+    Raises DifferenceError at the first difference, and as `read_log` does.
+    """
     if only is not None:
         check_partition(venue, only)
     log = read_log(data_dir)
     ends = log_ends(log)
     log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
-    audits = []
-    for partition in venue.partitions if only is None else (only,):
-        if partition not in ends or partition not in venue.audited_partitions:
-            continue  # the partition is empty, or holds no decoder output
+
+    def audit_partition(partition: str, progress: Progress) -> AuditReport | CheckFailedError | LogError:
         audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
         audit.advance(log, ends[partition], log_ends(log), progress)
-        audits.append(audit)
-    streams = collect_results(audits)
-    return AuditReport(streams, list(dict.fromkeys(found for audit in audits for found in audit.unproved)))
+        try:
+            return AuditReport(audit.results(), audit.unproved)
+        except (CheckFailedError, LogError) as error:
+            return error  # it lies beyond the published output, so a difference in a later partition comes first
+
+    # Other partitions are empty, or hold no decoder output.
+    audited = [name for name in venue.partitions if name in ends and name in venue.audited_partitions]
+    streams, unproved = [], []
+    for report in map_partitions(audit_partition, [name for name in audited if only in (None, name)], progress, jobs):
+        if isinstance(report, Exception):
+            raise report
+        streams += report.streams
+        unproved += report.unproved
+    return AuditReport(unique_results(streams), list(dict.fromkeys(unproved)))
 
 
-def collect_results(audits: Iterable["PartitionAudit"]) -> list[AuditedStream]:
+def unique_results(audited: Iterable[AuditedStream]) -> list[AuditedStream]:
     """Return one result per stream. A decoder's checkpoints are verified once for each partition that it writes."""
-    audited = [entry for audit in audits for entry in audit.results()]
     return list({(entry.partition, entry.stream): entry for entry in audited}.values())
 
 

@@ -325,6 +325,9 @@ def audit(
     follow: Annotated[
         bool, typer.Option(help="Start at the latest checkpoints and keep auditing records as they settle.")
     ] = False,
+    jobs: Annotated[
+        int | None, typer.Option(min=1, help="Partitions to audit in parallel, without --follow. Default: one per CPU.")
+    ] = None,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
@@ -344,7 +347,8 @@ def audit(
             if follow:
                 audited, proved = follow_audit(venue, data_dir, partition, progress)
             else:
-                audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint)
+                jobs = jobs or len(os.sched_getaffinity(0))
+                audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint, jobs)
     except DifferenceError as error:
         if as_json:
             print(json.dumps({"difference": error.difference}))

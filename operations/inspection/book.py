@@ -22,7 +22,7 @@ from exchange.streams.api import History
 from exchange.symbol_partition.book.order_book import BookSide, Order
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.reasons import kind_and_reason
-from operations.audit.replay import Progress
+from operations.audit.workers import Progress
 from operations.errors import CheckFailedError, UsageError
 from operations.history.book_table import PriceLevel, build_book_table
 from operations.history.record_text import price_text, quantity_text

@@ -52,7 +52,7 @@ from exchange.records.trading.trade_tape import (
 from exchange.records.trading.user_feed import Fill, cause_of, decode_user_feed, user_stream
 from exchange.streams.api import History, HistoryRemovedError, RecordsLostError
 from exchange.symbol_partition.user_partitioner import split_trade
-from operations.audit.replay import Progress
+from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from operations.history.time_search import find_by_time

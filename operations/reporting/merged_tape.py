@@ -14,7 +14,7 @@ from exchange.records.trading.trade_tape import TapePayload
 from exchange.streams.api import History, ReadRun
 from exchange.streams.merge import Merge
 from exchange.symbol_partition.matching.trading_day import DAY
-from operations.audit.replay import Progress
+from operations.audit.workers import Progress
 from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import time_text
 from operations.reporting.trading_days import DayBoundary, decode_tape_at, find_boundary, read_calendar

@@ -6,20 +6,33 @@ from pathlib import Path
 
 import pytest
 
+from exchange.decoding.checkpoints.stored_snapshot import (
+    StoredPart,
+    contents_records,
+    digest_of,
+    encode_part,
+    split_into_records,
+)
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.history import open_history
 from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint, OutputEnd
 from exchange.records.platform.decoder_commands import DecoderActivated
+from exchange.records.positions import End, StreamPosition
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.records.trading.trade_tape import decode_tape
+from exchange.streams.api import LogError
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.storage.retention import REMOVE
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from operations.admin.reference_data import configured_entries
-from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
+from operations.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
 from operations.errors import UnreachableError, UsageError
 from operations.history.record_text import describe_payload, payload_text
 from tests.exchange.decoding.rederive import rederive
+from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.test_retention import SEALED, retain, write
 from tests.operations.running_demo import ordinal
 from tests.operations.venues import DEMO, demo_venue
@@ -62,13 +75,17 @@ async def sequence_trade(directory: Path) -> Writes:
     return [(output.partition, output.stream, "a", [output.payload]) for output in outputs]
 
 
-def audit(directory: Path, only: str | None = None) -> list[AuditedStream]:
-    return audit_venue(demo_venue(), directory, only, lambda name, done, total: None).streams
+def audit(directory: Path, only: str | None = None, jobs: int = 1) -> list[AuditedStream]:
+    return audit_venue(demo_venue(), directory, only, lambda name, done, total: None, jobs=jobs).streams
 
 
 def difference(directory: Path) -> list[str]:
+    """Return the first difference, which must be the same in worker processes."""
     with pytest.raises(DifferenceError) as caught:
         audit(directory)
+    with pytest.raises(DifferenceError) as parallel:
+        audit(directory, jobs=2)
+    assert (parallel.value.lines, parallel.value.difference) == (caught.value.lines, caught.value.difference)
     assert caught.value.exit_code == 1
     return list(caught.value.lines)
 
@@ -83,13 +100,17 @@ TAPES = [
 
 async def test_correct_log_has_no_difference(tmp_path: Path) -> None:
     await write_log(tmp_path, await sequence_trade(tmp_path))
-    assert audit(tmp_path) == [
-        *TAPES,
-        AuditedStream("user-1", "sym-1/*", "sym-1", equal=1),
-        AuditedStream("user-1", "sym-1/ACME", "sym-1", equal=2),
-        AuditedStream("user-2", "sym-1/*", "sym-1", equal=1),
-        AuditedStream("user-2", "sym-1/BOLT", "sym-1", equal=2),
-    ]
+    assert (
+        audit(tmp_path, jobs=2)
+        == audit(tmp_path)
+        == [
+            *TAPES,
+            AuditedStream("user-1", "sym-1/*", "sym-1", equal=1),
+            AuditedStream("user-1", "sym-1/ACME", "sym-1", equal=2),
+            AuditedStream("user-2", "sym-1/*", "sym-1", equal=1),
+            AuditedStream("user-2", "sym-1/BOLT", "sym-1", equal=2),
+        ]
+    )
 
 
 async def test_unwritten_output_is_counted_but_is_not_a_difference(tmp_path: Path) -> None:
@@ -181,6 +202,68 @@ async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
     assert (done.returncode, removed is not None) == (1, True), done.stderr
 
 
+async def test_damage_after_the_last_record_is_reported(tmp_path: Path) -> None:
+    await write_log(tmp_path, await sequence_trade(tmp_path))
+    log = open_history(tmp_path)
+    flip_bit(*locate(open_log(tmp_path), "user-2", "sym-1/*", -1))
+    audit = PartitionAudit(log, "sym-1", DECODERS, ["sym-1"], from_checkpoint=False)
+    with pytest.raises(LogError, match="checksum does not match"):
+        audit.advance(log, log.partitions["sym-1"].end, log_ends(log), lambda *_: None)
+
+
+async def write_checkpoint(directory: Path, end: int, state_end: int | None = None, tape_end: int = 0) -> None:
+    """Write a log's only checkpoint, at input position `end` but with the state at `state_end`."""
+    matcher = Matcher("sym-1")
+    list(rederive(lambda: matcher, open_history(directory).records("sym-1", end=End(state_end or end))))
+    ((name, digest, data),) = (encode_part(part, ()) for part in matcher.snapshot())
+    parts = [StoredPart(name, digest, StreamPosition(0), 1)]
+    outputs = [OutputEnd("sym-1", "tape", tape_end, 0)]
+    checkpoint = Checkpoint("matcher", "sym-1", "a", Matcher.version, "", end, outputs, 0, 1, 1, digest_of(parts))
+    await write_log(
+        directory,
+        [
+            ("state", "matcher/sym-1/a", "a", [*split_into_records(name, data or b""), *contents_records(parts)]),
+            ("command", "checkpoints/matcher/sym-1/a", "a", [encode(checkpoint)]),
+        ],
+    )
+
+
+THREE_ORDERS: Writes = [
+    INPUT[0],
+    ("sym-1", "orders/ACME/ACME-1", None, [order(number, Side.SELL, 100) for number in (1, 2, 3)]),
+]
+"""One run of orders, at positions 9 to 11."""
+
+
+async def sequence_three_orders(directory: Path) -> list[bytes]:
+    await write_log(directory, THREE_ORDERS)
+    return [output.payload for output in rederive(lambda: Matcher("sym-1"), open_log(directory).records("sym-1"))]
+
+
+async def test_checkpoint_within_a_run_is_compared(tmp_path: Path) -> None:
+    await write_log(tmp_path, [("sym-1", "tape", "a", await sequence_three_orders(tmp_path))])
+    await write_checkpoint(tmp_path, 10)
+    assert [(entry.stream, entry.equal) for entry in audit(tmp_path, "sym-1")] == [
+        ("tape", 3), ("heartbeat", 0), ("checkpoints/matcher/sym-1/a", 1),
+    ]  # fmt: skip
+
+
+async def test_difference_in_another_partition_precedes_a_fault_after_the_last_output(tmp_path: Path) -> None:
+    await sequence_three_orders(tmp_path)
+    await write_checkpoint(tmp_path, 11, state_end=12)
+    assert "checkpoints/matcher/sym-1/a[0] differs from sym-1" in difference(tmp_path)[0]
+    await write_log(tmp_path, [("user-1", "sym-1/ACME", "a", [TICK_PAYLOAD])])
+    assert difference(tmp_path)[0] == "user-1 position 1: sym-1/ACME[0] differs from sym-1"
+
+
+async def test_difference_precedes_a_crash_later_in_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tape = await sequence_three_orders(tmp_path)
+    await write_log(tmp_path, [("sym-1", "tape", "a", [tape[0], tape[0], tape[2]])])
+    apply = Matcher.apply
+    monkeypatch.setattr(Matcher, "apply", lambda self, at, *fields: 1 / 0 if at == 11 else apply(self, at, *fields))
+    assert difference(tmp_path)[0] == "sym-1 position 14: tape[1] differs from sym-1"
+
+
 async def activate_matcher(directory: Path, *versions: str) -> None:
     activations = [encode(DecoderActivated("matcher", "sym-1", 0, version, "", "ana", "")) for version in versions]
     await write_log(directory, [("command", "operator", None, activations)])
@@ -190,6 +273,19 @@ async def test_equal_bytes_prove_the_output_of_another_version(tmp_path: Path) -
     await sequence_trade(tmp_path)
     await activate_matcher(tmp_path, "0")
     assert audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None) == (TAPES[:2], [])
+
+
+async def test_run_that_spans_an_upgrade_is_compared_with_both_replays(tmp_path: Path) -> None:
+    tape = await sequence_three_orders(tmp_path)
+    await write_log(tmp_path, [("sym-1", "tape", "a", [tape[0], tape[2]])])  # version 0 ignored the second order
+    await write_checkpoint(tmp_path, 11, tape_end=1)
+    versions = [
+        DecoderActivated("matcher", "sym-1", *entry, "", "ana", "") for entry in ((0, "0"), (11, Matcher.version))
+    ]
+    await write_log(tmp_path, [("command", "operator", None, list(map(encode, versions)))])
+    report = audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None)
+    assert report.streams[0] == AuditedStream("sym-1", "tape", "sym-1", equal=2)
+    assert report.unproved == [("matcher", "sym-1", 0, 11, "0", "sym-1 tape[1] is derived but was never written")]
 
 
 async def test_a_mismatch_names_the_version_that_wrote_the_record(tmp_path: Path) -> None:

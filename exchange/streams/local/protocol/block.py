@@ -235,7 +235,7 @@ def select_runs(block: bytes, streams: Container[int]) -> list[tuple[int, int, i
                 raise MalformedRunError("the lengths of a run do not add up to its size")
             runs.append((stream, offset, first, event_time, payloads))
     if start != size:
-        raise MalformedRunError("a run is truncated")
+        raise MalformedRunError("a run header is truncated")
     return runs
 
 

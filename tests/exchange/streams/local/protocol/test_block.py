@@ -16,6 +16,7 @@ from exchange.streams.local.protocol.block import (
     parse_runs,
     place_run,
     seal_block,
+    select_runs,
     tail_of_run,
 )
 
@@ -86,6 +87,13 @@ def test_any_truncation_is_detected() -> None:
 def test_malformed_runs_are_rejected_with_a_reason(bytes_: bytes, reason: str) -> None:
     with pytest.raises(MalformedRunError, match=reason):
         list(parse_runs(bytes_))
+    with pytest.raises(MalformedRunError, match=reason):
+        select_runs(block_of(bytes_), {7})
+
+
+def test_only_selected_runs_are_split_into_payloads() -> None:
+    block = block_of(place_run(RUN_OF_THREE, 1, 0).data, place_run(RUN_OF_THREE, 2, 3).data, count=6)
+    assert select_runs(block, {2}) == [(2, 3, 5, 11, [b"one", b"", b"three"])]
 
 
 def test_filtered_block_keeps_positions_and_drops_other_streams() -> None:
