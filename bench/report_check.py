@@ -3,6 +3,7 @@
 Also records when each request was sent (or due) and when its response arrived.
 """
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -12,6 +13,7 @@ from bench.order_program import OrderProgram
 
 Fields = dict[bytes, bytes]
 NEW, REJECTED, CANCELED, TRADED = b"0", b"8", b"4", b"F"
+_CHECKED_FIELD = re.compile(rb"\x01(11|14|31|32|35|41|54|55|150|151|527)=([^\x01]*)")
 
 
 class ReportError(AssertionError):
@@ -163,7 +165,7 @@ def _reports(session: LoadSession) -> Iterator[tuple[int, Fields]]:
     """Yield each ExecutionReport(8) and OrderCancelReject(9) with its arrival time."""
     for arrived, chunk in session.arrivals:
         for message in chunk.split(b"\x018=FIX"):
-            fields: Fields = dict(part.split(b"=", 1) for part in message.split(b"\x01") if b"=" in part)
+            fields: Fields = dict(_CHECKED_FIELD.findall(message))
             if fields.get(b"35") in (b"8", b"9"):
                 yield arrived, fields
 

@@ -24,12 +24,13 @@ from bench.venue_config import WARM_UP_ORDERS
 
 __all__ = ["measure", "tables"]
 
-ROUND_S = 1
+ROUND_S, LOW_RATE_ROUND_S, LOW_RATE = 1.0, 1.25, 2_000
+"""Five of the longer rounds have enough samples for p99 at 200 orders/s and for p99.9 at 2,000."""
 LONE_ORDERS, SATURATED_ORDERS, SATURATED_IN_FLIGHT = 250, 20_000, 4_000
 IDLE_S_PER_ROUND = 2
 COUNTED_LOADS = (LONE, 2_000, 10_000)
-OVERLOAD_GROWTH = 0.1
-"""A round is overloaded if its latency grows by more than this many seconds per second."""
+OVERLOAD_GROWTH, OVERLOAD_NS = 0.1, 250_000_000
+"""A round is overloaded if its latency grows faster than this, in seconds per second, or ends above this."""
 
 
 @dataclass(slots=True)
@@ -70,15 +71,16 @@ class Point:
 
 
 def is_overloaded(answers: list[tuple[int, int]]) -> bool:
-    """Return whether the backlog kept growing, given each request's intended send time and response time.
+    """Return whether the target fell behind, given each request's intended send time and response time.
 
-    The median latencies of the second and last quarters are compared, because batches still grow during the first.
+    Growth is measured from the second quarter to the last, because batches still grow during the first. It misses a
+    target that answers its whole backlog in a few large batches, hence the absolute limit.
     """
     ordered = sorted(answers)
     quarter = len(ordered) // 4
     early, late = ordered[quarter : 2 * quarter], ordered[-quarter:]
-    growth = median(end - due for due, end in late) - median(end - due for due, end in early)
-    return growth > OVERLOAD_GROWTH * (late[0][0] - early[0][0])
+    early_ns, late_ns = (median(end - due for due, end in part) for part in (early, late))
+    return late_ns > OVERLOAD_NS or late_ns - early_ns > OVERLOAD_GROWTH * (late[0][0] - early[0][0])
 
 
 def measure(options: Options, out: Path) -> dict[str, Any]:
@@ -137,7 +139,8 @@ def _build_load(load: int | str, sessions: int, seed: int) -> tuple[OrderProgram
         return alternating_program(LONE_ORDERS, 0, sessions, f"{seed}-"), 0, 1
     if load == SATURATED:
         return seeded_program(SATURATED_ORDERS, sessions, seed, f"{seed}-"), 0, SATURATED_IN_FLIGHT // sessions
-    return seeded_program(load * ROUND_S, sessions, seed, f"{seed}-"), load, 0
+    seconds = LOW_RATE_ROUND_S if load <= LOW_RATE else ROUND_S
+    return seeded_program(int(load * seconds), sessions, seed, f"{seed}-"), load, 0
 
 
 async def _measure_idle(targets: list[Target], seconds: float) -> list[dict[str, float]]:

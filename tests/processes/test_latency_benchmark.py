@@ -13,13 +13,14 @@ MS = 1_000_000
 @pytest.mark.parametrize(
     ("latencies_ms", "overloaded"),
     [
-        pytest.param([300] * 1000, False, id="slow but steady"),
+        pytest.param([200] * 1000, False, id="slow but steady"),
         pytest.param([min(number, 200) for number in range(1000)], False, id="rises, then steady"),
         pytest.param([1] * 900 + [400] * 100, False, id="one stall"),
+        pytest.param([1300 - number for number in range(1000)], True, id="one late batch"),
         pytest.param([number // 5 for number in range(1000)], True, id="growing backlog"),
     ],
 )
-def test_only_a_growing_backlog_is_overload(latencies_ms: list[int], overloaded: bool) -> None:
+def test_overload_is_a_growing_or_large_backlog(latencies_ms: list[int], overloaded: bool) -> None:
     answers = [(due * MS, (due + latency) * MS) for due, latency in enumerate(latencies_ms)]
     assert rounds.is_overloaded(answers) == overloaded
 
@@ -36,5 +37,5 @@ def test_small_run_measures_the_venue_and_quickfix(tmp_path: Path, monkeypatch: 
         monkeypatch.setattr(rounds, name, value)
     result = rounds.measure(Options("", ["current", "quickfix"], rates=[200], sessions=[4], rounds=1), tmp_path)
     assert [table.row_count for table in rounds.tables(result)] == [6, 12, 7]
-    assert result["sessions"][4]["current"]["audit"]["orders"] == 840
+    assert result["sessions"][4]["current"]["audit"]["orders"] == 890
     assert "| measure | Ordinal | QuickFIX |\n" in (tmp_path / "latency.md").read_text()
