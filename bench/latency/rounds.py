@@ -88,8 +88,8 @@ def measure(options: Options, out: Path) -> dict[str, Any]:
     out.mkdir(parents=True, exist_ok=True)
     result: dict[str, Any] = {"commit": options.baseline, "rounds": options.rounds, "sessions": {}}
     with TemporaryDirectory() as checkout:
-        trees = {name: ROOT for name in options.targets if name != BASELINE}
-        if options.baseline and BASELINE in options.targets:
+        trees = {name: ROOT for name in options.targets if name != BASELINE or options.baseline}
+        if BASELINE in trees:
             trees[BASELINE] = check_out(options.baseline, Path(checkout))
         for sessions in options.sessions:
             with TemporaryDirectory(dir=out) as scratch:

@@ -25,7 +25,7 @@ from bench.order_program import OrderProgram
 from bench.process_usage import cpu_of, read_counters
 from bench.report_check import ReportError, RunReports, check_run
 from bench.venue_config import read_clearing_section
-from bench.venue_process import VenueProcess, ordinal_command, venue_on
+from bench.venue_process import VenueError, VenueProcess, ordinal_command, venue_on
 
 ROOT = Path(__file__).parents[2]
 DEADLINE_S = 120.0
@@ -112,7 +112,11 @@ class Target:
         """Return the seconds that the tree's own `ordinal audit` takes for the log. Raise if the audit fails."""
         arguments = ["audit", str(self.directory / "venue.toml"), "--data", str(self.venue.data)]
         start = time.monotonic()
-        subprocess.run([*ordinal_command(self.tree), *arguments], check=True, stdout=subprocess.DEVNULL)
+        audit = subprocess.run(
+            [*ordinal_command(self.tree), *arguments], check=False, stdout=subprocess.PIPE, text=True
+        )
+        if audit.returncode:
+            raise VenueError(f"the audit of {self.name} failed:\n{audit.stdout}")
         return time.monotonic() - start
 
 
