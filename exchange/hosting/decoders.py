@@ -1,25 +1,66 @@
-"""The registry of decoder kinds (CONTRIBUTING.md, Adding a decoder)."""
+"""The registry of decoder kinds (CONTRIBUTING.md, Adding a decoder).
+
+Each factory imports its decoder, so that a process loads only the decoders that it runs.
+"""
 
 from collections.abc import Mapping
 
-from exchange.clearing.risk.decoder import RiskDecoder
-from exchange.clearing.transactor.transactor import Transactor
+from exchange.decoding.decoder import Decoder
 from exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
-from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
+from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR, trades_stream
 from exchange.records.partitions import PartitionKind
 from exchange.records.platform.projection import projected_user_stream, projection_stream
 from exchange.records.trading import heartbeat, market_data, trade_tape
-from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, kind_of_projection, make_projection
-from exchange.symbol_partition.user_partitioner import UserPartitioner
+from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
+
+
+def _create_matcher(partition: str) -> Decoder:
+    from exchange.symbol_partition.matching.matcher import Matcher
+
+    return Matcher(partition)
+
+
+def _create_user_partitioner(partition: str) -> Decoder:
+    from exchange.symbol_partition.user_partitioner import UserPartitioner
+
+    return UserPartitioner(partition)
+
+
+def _create_transactor(partition: str) -> Decoder:
+    from exchange.clearing.transactor.transactor import Transactor
+
+    return Transactor(partition)
+
+
+def _create_clearing_partitioner(partition: str) -> Decoder:
+    from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
+
+    return ClearingPartitioner(partition)
+
+
+def _create_risk_decoder(partition: str) -> Decoder:
+    from exchange.clearing.risk.decoder import RiskDecoder
+
+    return RiskDecoder(partition)
+
+
+def _create_market_data_decoder(partition: str) -> Decoder:
+    from exchange.market_data.decoder import MarketDataDecoder
+
+    return MarketDataDecoder(partition)
+
+
+def _create_projection(name: str, entry: ProjectionEntry) -> Decoder:
+    from exchange.symbol_partition.projection import make_projection
+
+    return make_projection(name, entry)
+
 
 DECODERS = (
     DecoderSpec(
-        kind=Matcher.kind,
-        factory=Matcher,
+        kind="matcher",
+        factory=_create_matcher,
         input=PartitionKind.SYMBOL,
         outputs=(
             OutputStreams(trade_tape.STREAM),
@@ -31,15 +72,15 @@ DECODERS = (
         snapshot_mode=SnapshotMode.FORKED,
     ),
     DecoderSpec(
-        kind=UserPartitioner.kind,
-        factory=UserPartitioner,
+        kind="partitioner",
+        factory=_create_user_partitioner,
         input=PartitionKind.SYMBOL,
         outputs=(OutputStreams("{source}/*", into=PartitionKind.USER),),
         start_order=20,
     ),
     DecoderSpec(
-        kind=Transactor.kind,
-        factory=Transactor,
+        kind=TRANSACTOR,
+        factory=_create_transactor,
         input=PartitionKind.CLEARING,
         outputs=(OutputStreams(TRANSACTIONS),),
         start_order=10,
@@ -47,16 +88,16 @@ DECODERS = (
         snapshot_mode=SnapshotMode.FORKED,
     ),
     DecoderSpec(
-        kind=ClearingPartitioner.kind,
-        factory=ClearingPartitioner,
+        kind="clearer",
+        factory=_create_clearing_partitioner,
         input=PartitionKind.SYMBOL,
         outputs=(OutputStreams(trades_stream("{source}"), into=PartitionKind.CLEARING),),
         start_order=20,
         batched=True,
     ),
     DecoderSpec(
-        kind=RiskDecoder.kind,
-        factory=RiskDecoder,
+        kind="risk",
+        factory=_create_risk_decoder,
         input=PartitionKind.CLEARING,
         outputs=(OutputStreams(RISK, optional=True), OutputStreams(CREDIT, into=PartitionKind.SYMBOL, optional=True)),
         start_order=20,
@@ -64,8 +105,8 @@ DECODERS = (
         required=False,
     ),
     DecoderSpec(
-        kind=MarketDataDecoder.kind,
-        factory=MarketDataDecoder,
+        kind=market_data.DECODER,
+        factory=_create_market_data_decoder,
         input=PartitionKind.SYMBOL,
         outputs=(OutputStreams(market_data.STREAM, optional=True),),
         start_order=20,
@@ -87,7 +128,7 @@ def _projection_spec(name: str, entry: ProjectionEntry) -> DecoderSpec:
     pattern = projected_user_stream("*/*", name) if entry.key == SCOPE else projection_stream(entry.partition, name)
     return DecoderSpec(
         kind=kind_of_projection(name),
-        factory=lambda _: make_projection(name, entry),
+        factory=lambda _: _create_projection(name, entry),
         input=entry.partition,
         outputs=(OutputStreams(pattern, into=entry.into),),
         start_order=30,

@@ -17,7 +17,7 @@ from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from exchange.streams.access import Access
 from exchange.streams.address import SequencerAddress
 from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.projection import ProjectionEntry
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 
 CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from functools import partial
+from typing import TYPE_CHECKING, cast
 
 from exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
 from exchange.decoding.decisions import decisions_about
@@ -26,15 +27,16 @@ from exchange.hosting.process import (
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform.decoder_commands import Decision
-from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
-from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
 from exchange.telemetry.status_socket import mark_progress
+
+if TYPE_CHECKING:
+    from exchange.symbol_partition.matching.matcher import Matcher
 
 log = logger()
 
@@ -140,13 +142,10 @@ class _Decoders:
 
 def _list_halted(driver: Driver) -> list[HaltedInstrument]:
     """Return a matcher's halted instruments. Other roles have none."""
-    if not isinstance(driver, DecoderDriver) or not isinstance(driver.decoder, Matcher):
+    if not isinstance(driver, DecoderDriver) or driver.decoder.kind != "matcher":
         return []
-    return [
-        HaltedInstrument(symbol=symbol, partition=driver.partition)
-        for symbol, instrument in driver.decoder.instruments.items()
-        if instrument.phase is TradingPhase.HALTED
-    ]
+    symbols = cast("Matcher", driver.decoder).halted_symbols
+    return [HaltedInstrument(symbol=symbol, partition=driver.partition) for symbol in symbols]
 
 
 def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamClient]) -> Driver:

@@ -7,7 +7,6 @@ everything to find them.
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from hashlib import sha256
-from typing import NamedTuple
 
 import msgspec
 
@@ -44,28 +43,13 @@ from exchange.records.trading.trade_tape import (
     StatusUnknown,
     Trade,
 )
-from exchange.symbol_partition.drop_copy_scope import EncodedScope, Scope
+from exchange.symbol_partition.drop_copy_scope import Scope
+from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
 
 VERSION = 1
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"
-
-
-class ProjectionEntry(NamedTuple):
-    """A `[projection.NAME]` config table: the input partition, the output partition and the filter.
-
-    `key` is `instrument`, `fills_of` (a participant), `account` or `records` (a kind name such as `trade`), and `value`
-    is the value to match. If `key` is SCOPE, `value` is a drop-copy scope.
-    """
-
-    partition: str
-    into: str
-    key: str
-    value: str | EncodedScope
-
-
-SCOPE = "scope"
 
 
 class Projection:
@@ -152,11 +136,6 @@ class ScopeProjection(Projection):
 def make_projection(name: str, entry: ProjectionEntry) -> Projection:
     """Create the decoder for a config entry."""
     return (ScopeProjection if entry.key == SCOPE else Projection)(name, entry)
-
-
-def kind_of_projection(name: str) -> str:
-    """Return a projection's decoder kind. Each has its own, because each computes a different function."""
-    return f"projection.{name}"
 
 
 def _build_filter(entry: ProjectionEntry) -> Callable[[Payload], bool]:

@@ -3,13 +3,10 @@
 Exit codes: 0 success, 1 check failed, 2 usage or config error, 3 venue unreachable, 4 audit incomplete.
 """
 
-import errno
 import json
 import os
-import sys
 from dataclasses import asdict
 from importlib.metadata import version
-from pathlib import Path
 from typing import Annotated
 
 import msgspec
@@ -18,9 +15,7 @@ import uvloop
 
 from exchange.records.positions import End
 from exchange.records.record import Record
-from exchange.streams.api import LogError
 from exchange.telemetry.log import set_up_logging
-from exchange.telemetry.reasons import system_reason_of
 from gateway.sessions.credentials import hashed_password
 from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
@@ -36,16 +31,27 @@ from operations.cli import completion
 from operations.cli.admin_commands import admin_app
 from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
+from operations.cli.invocation import invoke
 from operations.cli.ledger_commands import ledger_app
-from operations.cli.parameters import Config, Data, Json, PortBase, console, progress_bars, read_password
+from operations.cli.parameters import (
+    Config,
+    Data,
+    Host,
+    Json,
+    PlainTcp,
+    PortBase,
+    console,
+    progress_bars,
+    read_password,
+)
 from operations.cli.replay_command import replay
 from operations.cli.reporting_commands import export, surveillance
+from operations.cli.venue_command import run
 from operations.config.loader import load_venue
-from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
-from operations.config.venue import BOTS, Venue
-from operations.errors import CommandError, NotProvedError, UsageError
-from operations.history.record_text import printable, record_to_json, record_to_line
+from operations.config.venue import BOTS
+from operations.errors import NotProvedError, UsageError
+from operations.history.record_text import record_to_json, record_to_line
 from operations.history.venue_log import settled_ends
 from operations.inspection.book import print_book, view_book
 from operations.inspection.status import print_status, venue_status
@@ -53,17 +59,8 @@ from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
 from operations.order_flow.bots import launch
 from operations.supervisor.child_process import command_line
-from operations.supervisor.node import NODE, run_venue, write_process_config
+from operations.supervisor.node import write_process_config
 from operations.supervisor.supervision import pid_of
-
-_PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
-"""The parser's base class for usage errors, which typer does not export."""
-
-Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
-PlainTcp = Annotated[
-    bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
-]
-
 
 app = typer.Typer(
     name="ordinal",
@@ -90,77 +87,7 @@ def ordinal(
     """A FIX exchange built on sequenced streams."""
 
 
-@app.command()
-def run(
-    config: Config,
-    data: Data = None,
-    port_base: PortBase = None,
-    host: Host = None,
-    plain_tcp: PlainTcp = False,
-    echo: Annotated[
-        bool, typer.Option("--echo", help="Echo orders back instead of trading. No passwords are checked.")
-    ] = False,
-    bots: Annotated[bool, typer.Option("--bots", help="Also start the config's trading bots.")] = False,
-) -> None:
-    """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
-
-    A restart recovers all state, including the order books, from the data directory.
-
-    Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
-    """
-    data_dir = data or default_data_dir(config)
-    try:
-        venue = load_venue(config, port_base, host, plain_tcp)
-        _check_echo(venue, echo)
-        bot_plan = launch.plan_bots(venue, data_dir) if bots else None
-        set_up_logging(NODE)
-        uvloop.run(run_venue(venue, data_dir, lambda venue: _announce(venue, data_dir, bots), bot_plan))
-    except CommandError as error:
-        if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
-            print("\n".join(map(printable, error.lines)))
-        raise
-
-
-def _check_echo(venue: Venue, echo: bool) -> None:
-    """Require --echo for a venue without passwords, and reject it for a venue that trades."""
-    if echo and not venue.echoes:
-        what = "disables passwords, but this venue trades; use a config without instruments and decoders"
-        raise UsageError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
-    if venue.echoes and not echo:
-        raise UsageError(f"{venue.file}: has no instruments and no decoders; add them, or pass --echo")
-
-
-def _announce(venue: Venue, data_dir: Path, bots: bool) -> None:
-    """Print the endpoints and the data directory once the venue is open."""
-    lines = [
-        f"  FIX {port.name.replace('_', ' '):<12} {venue.host}:{gateway.ports[port.name]}"
-        for port in FIX_PORTS
-        for gateway in venue.processes_in_family("gateway")
-        if port.name in gateway.ports
-    ]
-    lines = list(dict.fromkeys(lines))  # gateways share ports
-    if lines:
-        lines[0] += f"  (TargetCompID {venue.comp_id})"
-    origin = f"{'http' if venue.tls is None else 'https'}://{venue.host}"
-    lines += [f"  ledger           {origin}:{it.ports['ledger']}" for it in venue.processes_in_family("ledger")]
-    for monitor in venue.processes_in_family("monitor"):
-        address = f"{origin}:{monitor.ports['http']}"
-        lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
-        lines += [f"  console          {address}/"]
-    if bots:
-        lines += [f"  bots             trading {', '.join(table.symbol for table in venue.bot_instruments)}"]
-    lines += [f"  data             {data_dir.resolve()}"]
-    try:
-        print("\n".join([f"{venue.name} is open", *lines, "Ctrl-C stops it"]), flush=True)
-    except OSError as error:
-        if error.errno != errno.EIO:  # EIO: the terminal was closed during the start
-            raise
-        _discard_stdout()
-
-
-def _discard_stdout() -> None:
-    """Redirect stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+app.command()(run)
 
 
 @app.command()
@@ -386,27 +313,5 @@ def hash_password() -> None:
 
 
 def run_command(arguments: list[str]) -> int:
-    """Run `ordinal` and return the exit code. User errors are printed without a traceback."""
-    try:
-        # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
-        return 1 if app(arguments, standalone_mode=False) else 0
-    except CommandError as error:
-        for line in error.lines:
-            print(printable(line), file=sys.stderr)
-        return error.exit_code
-    except LogError as error:  # damaged or removed history
-        print(error, file=sys.stderr)
-        return 1
-    except _PARSER_USAGE_ERROR as error:
-        # The message is empty if no command was given; typer has then printed the help.
-        if message := error.format_message():  # type: ignore[attr-defined]
-            print(f"ordinal: {message}", file=sys.stderr)
-        return 2
-    except (KeyboardInterrupt, typer.Abort):
-        return 1
-    except OSError as error:
-        if error.errno != errno.ENOSPC:
-            raise
-        print(f"ordinal: write failed: {system_reason_of(error)}", file=sys.stderr)
-        _discard_stdout()
-        return 1
+    """Run `ordinal` and return the exit code."""
+    return invoke(app, arguments)

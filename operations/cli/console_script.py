@@ -12,7 +12,10 @@ def main() -> None:
     """
     _reopen_standard_streams()
     gc.disable()
-    from operations.cli.app import run_command
+    if sys.argv[1:2] == ["run"]:
+        from operations.cli.venue_command import run_command
+    else:
+        from operations.cli.app import run_command
 
     gc.freeze()
     gc.enable()

@@ -4,23 +4,29 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
-from rich.console import Console
-from rich.progress import Progress as ProgressBars
-from rich.progress import TaskID
 
 from operations.errors import UsageError
+
+if TYPE_CHECKING:  # the functions import rich themselves, because the supervisor does not need it
+    from rich.console import Console
 
 Config = Annotated[Path, typer.Argument(metavar="CONFIG", help="The venue's config, such as config/demo.toml.")]
 Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Default: ./data/<name of the config>.")]
 PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
+Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
+PlainTcp = Annotated[
+    bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
+]
 Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 
-def console() -> Console:
+def console() -> "Console":
     """Return a console for tables. In a pipe it is wide enough that no column is truncated."""
+    from rich.console import Console
+
     # Without emoji=False, rich would replace the ":X:" in a symbol such as "A:X:B".
     return Console(width=None if sys.stdout.isatty() else 200, emoji=False)
 
@@ -31,7 +37,10 @@ def progress_bars(follow_notice: str = "") -> Iterator[Callable[[str, int, int],
 
     `follow_notice` is printed once when the first bar is full, for commands that keep running.
     """
-    with ProgressBars(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
+    from rich.console import Console
+    from rich.progress import Progress, TaskID
+
+    with Progress(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
         tasks: dict[str, TaskID] = {}
 
         def progress(name: str, done: int, total: int) -> None:

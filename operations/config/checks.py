@@ -18,7 +18,7 @@ from exchange.records.trading.user_feed import user_stream
 from exchange.streams.limits import StreamLimits
 from exchange.streams.tls import check_streams_certificate
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import SCOPE, kind_of_projection
+from exchange.symbol_partition.projection_entry import SCOPE, kind_of_projection
 from exchange.telemetry.reasons import reason_of
 from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record

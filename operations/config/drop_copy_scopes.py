@@ -14,7 +14,7 @@ from exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import ProjectionEntry
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 from operations.config.venue import Venue
 
 

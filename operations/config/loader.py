@@ -18,7 +18,7 @@ from exchange.hosting.decoders import DECODERS
 from exchange.hosting.process_config import CLOCK, Role, TokenEntry
 from exchange.records.partitions import VENUE_PARTITIONS
 from exchange.streams.tls import TlsEntry, server_context
-from exchange.symbol_partition.projection import kind_of_projection
+from exchange.symbol_partition.projection_entry import kind_of_projection
 from exchange.telemetry.reasons import reason_of, system_reason_of
 from operations.config.assets import check_assets
 from operations.config.bots import check_bots

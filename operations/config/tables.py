@@ -20,7 +20,7 @@ from exchange.records.trading.reference_data import (
     Units,
 )
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import SCOPE, ProjectionEntry
+from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
 from gateway.fix.dictionary.version import Version
 from gateway.sessions.reset_schedule import ALLOWED
 from operations.config.ports import PORTS, PURPOSES

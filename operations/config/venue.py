@@ -13,7 +13,7 @@ from exchange.hosting.process_config import Role, TokenEntry
 from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.records.trading import market_data
 from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.projection import ProjectionEntry
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 
 if TYPE_CHECKING:  # lets the monitor and auditors import this module without loading pydantic
     from operations.config.tables import (

@@ -51,7 +51,8 @@ from exchange.streams.local.storage.log_reader import log_directory
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import ProjectionEntry, make_projection
+from exchange.symbol_partition.projection import make_projection
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from gateway.fix.session.session import Session
 from gateway.order_entry.order_streams import OrderStreams

@@ -16,7 +16,8 @@ from exchange.hosting.decoders import DECODERS
 from exchange.records.record import Record
 from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import ProjectionEntry, make_projection
+from exchange.symbol_partition.projection import make_projection
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 from tests.laws.programs import DESK
 
 DIRECTORY = Path(__file__).parent

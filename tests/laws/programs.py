@@ -54,7 +54,8 @@ from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.matching import cl_ord_ids
 from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import SCOPE, Projection, ProjectionEntry, ScopeProjection
+from exchange.symbol_partition.projection import Projection, ScopeProjection
+from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program

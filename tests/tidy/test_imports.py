@@ -62,6 +62,10 @@ def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
 
 
+def test_supervisor_imports_no_other_command() -> None:
+    assert {"rich", "backoffice", "xml"} & packages_loaded_by("operations.cli.venue_command") == set()
+
+
 def test_only_the_log_module_imports_structlog() -> None:
     users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
     assert users == ["exchange.telemetry.log"]

@@ -77,6 +77,11 @@ class Matcher:
         return self._market.instruments
 
     @property
+    def halted_symbols(self) -> list[str]:
+        """The symbols of the halted instruments, for inspection."""
+        return [symbol for symbol, each in self.instruments.items() if each.phase is trade_tape.TradingPhase.HALTED]
+
+    @property
     def budgets(self) -> Mapping[str, Budgets]:
         """The budgets of credit-checked participants, for inspection."""
         return self._market.budgets

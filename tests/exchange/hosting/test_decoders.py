@@ -6,12 +6,16 @@ import pytest
 
 from exchange.decoding.spec import ReadLevel
 from exchange.hosting.decoders import DECODERS, decoder_specs
-from exchange.symbol_partition.projection import ProjectionEntry
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 from tests.exchange.decoding.rederive import rederive
 from tests.golden import recordings
 from tests.laws.programs import CASES, DESK, Case
 
 SPECS = decoder_specs({"desk": DESK, "alfa": ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")})
+
+
+def test_each_factory_creates_a_decoder_of_its_kind() -> None:
+    assert [spec.factory("sym-1").kind for spec in SPECS.values()] == list(SPECS)
 
 
 def test_every_decoder_has_law_and_golden_cases() -> None:

@@ -14,7 +14,8 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
 from exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
 from exchange.records.trading.user_feed import Fill
-from exchange.symbol_partition.projection import Projection, ProjectionEntry
+from exchange.symbol_partition.projection import Projection
+from exchange.symbol_partition.projection_entry import ProjectionEntry
 from tests.laws.programs import apply_all, program
 from tests.records import new_order
 

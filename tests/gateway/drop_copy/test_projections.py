@@ -15,7 +15,8 @@ from exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, Se
 from exchange.records.trading.trade_tape import MassCanceled
 from exchange.records.trading.user_feed import NotDelivered, decode_user_feed
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, ScopeProjection
+from exchange.symbol_partition.projection import ScopeProjection
+from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
 from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message

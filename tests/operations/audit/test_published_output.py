@@ -10,7 +10,8 @@ from exchange.records.platform.projection import NotProjected
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import SCOPE, ProjectionEntry, make_projection
+from exchange.symbol_partition.projection import make_projection
+from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
 from operations.audit.replay import published_input_end
 from tests.exchange.decoding.rederive import rederive
 from tests.operations.derived_log import write_derived_log
