@@ -65,7 +65,7 @@ def run(
     numbers = ([int(number) for number in text.split(",")] for text in (rates, sessions))
     options = Options(baseline, _choose(targets, TARGETS), *numbers, rounds)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    console = Console()
+    console = Console(width=max(130, Console().width))  # narrower tables would truncate their cells
     if LOAD_AT_START > BUSY_LOAD:
         console.print(f"the machine is busy (load {LOAD_AT_START}): results will be degraded", style="yellow")
     results: dict[str, Any] = {}
