@@ -4,7 +4,6 @@ The records are defined in exchange.records.platform.session_journal. `feeds` ma
 session uses to user stream names.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -24,13 +23,12 @@ from exchange.records.platform.session_journal import (
 from gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
 from gateway.fix.session.state import SequenceState
 from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from gateway.sessions.unacked_records import UnackedRecords
 
 _MAX_RUNS_BYTES = 65_536
 """Maximum bytes of runs per record. A longer run gets a record of its own."""
 _POSITION_BYTES = 9
 """Maximum encoded size of one stream position."""
-_MAX_UNACKED_RECORDS = 4_096
-"""Maximum unacknowledged records tracked individually. Beyond that, a reset may resend more than necessary."""
 _MIN_UNACKED_RECORDS = 16
 """Up to this many unacknowledged records are tracked individually even if they have nothing to resend."""
 
@@ -175,10 +173,9 @@ class SessionJournal:
         self.partition_epoch = partition_epoch
         self.encode_application_state: Callable[[], bytes] | None = None
         """Set by an application whose state changes too often to keep `state.application_state` up to date."""
-        self._unacked: deque[tuple[int, int, dict[str, int]]] = deque()
-        """Per record, oldest first: (last MsgSeqNum, next journal position, read position of each stream in it)."""
+        self._unacked = UnackedRecords()
         if state.next_out - 1 > state.acked_seq_num:
-            self._track_unacked(dict(state.read))
+            self._unacked.append(state.next_out - 1, position, state.read)
 
     def has_applied_resets(self, resets: Resets) -> bool:
         """Return whether `resets` and all resets announced to the member have been applied."""
@@ -242,7 +239,7 @@ class SessionJournal:
         """Append the record of `runs`, if there are any, preceded by the state if that is due."""
         if not runs:
             return
-        state, unacked = self.state, self._unacked
+        state, unacked = self.state, self._unacked.seq_nums
         if self.position % STATE_EVERY == 0:
             payloads.append(self.record_state(StateChangeReason.UPDATED))
         record = MessagesSent(state.next_out, sending_time, state.settled_inbound_seq_num, runs)
@@ -253,26 +250,19 @@ class SessionJournal:
         # ten such records a second. Some are kept, so that acknowledgements still make progress.
         if (
             len(unacked) > _MIN_UNACKED_RECORDS
-            and state.last_application <= unacked[-2][0]
+            and state.last_application <= unacked[-2]
             and self.position % STATE_EVERY != 0
         ):
-            unacked.pop()
-        self._track_unacked(ends)
-
-    def _track_unacked(self, read: dict[str, int]) -> None:
-        if len(self._unacked) >= _MAX_UNACKED_RECORDS:
-            _, _, first = self._unacked.popleft()
-            number, position, second = self._unacked[0]
-            self._unacked[0] = (number, position, first | second)
-        self._unacked.append((self.state.next_out - 1, self.position, read))
+            self._unacked.merge_newest()
+        self._unacked.append(state.next_out - 1, self.position, ends)
 
     def acknowledge(self, number: int) -> None:
         """Record that the member has received every message up to MsgSeqNum `number`."""
-        state = self.state
-        while self._unacked and self._unacked[0][0] <= number:
-            state.acked_seq_num, state.acked_position, read = self._unacked.popleft()
+        state, unacked = self.state, self._unacked.seq_nums
+        if unacked and unacked[0] <= number:
+            state.acked_seq_num, state.acked_position, read = self._unacked.pop_acked(number)
             state.acked_read.update(read)
-        if not self._unacked:
+        if not unacked:
             state.acked_read = dict(state.read)
 
     def reset(self, sequence_index: int, settled_inbound_seq_num: int = 0) -> bytes:
@@ -290,15 +280,15 @@ class SessionJournal:
             0,
         )
         state.acked_read, state.acked_position = dict(state.read), self.position
-        self._unacked.clear()
+        self._unacked = UnackedRecords()
         return self.record_state(StateChangeReason.RESET)
 
     def requeue_unacked(self) -> bytes:
         """Requeue unacknowledged messages under new sequence numbers, because the member may have skipped one."""
         self._rewind_to_acked()
-        self._unacked.clear()
+        self._unacked = UnackedRecords()
         self.state.acked_position = self.position  # or a second requeue would send each message twice
-        self._track_unacked(dict(self.state.read))
+        self._unacked.append(self.state.next_out - 1, self.position, self.state.read)
         return self.record_state(StateChangeReason.UPDATED)
 
     def _rewind_to_acked(self) -> None:

@@ -1,4 +1,4 @@
-"""The size of session journal records."""
+"""The size of session journal records, and their acknowledgement."""
 
 from exchange.records.platform.session_journal import MessagesSent, decode_journal_record
 from gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, StoredMessageSent
@@ -24,6 +24,31 @@ def test_transient_messages_are_not_tracked_one_by_one() -> None:
     for number in range(1, 3_001):
         sent = StoredMessageSent(number, number, b"3", b"") if number == 500 else AdministrativeSent(number, number)
         journal.record_used([sent], [])
-    assert len(journal._unacked) < 100
+    assert len(journal._unacked.seq_nums) < 100
     journal.acknowledge(500)
     assert (journal.state.acked_seq_num, journal.state.last_application) == (500, 500)
+
+
+def journal_of_reports(count: int) -> SessionJournal:
+    """Return a journal with one report per record: message 3 is from sym-2, and all others are from sym-1."""
+    journal = SessionJournal(JournalState(1), 1, 1)
+    for number in range(1, count + 1):
+        sent = ReportsSent(number, number, int(number == 3), [10 * number], False)
+        journal.record_used([sent], ["sym-1/ACME", "sym-2/ACME"])
+    return journal
+
+
+def test_acknowledgement_advances_each_stream_to_its_last_acked_report() -> None:
+    journal = journal_of_reports(5)
+    journal.acknowledge(2)
+    assert (journal.state.acked_position, journal.state.acked_read) == (3, {"sym-1/ACME": 21})
+    journal.acknowledge(4)
+    assert (journal.state.acked_position, journal.state.acked_read) == (5, {"sym-1/ACME": 41, "sym-2/ACME": 31})
+
+
+def test_oldest_unacked_records_are_merged_at_the_limit() -> None:
+    journal = journal_of_reports(8_193)
+    journal.acknowledge(4_096)
+    assert (journal.state.acked_seq_num, journal.state.acked_read) == (0, {})
+    journal.acknowledge(4_097)
+    assert (journal.state.acked_seq_num, journal.state.acked_read) == (4_097, {"sym-1/ACME": 40_971, "sym-2/ACME": 31})
