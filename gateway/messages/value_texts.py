@@ -22,12 +22,13 @@ _Value = TypeVar("_Value")
 class _Cache(dict[_Key, _Value]):
     """A cache that is populated on demand and cleared when full. A hit runs no Python code."""
 
-    def __init__(self, make: Callable[[_Key], _Value]) -> None:
+    def __init__(self, make: Callable[[_Key], _Value], capacity: int = _CACHE_SIZE) -> None:
         super().__init__()
         self._make = make
+        self._capacity = capacity
 
     def __missing__(self, key: _Key) -> _Value:
-        if len(self) >= _CACHE_SIZE:
+        if len(self) >= self._capacity:
             self.clear()
         value = self[key] = self._make(key)
         return value
@@ -63,8 +64,8 @@ class UnitTexts:
 UNIT_TEXTS: Final = _Cache(UnitTexts)
 """The texts for each tick size and lot size."""
 
-TIME_TEXTS: Final = _Cache[int, str](lambda time: timestamp_text(time).decode())
-"""TransactTime(60), keyed by nanoseconds UTC. All reports of a block share one."""
+TIME_TEXTS: Final = _Cache[int, str](lambda time: timestamp_text(time).decode(), capacity=1_024)
+"""TransactTime(60), keyed by nanoseconds UTC. All reports of a block share one, and only recent blocks recur."""
 
 
 def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
