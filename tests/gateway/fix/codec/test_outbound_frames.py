@@ -39,3 +39,8 @@ def test_gap_fill_uses_first_skipped_seq_num() -> None:
     assert text(PARTS.gap_fill(5, 9, NINE_O_CLOCK)) == text(
         from_venue("4", 5, "43=Y|122=20260105-09:00:00.000000|123=Y|36=9|")
     )
+
+
+def test_comp_ids_may_contain_percent_signs() -> None:
+    frame = FrameEncoder(b"FIX.4.4", b"X%d", b"100%").frame(b"0", 2, NINE_O_CLOCK, b"")
+    assert b"\x0135=0\x0149=X%d\x0156=100%\x0134=2\x01" in frame
