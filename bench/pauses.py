@@ -5,7 +5,6 @@ import time
 from collections.abc import Awaitable
 from itertools import count
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import uvloop
 from rich.table import Table
@@ -14,7 +13,7 @@ from bench.fix_text import PASSWORD, frame, new_order_body, utc_timestamp
 from bench.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL
 from bench.tables import table
 from bench.venue_config import CONFIG
-from bench.venue_process import VenueProcess, venue_on
+from bench.venue_process import VenueProcess, running_venue
 from exchange.records.codec import encode
 from exchange.records.trading import reference_data
 from operations.admin.operator_peer import operator_peer
@@ -24,7 +23,7 @@ RESTING = 100_000
 PRICES = 1_000
 ORDERS_PER_WRITE = 2_000
 PROBE_INTERVAL_S = 0.005
-DEADLINE_S = 60
+DEADLINE_S = 180
 READ_BYTES = 1 << 20
 
 
@@ -87,10 +86,9 @@ class _Scenario:
         return {"longest_wait_ms": round(longest * 1e3), "last_report_ms": round((time.perf_counter() - start) * 1e3)}
 
 
-def measure(scratch: Path, tree: Path | None = None) -> dict[str, dict[str, int]]:
-    """Measure each kind of pause once. `tree` is a source tree to run instead of this one."""
-    scratch.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(dir=scratch) as root, venue_on(Path(root, "data"), Path(root, "log"), tree=tree) as venue:
+def measure(scratch: Path) -> dict[str, dict[str, int]]:
+    """Measure each kind of pause once."""
+    with running_venue(scratch) as venue:
         return uvloop.run(asyncio.wait_for(_measure(venue), DEADLINE_S))
 
 
