@@ -74,15 +74,19 @@ class _Scenario:
         await self.drop_copy.receive("0", RESTING)
 
     async def probe(self, *reports: Awaitable[None]) -> dict[str, int]:
-        """Send the other member's orders one at a time until `reports` have arrived."""
-        done, longest, start = asyncio.gather(*reports), 0.0, time.perf_counter()
+        """Send the other member's orders one at a time until `reports` have arrived.
+
+        Times start at the order that waited longest, because some events first wait for a clock tick.
+        """
+        done, waits = asyncio.gather(*reports), []
         while not done.done():
             sent = time.perf_counter()
             self.other.send("D", self._order("BETA", IMMEDIATE_OR_CANCEL, utc_timestamp()))
             await self.other.receive("0", 1)
-            longest = max(longest, time.perf_counter() - sent)
+            waits.append((time.perf_counter() - sent, sent))
             await asyncio.sleep(PROBE_INTERVAL_S)
         await done
+        longest, start = max(waits)
         return {"longest_wait_ms": round(longest * 1e3), "last_report_ms": round((time.perf_counter() - start) * 1e3)}
 
 
