@@ -26,10 +26,9 @@ def map_partitions(
 ) -> list[_Result]:
     """Return the result of `task` for each partition, using at most `jobs` processes at a time.
 
-    As in a sequential loop, the error raised is that of the first partition in the list that fails.
+    As in a sequential loop, the error raised is that of the first partition in the list that fails. Workers are used
+    even for one job, because their exit frees each partition's decoders.
     """
-    if jobs == 1 or len(partitions) <= 1:
-        return [task(partition, progress) for partition in partitions]
     queued = deque(partitions)
     running: dict[Connection, _Worker] = {}
     outcomes: dict[str, tuple[int, Any]] = {}
@@ -75,7 +74,7 @@ class _Worker:
         except (EOFError, OSError):
             self._process.join()
             reason = f"{self.partition}: the audit's worker process exited with code {self._process.exitcode}"
-            return _RAISED, CheckFailedError(f"{reason}; if it ran out of memory, use --jobs 1")
+            return _RAISED, CheckFailedError(f"{reason}; if it ran out of memory, reduce --jobs")
         return kind, value
 
     def stop(self) -> None:

@@ -80,7 +80,7 @@ def audit(directory: Path, only: str | None = None, jobs: int = 1) -> list[Audit
 
 
 def difference(directory: Path) -> list[str]:
-    """Return the first difference, which must be the same in worker processes."""
+    """Return the first difference, which must not depend on the number of jobs."""
     with pytest.raises(DifferenceError) as caught:
         audit(directory)
     with pytest.raises(DifferenceError) as parallel:
@@ -275,14 +275,23 @@ async def test_equal_bytes_prove_the_output_of_another_version(tmp_path: Path) -
     assert audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None) == (TAPES[:2], [])
 
 
+async def write_upgrade(directory: Path, *answered: int) -> None:
+    """Write one run with the output of the `answered` orders. Version 0 wrote one record for the first two orders."""
+    tape = await sequence_three_orders(directory)
+    await write_log(directory, [("sym-1", "tape", "a", [tape[index] for index in answered])])
+    await write_checkpoint(directory, 11, tape_end=1)
+    ranges = ((0, "0"), (11, Matcher.version))
+    versions = [encode(DecoderActivated("matcher", "sym-1", *entry, "", "ana", "")) for entry in ranges]
+    await write_log(directory, [("command", "operator", None, versions)])
+
+
+async def test_output_after_an_upgrade_is_not_proved_by_the_earlier_replay(tmp_path: Path) -> None:
+    await write_upgrade(tmp_path, 0, 1)
+    assert difference(tmp_path)[0].startswith("sym-1 position 14: tape[1] differs from sym-1")
+
+
 async def test_run_that_spans_an_upgrade_is_compared_with_both_replays(tmp_path: Path) -> None:
-    tape = await sequence_three_orders(tmp_path)
-    await write_log(tmp_path, [("sym-1", "tape", "a", [tape[0], tape[2]])])  # version 0 ignored the second order
-    await write_checkpoint(tmp_path, 11, tape_end=1)
-    versions = [
-        DecoderActivated("matcher", "sym-1", *entry, "", "ana", "") for entry in ((0, "0"), (11, Matcher.version))
-    ]
-    await write_log(tmp_path, [("command", "operator", None, list(map(encode, versions)))])
+    await write_upgrade(tmp_path, 0, 2)
     report = audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None)
     assert report.streams[0] == AuditedStream("sym-1", "tape", "sym-1", equal=2)
     assert report.unproved == [("matcher", "sym-1", 0, 11, "0", "sym-1 tape[1] is derived but was never written")]

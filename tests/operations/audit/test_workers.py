@@ -47,5 +47,5 @@ def test_killed_worker_fails_the_audit() -> None:
     with pytest.raises(CheckFailedError) as caught:
         map_partitions(task, ["a", "b"], lambda *_: None, jobs=2)
     assert caught.value.lines == (
-        "b: the audit's worker process exited with code -9; if it ran out of memory, use --jobs 1",
+        "b: the audit's worker process exited with code -9; if it ran out of memory, reduce --jobs",
     )

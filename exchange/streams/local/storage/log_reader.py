@@ -315,7 +315,7 @@ class LogReader:
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
-        for header, block in self.blocks(table.number, first):
+        for header, block in self.skim_blocks(table.number, first):
             for record in records_of(header, block, names):
                 if record.position >= stop:
                     return
