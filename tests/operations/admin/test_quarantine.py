@@ -28,11 +28,11 @@ MATCHER, PARTITIONER = "exchange/symbol_partition/matching/matcher.py", "exchang
 def faulty(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a checkout whose matchers crash on the ClOrdID MATCHERS, and whose partitioners on PARTITIONERS."""
     entering = "        if isinstance(record, NewOrder):\n"
-    delivering = "        if type(record) is Trade:\n"
+    delivering = "            if type(record) is Trade:\n"
     return checkout(
         tmp_path_factory.mktemp("faulty"),
         (MATCHER, entering, f"{entering}            assert record.cl_ord_id != 'MATCHERS', 'fault'\n"),
-        (PARTITIONER, delivering, f"        assert b'PARTITIONERS' not in payload, 'fault'\n{delivering}"),
+        (PARTITIONER, delivering, f"            assert b'PARTITIONERS' not in payload, 'fault'\n{delivering}"),
     )
 
 
