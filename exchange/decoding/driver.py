@@ -78,7 +78,13 @@ class DecoderDriver:
         await self._checkpointer.open(self.decoder.version, decisions.since, self._resume)
         # A rewind replaces the decoder, so the subscription must not hold one of its bound methods.
         self._subscription = self._clients[self.partition].subscribe(
-            self.partition, self, self._level, self._resumed_at, wants=self._reads, interval_ms=self._interval_ms
+            self.partition,
+            self,
+            self._level,
+            self._resumed_at,
+            wants=self._reads,
+            interval_ms=self._interval_ms,
+            replica_group="" if self._interval_ms else self.decoder.kind,
         )
 
     def _reads(self, stream: str) -> bool:
@@ -157,22 +163,23 @@ class DecoderDriver:
         self._publish()
 
     def on_level(self, end: End) -> None:
-        """Record that the input level has reached `end`, and publish the output of the block just read."""
-        self._input_end = max(self._input_end, end)
+        """Record that the input level has reached `end`, and publish the output of the blocks just read."""
+        if end > self._input_end:
+            self._input_end = end
         self._received_ns = time.monotonic_ns()
         if not self._stopped:
             self._runner.advance_to(self._subscription.end)
             self._publish()
 
     def _publish(self) -> None:
-        for partition, stream, first, payloads in self._runner.to_publish():
-            writer = self._writers.get((partition, stream))
+        for output in self._runner.to_publish():
+            writer = self._writers.get(output.destination)
             if writer is None:
-                writer = self._writers[partition, stream] = self._clients[partition].publication(
-                    partition, stream, self._tag
-                )
-                writer.restart(first)
-            writer.stage(payloads)
+                partition, stream = output.destination
+                writer = self._clients[partition].publication(partition, stream, self._tag)
+                writer.restart(output.first)
+                self._writers[output.destination] = writer
+            writer.stage(output.payloads)
 
     def is_affected_by(self, decision: Decision) -> bool:
         """Whether an operator decision made after start-up affects this replica."""

@@ -5,7 +5,8 @@ create the decoder, restore the snapshot if there is one, and read forward.
 """
 
 from collections.abc import Callable, Mapping
-from typing import NamedTuple
+
+import msgspec
 
 from exchange.decoding.cut import Cut
 from exchange.decoding.decoder import Decoder
@@ -17,11 +18,10 @@ from exchange.telemetry.reasons import kind_and_reason
 _NO_DESTINATION: Destination = ("", "")
 
 
-class Output(NamedTuple):
+class Output(msgspec.Struct, frozen=True, gc=False):
     """Records for one stream. `first` is the number of records emitted to it before (architecture, rule 2)."""
 
-    partition: str
-    stream: str
+    destination: Destination
     first: StreamPosition
     payloads: list[bytes]
 
@@ -73,14 +73,14 @@ class Runner:
 
         Raises DecoderCrashedError for a record that the decoder cannot apply.
         """
-        stream, position, stream_position, event_time, sequencing_time, payloads = run
+        stream, position, event_time, sequencing_time = run.stream, run.position, run.event_time, run.sequencing_time
         apply, collected = self.decoder.apply, self._collected
         last = _NO_DESTINATION
         buffer: list[bytes] = []
-        offset = stream_position - position
+        offset = run.first - position
         current: int = position
         try:
-            for current, payload in enumerate(payloads, position):
+            for current, payload in enumerate(run.payloads, position):
                 for destination, output in apply(
                     current, stream, current + offset, event_time, sequencing_time, payload
                 ):
@@ -104,6 +104,6 @@ class Runner:
         for key, payloads in self._collected.items():
             first = self.emitted.get(key, 0)
             self.emitted[key] = first + len(payloads)
-            outputs.append(Output(*key, StreamPosition(first), payloads))
+            outputs.append(Output(key, StreamPosition(first), payloads))
         self._collected = {}
         return outputs

@@ -13,6 +13,8 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from enum import StrEnum
 from typing import NamedTuple, Protocol, TypeVar
 
+import msgspec
+
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from exchange.records.record import Record
 
@@ -25,7 +27,7 @@ _Result = TypeVar("_Result")
 # --- values
 
 
-class ReadRun(NamedTuple):
+class ReadRun(msgspec.Struct, frozen=True, gc=False):
     """Consecutive records of one stream. The first is at partition position `position` and stream position `first`."""
 
     stream: str
@@ -312,6 +314,7 @@ class StreamClient(Protocol):
         streams: tuple[str, ...] | None = None,
         wants: Callable[[str], bool] | None = None,
         interval_ms: int = 0,
+        replica_group: str = "",
     ) -> Subscription:
         """Deliver a partition's records as they reach `level`, from `first` or, if it is None, the current end.
 
@@ -320,6 +323,9 @@ class StreamClient(Protocol):
 
         With a delivery interval `interval_ms`, new records arrive in one batch per interval, so that a reader off the
         order path is not woken for each order. A backlog is still delivered at full speed.
+
+        Subscribers that give the same `replica_group` publish the same output, so only one of them is needed promptly.
+        The engine may serve the others in batches (decision 62).
         """
 
     async def read_stream(

@@ -6,12 +6,14 @@ apply it to skip duplicates.
 
 from exchange.records.positions import Count, StreamEnd, StreamPosition
 
+_NONE_ABSORBED = Count(0)
+
 
 def absorbed_count(end: StreamEnd, first: StreamPosition, count: Count) -> Count | None:
     """Return how many leading records of a run of `count` from `first` are absorbed, or None for a gap.
 
     Any remaining records are appended.
     """
-    if first > end:
-        return None
+    if first >= end:
+        return None if first > end else _NONE_ABSORBED
     return Count(min(count, end - first))

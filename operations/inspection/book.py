@@ -72,12 +72,13 @@ def replay_matcher(log: History, partition: str, end: End, progress: Progress) -
     apply = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).apply
     runs = log.runs(partition, Position(cut.end), end, matcher.reads)
     with _gc_disabled():
-        for count, (name, first, stream_first, event_time, sequencing_time, payloads) in enumerate(runs):
+        for count, run in enumerate(runs):
+            name, first, event_time, sequencing_time = run.stream, run.position, run.event_time, run.sequencing_time
             if count % _REPORT_EVERY == 0:
                 progress(partition, first, end)
-            position, stream_offset = int(first), stream_first - first
+            position, stream_offset = int(first), run.first - first
             try:
-                for position, payload in enumerate(payloads, first):
+                for position, payload in enumerate(run.payloads, first):
                     apply(position, name, position + stream_offset, event_time, sequencing_time, payload)
             except Exception as error:
                 reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"

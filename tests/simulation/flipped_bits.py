@@ -6,6 +6,8 @@ records with the stored ones, and report the mismatch in its status, which turns
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from exchange.streams.local.appender import Appender, Gap, Stream
 from exchange.streams.local.protocol.block import Run
 from exchange.telemetry.status import ReplicaDifference
@@ -21,8 +23,6 @@ class FlippedBits:
         self.undetected: list[str] = []
         self._world = world
         self._publish = Appender.publish
-        self._lengths: dict[tuple[Stream, int], int] = {}
-        """Record counts of appended runs by (stream, first position). Only runs of equal length are compared."""
 
     def replacements(self) -> Iterator[Replacement]:
         """Yield the patches that intercept publishing."""
@@ -33,13 +33,10 @@ class FlippedBits:
         yield Appender, "publish", publish
 
     def _on_publish(self, appender: Appender, stream: Stream, tag: str | None, run: Run) -> Gap | None:
-        if not self.due or tag is None:
-            return self._publish(appender, stream, tag, run)
-        if stream.end <= run.first:
-            self._lengths[stream, run.first] = run.record_count
-        elif self._lengths.get((stream, run.first)) == run.record_count and stream.differing_at is None:
+        is_comparable = run.first in stream.checksums and run.end in stream.checksums and tag not in stream.unverified
+        if self.due and tag is not None and is_comparable and stream.differing_at is None and run.payloads()[-1]:
             self.due = False
-            corrupted = run._replace(data=run.data[:-1] + bytes([run.data[-1] ^ 1]))
+            corrupted = replace(run, data=run.data[:-1] + bytes([run.data[-1] ^ 1]))
             gap = self._publish(appender, stream, tag, corrupted)
             self._check_detected(appender.name, stream.name, run.first)
             return gap

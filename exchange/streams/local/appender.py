@@ -4,11 +4,12 @@ It handles block headers and runs and never decodes a payload (architecture, str
 `seal` applies to every record in the block and is the only clock reading on the path from order to fill.
 """
 
-import zlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
+
+import msgspec
 
 from exchange.records.codec import encode
 from exchange.records.platform.bindings import StreamBound, StreamOwned
@@ -16,11 +17,9 @@ from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position,
 from exchange.streams.levels import COMMITTED_1
 from exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
-    RUN_HEADER_SIZE,
     BlockHeader,
     Run,
     make_run,
-    parse_header,
     place_run,
     seal_block,
     tail_of_run,
@@ -40,6 +39,14 @@ class Writer(Protocol):
         """Note that the stream's end or settled end has advanced."""
 
 
+class AbsorbedRange(NamedTuple):
+    """Records that a replica published from `first` to `end`, and the running CRC of its payloads at `end`."""
+
+    first: StreamPosition
+    end: StreamEnd
+    checksum: int
+
+
 @dataclass(slots=True, eq=False)
 class Stream:
     """A stream of a live partition. `writers` maps each replica tag (None if untagged) to its writer.
@@ -47,8 +54,9 @@ class Stream:
     `fencing_token` is the owner's, or 0 if the stream was never owned. The owner's claim is confirmed once everything
     below `owned_from` is settled. An owner that has `yielded` may keep writing until the stream is claimed again.
 
-    `checksums` holds (record count, CRC) of the latest appended runs, by first position. `differing_at` is the start of
-    the first run for which two replicas published different bytes.
+    `checksums` holds the running CRC of the payloads at the end of each of the latest runs that replicas appended.
+    `unverified` holds, by replica tag, absorbed records that end between two such positions. `differing_at` is the
+    start of the first range for which two replicas published different bytes.
     """
 
     name: str
@@ -61,7 +69,8 @@ class Stream:
     writers: dict[str | None, Writer] = field(default_factory=dict)
     appended: dict[str, int] = field(default_factory=dict)
     absorbed: dict[str, int] = field(default_factory=dict)
-    checksums: dict[int, tuple[int, int]] = field(default_factory=dict)
+    checksums: dict[int, int] = field(default_factory=dict)
+    unverified: dict[str, AbsorbedRange] = field(default_factory=dict)
     differing_at: StreamPosition | None = None
 
 
@@ -72,20 +81,22 @@ class Gap(NamedTuple):
     first: StreamPosition
 
 
-class SealedBlock(NamedTuple):
-    """A finished block: its bytes, its header and its runs with their offsets assigned."""
-
-    block: bytes
-    header: BlockHeader
-    runs: list[Run]
-
-
-class DeliveryBlock(NamedTuple):
+class DeliveryBlock(msgspec.Struct, frozen=True, gc=False):
     """A block ready for delivery: its bytes, its end and the streams it contains (None if not parsed)."""
 
     data: bytes
     end: End
     streams: frozenset[int] | None
+
+
+class SealedBlock(msgspec.Struct, frozen=True, gc=False):
+    """A finished block: its bytes, its header, its runs with their offsets assigned, their streams and its end."""
+
+    block: bytes
+    header: BlockHeader
+    runs: list[Run]
+    streams: frozenset[int]
+    end: End
 
 
 _EVICTED = DeliveryBlock(b"", End(0), None)
@@ -109,20 +120,19 @@ class RecentBlocks:
         self.first = Position(end)
         """The first cached position."""
 
-    def add(self, header: BlockHeader, block: bytes, runs: Sequence[Run]) -> None:
-        """Cache the next block. `runs` are the block's runs, in order."""
+    def add(self, sealed: SealedBlock) -> None:
+        """Cache the next block."""
         serial = self._dropped + len(self._firsts)
-        self._firsts.append(header.first)
-        self._blocks.append(DeliveryBlock(block, header.end, frozenset([run.stream for run in runs])))
-        self._size += len(block)
-        for run in runs:
+        self._firsts.append(sealed.header.first)
+        self._blocks.append(DeliveryBlock(sealed.block, sealed.end, sealed.streams))
+        self._size += len(sealed.block)
+        for run in sealed.runs:
             entries = self._stream_index.get(run.stream)
             if entries is None:
-                entries = self._stream_index[run.stream] = ([], [])
-            stream_firsts, serials = entries
-            if not serials or serials[-1] < serial:
-                stream_firsts.append(run.first)
-                serials.append(serial)
+                self._stream_index[run.stream] = ([run.first], [serial])
+            elif entries[1][-1] < serial:
+                entries[0].append(run.first)
+                entries[1].append(serial)
 
     def release(self, settled: End) -> None:
         """Evict the oldest settled blocks while the cache is over its limit."""
@@ -186,15 +196,13 @@ class Appender:
             for stream in sorted(table.streams.values(), key=lambda stream: stream.number)
         ]
         self._by_name = {stream.name: stream for stream in self.streams}
-        self._open_first = Position(table.end)
+        self.sequenced = table.end
+        """The end of the last sealed block: the live edge for readers."""
+        self.progressed: dict[Stream, None] = {}
+        """The streams whose end or settled end has advanced since their writers were last notified."""
         self.sequencing_time = table.sequencing_time
         self._runs: list[Run] = []
         self.open_size = 0
-
-    @property
-    def sequenced(self) -> End:
-        """The end of the last sealed block: the live edge for readers."""
-        return End(self._open_first)
 
     def stream(self, name: str) -> Stream | None:
         """Return the named stream, or None if it is not bound."""
@@ -233,36 +241,45 @@ class Appender:
             return Gap(stream, run.first)
         appended = run.record_count - absorbed
         if appended:
-            self._append(stream, tail_of_run(run, absorbed) if absorbed else run)
+            new = tail_of_run(run, absorbed) if absorbed else run
+            self._append(stream, new)
+            if tag is not None:
+                _record_checksum(stream, new)
         if tag is not None:
-            _compare(stream, run, absorbed)
+            if absorbed:
+                _compare(stream, tag, run)
             stream.appended[tag] = stream.appended.get(tag, 0) + appended
             stream.absorbed[tag] = stream.absorbed.get(tag, 0) + absorbed
         return None
 
-    def _append(self, stream: Stream, unplaced: Run) -> None:
-        run = place_run(unplaced, stream.number, self.end - self._open_first)
+    def _append(self, stream: Stream, run: Run) -> None:
+        offset = self.end - self.sequenced
+        if offset != run.offset or stream.number != run.stream:
+            run = place_run(run, stream.number, offset)
         self._runs.append(run)
         self.open_size += len(run.data)
         self.end = End(self.end + run.record_count)
         stream.end = run.end
+        self.progressed[stream] = None
 
     def seal(self, sequencing_time: Nanoseconds, synced: int) -> SealedBlock | None:
         """Seal the open block. Return None if it is empty."""
-        if not self._runs:
+        runs = self._runs
+        if not runs:
             return None
-        runs, first = self._runs, self._open_first
-        self.sequencing_time = sequencing_time
-        block = seal_block(
-            self.number, self.epoch, first, sequencing_time, Count(self.end - first), synced,
-            b"".join([run.data for run in runs]),
-        )  # fmt: skip
+        if len(runs) == 1:
+            body, streams = runs[0].data, frozenset((runs[0].stream,))
+        else:
+            body, streams = b"".join([run.data for run in runs]), frozenset([run.stream for run in runs])
+        first, count = Position(self.sequenced), Count(self.end - self.sequenced)
+        block = seal_block(self.number, self.epoch, first, sequencing_time, count, synced, body)
+        header = BlockHeader(self.number, self.epoch, first, sequencing_time, count, len(body), synced)
+        sealed = SealedBlock(block, header, runs, streams, self.end)
         self._runs = []
         self.open_size = 0
-        self._open_first = Position(self.end)
-        header = parse_header(block)
-        self.recent.add(header, block, runs)
-        return SealedBlock(block, header, runs)
+        self.sequenced, self.sequencing_time = self.end, sequencing_time
+        self.recent.add(sealed)
+        return sealed
 
     def commit(self, own: End, others: Sequence[End]) -> Sequence[int]:
         """Update the commit levels from the synced ends of all committers. Return the levels that advanced.
@@ -281,25 +298,42 @@ class Appender:
 
     def settle(self, sealed: SealedBlock) -> None:
         """Advance the settled ends of the partition and its streams past a block that has reached the settle level."""
-        self.settled = sealed.header.end
+        self.settled = sealed.end
         for run in sealed.runs:
-            self.streams[run.stream].settled = run.end
+            stream = self.streams[run.stream]
+            stream.settled = run.end
+            self.progressed[stream] = None
 
     def release(self) -> None:
         """Evict settled blocks that exceed the cache limit."""
         self.recent.release(self.settled)
 
 
-def _compare(stream: Stream, run: Run, absorbed: int) -> None:
-    """Detect diverging replicas cheaply: a fully absorbed run must have the checksum of the run that was appended.
+def _record_checksum(stream: Stream, run: Run) -> None:
+    """Extend the stream's running CRC over a run that a replica has appended."""
+    checksums = stream.checksums
+    if run.first not in checksums:  # the first run of this epoch, or the first after an untagged writer
+        checksums.clear()
+        stream.unverified.clear()
+        checksums[run.first] = 0
+    checksums[run.end] = run.update_checksum(checksums[run.first])
+    if len(checksums) > _CHECKSUMS_KEPT:
+        del checksums[next(iter(checksums))]
 
-    Replicas publish once per input block, so their runs have the same bounds. Runs with other bounds are not compared.
+
+def _compare(stream: Stream, tag: str, run: Run) -> None:
+    """Detect diverging replicas cheaply: absorbed records must have the checksum of those that were appended.
+
+    Replicas group their output into different runs, so the comparison waits until two runs end at the same position.
     """
-    if not absorbed:
-        stream.checksums[run.first] = (run.record_count, zlib.crc32(memoryview(run.data)[RUN_HEADER_SIZE:]))
-        if len(stream.checksums) > _CHECKSUMS_KEPT:
-            del stream.checksums[next(iter(stream.checksums))]
-    elif absorbed == run.record_count and run.first in stream.checksums and stream.differing_at is None:
-        count, checksum = stream.checksums[run.first]
-        if count == run.record_count and checksum != zlib.crc32(memoryview(run.data)[RUN_HEADER_SIZE:]):
-            stream.differing_at = run.first
+    earlier = stream.unverified.pop(tag, None)
+    if earlier is not None and StreamPosition(earlier.end) == run.first:
+        first, checksum = earlier.first, run.update_checksum(earlier.checksum)
+    elif run.first in stream.checksums:
+        first, checksum = run.first, run.update_checksum(stream.checksums[run.first])
+    else:
+        return
+    if run.end not in stream.checksums:
+        stream.unverified[tag] = AbsorbedRange(first, run.end, checksum)
+    elif checksum != stream.checksums[run.end] and stream.differing_at is None:
+        stream.differing_at = first

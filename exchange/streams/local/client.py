@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar, cast
 
-from msgspec.msgpack import decode
+from msgspec.msgpack import Decoder, decode
 
 from exchange.records.positions import Epoch, Position, StreamPosition
 from exchange.streams.address import SequencerAddress
@@ -60,6 +60,8 @@ _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
 _LINGER_S = 2.0
+_BLOCK = int(FrameType.BLOCK)
+_decode_appended = Decoder(replies.Appended).decode
 _Reply = TypeVar("_Reply", bound=replies.Reply)
 _ClaimResult = asyncio.Future[replies.Failed | None]
 _CLAIM_REJECTIONS = frozenset(map(str, ClaimRejectReason))
@@ -75,6 +77,7 @@ class _Reader:
     streams: tuple[str, ...] | None
     block_reader: BlockReader
     interval_ms: int
+    replica_group: str
     ignored_sent: int = 0
 
 
@@ -114,7 +117,6 @@ class LocalClient(asyncio.Protocol):
         self._dirty: dict[str, list[StreamWriter]] = {}
         self._task: asyncio.Task[None] | None = None
         self._handlers: dict[int, Callable[[bytes], None]] = {
-            FrameType.BLOCK: self._on_block,
             FrameType.PROGRESS: self._on_progress,
             FrameType.LEVELS: self._on_levels,
             FrameType.RECORDS: self._on_records,
@@ -231,11 +233,12 @@ class LocalClient(asyncio.Protocol):
         streams: tuple[str, ...] | None = None,
         wants: Callable[[str], bool] | None = None,
         interval_ms: int = 0,
+        replica_group: str = "",
     ) -> BlockReader:
         """Subscribe to a partition now if connected, and again after every reconnect."""
         number = self._next_request_id()
         reader = self._readers[number] = _Reader(
-            handler, level, streams, BlockReader(partition, first, wants), interval_ms
+            handler, level, streams, BlockReader(partition, first, wants), interval_ms, replica_group
         )
         if self._partitions:
             self._subscribe(number, reader)
@@ -329,15 +332,29 @@ class LocalClient(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._closing:
             return
+        was_flush_due, self._flush_due = self._flush_due, True  # flushing below is cheaper than a callback
         try:
             for kind, body in self._splitter.feed(data):
-                self._handlers[kind](body)
-            while self._open_batches:
-                _, reader = self._open_batches.popitem()
-                reader.handler.on_level(reader.block_reader.end)
+                if kind == _BLOCK:
+                    self._on_block(body)
+                else:
+                    if self._open_batches:
+                        self._end_batches()
+                    self._handlers[kind](body)
+            if self._open_batches:
+                self._end_batches()
         except Exception as error:
             # A reader error is fatal. The supervisor restarts the process.
             self.fail(error)
+        if self._dirty:
+            self._flush()
+        self._flush_due = was_flush_due
+
+    def _end_batches(self) -> None:
+        """Call `on_level` once for all consecutive blocks, so that a decoder publishes one run for them."""
+        batches, self._open_batches = self._open_batches, {}
+        for reader in batches.values():
+            reader.handler.on_level(reader.block_reader.end)
 
     def fail(self, error: Exception) -> None:
         """Report a fatal error and abort the connection."""
@@ -400,6 +417,7 @@ class LocalClient(asyncio.Protocol):
                 reader.streams,
                 block_reader.epoch,
                 reader.interval_ms,
+                reader.replica_group,
             )
         )
 
@@ -422,12 +440,9 @@ class LocalClient(asyncio.Protocol):
         number, since = BLOCK_BODY.unpack_from(body)
         reader = self._readers[number]
         block_reader = reader.block_reader
-        for run in block_reader.read(body[BLOCK_BODY.size :], since):
+        for run in block_reader.read(body, since, BLOCK_BODY.size):
             reader.handler.on_records(run)
-        if reader.interval_ms:
-            self._open_batches[number] = reader  # one on_level for all blocks, so that a decoder publishes one run
-        else:
-            reader.handler.on_level(block_reader.end)
+        self._open_batches[number] = reader
         if len(block_reader.ignored) > reader.ignored_sent:
             self._send_ignored(number, reader)
 
@@ -442,7 +457,6 @@ class LocalClient(asyncio.Protocol):
         for update in decode(body, type=replies.Levels).updates:
             reader = self._readers[update.subscription]
             reader.block_reader.skip_range(update.skipped_from, update.skipped_to)
-            self._open_batches.pop(update.subscription, None)
             reader.handler.on_level(update.end)
 
     def _on_records(self, body: bytes) -> None:
@@ -508,7 +522,7 @@ class LocalClient(asyncio.Protocol):
             writer.on_wanted()
 
     def _on_appended(self, body: bytes) -> None:
-        appended = decode(body, type=replies.Appended)
+        appended = _decode_appended(body)
         for number, end in appended.streams:
             writer = self._open_writers.get((appended.partition, number))
             if isinstance(writer, OwnedWriter):
@@ -554,7 +568,7 @@ class LocalClient(asyncio.Protocol):
         if self._transport is None:
             self._dirty.clear()
             return
-        frames = []
+        frames: list[bytes] = []
         for partition, writers in self._dirty.items():
             runs = [_with_stream_number(run, writer) for writer in writers for run in writer.take_unsent()]
             if runs:
@@ -609,6 +623,8 @@ def publish_frames(partition: int, epoch: int, runs: list[bytes], max_bytes: int
 
     The sequencer seals blocks between frames, so readers can start on a large output before all of it has arrived.
     """
+    if len(runs) == 1:
+        return [publish_frame(partition, epoch, runs)]
     frames: list[bytes] = []
     gathered: list[bytes] = []
     size = 0

@@ -25,6 +25,7 @@ from exchange.streams.local.epoch_records import epoch_payloads
 from exchange.streams.local.ownership import ReconnectTracker, is_settled
 from exchange.streams.local.protocol.block import make_run
 from exchange.streams.local.protocol.wire import FrameType
+from exchange.streams.local.replica_group import ReplicaGroup
 from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.storage.committer import Committed
@@ -35,6 +36,8 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
 
 _SYNC_SAMPLES = 1024
+_UPDATES_PER_TURN = 10
+"""Progress updates between changes of the lead replica. Orders wait while a new lead processes its last batch."""
 log = logger()
 
 
@@ -44,11 +47,14 @@ class ClientConnection(Protocol):
     def send_partitions(self, kind: FrameType) -> None:
         """Send the list of hosted partitions."""
 
-    def send_appended(self) -> None:
-        """Acknowledge the appends that have just been written."""
+    def queue_appended(self) -> None:
+        """Queue an acknowledgement of the appends that have just been written."""
+
+    def write_queued(self) -> None:
+        """Send the queued frames in one write."""
 
     def send_progress(self) -> None:
-        """Send the stream ends and levels that have advanced."""
+        """Send the blocks that standbys are due, and the stream ends and levels that have advanced."""
 
     def reply_to_claim(self, pending: "Claim") -> None:
         """Reply to a claim that is now settled."""
@@ -119,6 +125,8 @@ class Sequencer:
         self.by_number: dict[int, Appender] = {}
         self._readers: dict[tuple[int, int], list[Subscription]] = {}
         self._committed_readers: dict[int, list[list[Subscription]]] = {}
+        self._replica_groups: dict[tuple[int, int, str], ReplicaGroup] = {}
+        self._progress_updates = 0
         for name in partitions:
             self._add_appender(name)
         self._sealed: dict[Appender, None] = {}
@@ -127,7 +135,10 @@ class Sequencer:
         self._progress_due = False
         self._claims: list[Claim] = []
         self._reconnects = ReconnectTracker(limits.owner_grace_ms / 1000)
-        self._acknowledging: dict[ClientConnection, None] = {}
+        self.acknowledging: dict[ClientConnection, None] = {}
+        """The peers whose appends must be acknowledged once this iteration's blocks are written."""
+        self.writing: dict[ClientConnection, None] = {}
+        """The peers with queued frames."""
         self._full = False
         self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)
         self._report_start()
@@ -190,7 +201,6 @@ class Sequencer:
                     self._append_epoch_record(command, self.now(), payload)
             self.flush()
             self.begun, self._start = self._loop.create_future(), self.log.end
-            self._awaited = True
             self._commit()
             if not self.begun.done():  # it may be on disk already
                 self._check_begun()
@@ -203,7 +213,7 @@ class Sequencer:
         self.flush()  # open blocks must precede the new partition in the log
         block, header = self.log.begin_partition(name)
         appender = self._add_appender(name)
-        self._unsynced.append((self.log.end, appender, SealedBlock(block, header, [])))
+        self._unsynced.append((self.log.end, appender, SealedBlock(block, header, [], frozenset(), header.end)))
         log.info("partition added", partition=name, epoch=appender.epoch)
         return appender
 
@@ -229,7 +239,7 @@ class Sequencer:
         """Return about `size` bytes of whole blocks for replication, starting at a log offset."""
         if offset < self.log.synced:
             return self.log.reader.read_raw_blocks(offset, size)
-        waiting = [block for _, _, (block, *_) in takewhile(lambda entry: entry[0] > offset, reversed(self._unsynced))]
+        waiting = [entry[2].block for entry in takewhile(lambda entry: entry[0] > offset, reversed(self._unsynced))]
         blocks: list[bytes] = []
         while waiting and size > 0:
             blocks.append(waiting.pop())
@@ -238,7 +248,9 @@ class Sequencer:
 
     def now(self) -> Nanoseconds:
         """Return the wall-clock time, clamped so that it never goes backwards within the log."""
-        self._now = Nanoseconds(max(self._now, self._wall_clock()))
+        now = self._wall_clock()
+        if now > self._now:
+            self._now = Nanoseconds(now)
         return self._now
 
     def schedule_flush(self, appender: Appender) -> None:
@@ -261,31 +273,26 @@ class Sequencer:
         self.log.write()  # before delivery, so that killing this process never forces a reader to rewind
         if self.failed is not None:
             return
-        if self._acknowledging:
-            acknowledging, self._acknowledging = self._acknowledging, {}
-            for peer in acknowledging:
-                peer.send_appended()
+        while self.acknowledging:
+            self.acknowledging.popitem()[0].queue_appended()
         if not self.log.can_commit_inline:
             self._feed_committers()
             self.log.submit()
         for appender in sealed:
             self._deliver(appender, SEQUENCED)
-        # Sync after delivery, so that readers at the live edge work in parallel with the disk.
-        if sealed:
+        self._write_queued()
+        # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
+        # waiting, defer to the next sync or progress update: an order thus shares a sync with its trade tape records.
+        if sealed and self._awaited:
             self._commit()
+        if sealed and not self._progress_due:
+            self.schedule_progress()
         self._apply_backpressure()
 
     def _commit(self) -> None:
-        """Sync now if a reader or claim is waiting. Otherwise defer to the next sync or progress update.
-
-        An order thus shares a sync with its trade tape records, because the matcher reads it at the live edge.
-        """
-        if self._awaited or not self.log.can_commit_inline:
-            self._awaited = False
-            self._feed_committers()
-            self.log.commit()
-        else:
-            self.schedule_progress()
+        self._awaited = False
+        self._feed_committers()
+        self.log.commit()
 
     def _feed_committers(self) -> None:
         """Send new blocks to the extra committers, which sync in parallel with the local disk."""
@@ -294,23 +301,14 @@ class Sequencer:
 
     def _seal(self, appender: Appender) -> None:
         sealed = appender.seal(self.now(), self.log.synced)
-        if sealed is not None:
-            self.log.append(sealed.block, sealed.header, sealed.runs)
-            self._unsynced.append((self.log.end, appender, sealed))
-            self._sealed[appender] = None
-            self._awaited = self._awaited or self._is_awaited(appender, sealed)
-
-    def _is_awaited(self, appender: Appender, sealed: SealedBlock) -> bool:
-        streams = frozenset([run.stream for run in sealed.runs])
+        if sealed is None:
+            return
+        self.log.append(sealed.block, sealed.header, sealed.runs)
+        self._unsynced.append((self.log.end, appender, sealed))
+        self._sealed[appender] = None
         for readers in self._committed_readers[appender.number]:
             for reader in readers:
-                if reader.wants_any(streams):
-                    return True
-        return False
-
-    def schedule_ack(self, peer: ClientConnection) -> None:
-        """Schedule an APPENDED frame for a peer, to be sent once this iteration's blocks are written."""
-        self._acknowledging[peer] = None
+                self._awaited = self._awaited or reader.wants_any(sealed.streams)
 
     def mark_reconnected(self, process: str) -> None:
         """Record that a process has reclaimed all its streams."""
@@ -336,18 +334,46 @@ class Sequencer:
 
     def add_subscription(self, subscription: Subscription) -> None:
         """Start delivering to a subscription."""
-        self._readers[subscription.appender.number, subscription.level].append(subscription)
+        partition, level = subscription.appender.number, subscription.level
+        key = partition, level, subscription.replica_group
+        if key in self._replica_groups:
+            self._replica_groups[key].add(subscription)
+            return
+        if subscription.replica_group:
+            self._replica_groups[key] = ReplicaGroup(subscription)
+        self._readers[partition, level].append(subscription)
 
     def remove_subscription(self, subscription: Subscription) -> None:
-        """Stop delivering to a subscription."""
-        self._readers[subscription.appender.number, subscription.level].remove(subscription)
+        """Stop delivering to a subscription. If it was a lead replica's, serve the standby at once."""
+        partition, level = subscription.appender.number, subscription.level
+        key = partition, level, subscription.replica_group
+        group = self._replica_groups.get(key)
+        if group is None or group.members == [subscription]:
+            self._replica_groups.pop(key, None)
+            self._readers[partition, level].remove(subscription)
+            return
+        lead = group.lead
+        group.remove(subscription)
+        self._replace_reader(lead, group.lead)
+        self._loop.call_soon(self._serve_replicas)  # after the peer has removed its other subscriptions
+
+    def _replace_reader(self, old: Subscription, new: Subscription) -> None:
+        readers = self._readers[old.appender.number, old.level]
+        readers[readers.index(old)] = new
 
     def _deliver(self, appender: Appender, level: int) -> None:
-        readers = self._readers[appender.number, level]
-        # The replica served first publishes first, so alternate the order to let replicas take turns.
-        readers.reverse()
-        for subscription in tuple(readers):
-            subscription.deliver(subscription)
+        for subscription in tuple(self._readers[appender.number, level]):  # a failed delivery removes subscriptions
+            subscription.subscriber.queue_blocks(subscription)
+
+    def _serve_replicas(self) -> None:
+        for subscription in [member for group in self._replica_groups.values() for member in group.members]:
+            subscription.subscriber.queue_blocks(subscription)
+        self._write_queued()
+
+    def _write_queued(self) -> None:
+        writing, self.writing = self.writing, {}
+        for peer in writing:
+            peer.write_queued()
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, OSError):
@@ -359,7 +385,7 @@ class Sequencer:
         while self._unsynced and self._unsynced[0][0] <= self.log.synced:
             block = self._unsynced.popleft()
             self._unsettled.append(block)
-            synced[block[1]] = block[2].header.end
+            synced[block[1]] = block[2].end
         self._advance_levels(synced)
 
     def on_committer_synced(self, partitions: Iterable[int]) -> None:
@@ -369,32 +395,30 @@ class Sequencer:
 
     def _advance_levels(self, synced: dict[Appender, End]) -> None:
         """Advance the commit levels from the locally `synced` ends and the extra committers' last reports."""
-        moved: list[tuple[Appender, int]] = []
+        moved: list[tuple[Appender, Sequence[int]]] = []
         others: list[End] = []
         for appender, own in synced.items():
             if self._committers:
                 others = [committer.ends.get(appender.number, End(0)) for committer in self._committers]
-            moved += [(appender, level) for level in appender.commit(own, others)]
+            moved.append((appender, appender.commit(own, others)))
         self._settle()
         if self._claims:
             self._reply_to_claims()
         if not self.begun.done():
             self._check_begun()
-        for appender, level in moved:
-            self._deliver(appender, level)
-            appender.release()
+        for appender, levels in moved:
+            for level in levels:
+                self._deliver(appender, level)
+        self._write_queued()
         self.schedule_progress()
         self._apply_backpressure()
 
     def _settle(self) -> None:
         """Settle blocks in log order, the order in which every committer writes them."""
         index = self.settle_level - 1
-        while self._unsettled and self._unsettled[0][2].header.end <= self._unsettled[0][1].committed[index]:
+        while self._unsettled and self._unsettled[0][2].end <= self._unsettled[0][1].committed[index]:
             self._settled, appender, sealed = self._unsettled.popleft()
             appender.settle(sealed)
-            for run in sealed.runs:
-                for writer in appender.streams[run.stream].writers.values():
-                    writer.mark_progress(appender, run.stream)
 
     @property
     def _unsettled_bytes(self) -> int:
@@ -402,12 +426,13 @@ class Sequencer:
 
     def _apply_backpressure(self) -> None:
         """Pause publishers when the unsettled tail exceeds its limit, and resume them at half the limit."""
-        if not self._full and self._unsettled_bytes > self.limits.unsettled_tail_bytes:
+        unsettled = self.log.end - self._settled
+        if not self._full and unsettled > self.limits.unsettled_tail_bytes:
             self._full = True
-            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=self._unsettled_bytes)
-        elif self._full and self._unsettled_bytes <= self.limits.unsettled_tail_bytes // 2:
+            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=unsettled)
+        elif self._full and unsettled <= self.limits.unsettled_tail_bytes // 2:
             self._full = False
-            log.info("publishers resumed", unsettled=self._unsettled_bytes)
+            log.info("publishers resumed", unsettled=unsettled)
         else:
             return
         for peer in self.peers:
@@ -425,10 +450,21 @@ class Sequencer:
             self._loop.call_later(self.limits.level_interval_ms / 1000, self._send_progress)
 
     def _send_progress(self) -> None:
-        self._progress_due = False
+        """Do the work that no order waits for: sync the rest of the log, serve standbys and notify writers."""
         if self.failed is None:
-            self._feed_committers()
-            self.log.commit()
+            self._commit()
+        self._progress_due = False
+        self._progress_updates += 1
+        for group in list(self._replica_groups.values()):
+            lead = group.lead
+            group.start_turn(self._progress_updates // _UPDATES_PER_TURN)
+            self._replace_reader(lead, group.lead)
+        for appender in self.appenders.values():
+            appender.release()
+            progressed, appender.progressed = appender.progressed, {}
+            for stream in progressed:
+                for writer in stream.writers.values():
+                    writer.mark_progress(appender, stream.number)
         for peer in self.peers:
             peer.send_progress()
 

@@ -64,12 +64,15 @@ class Peer(asyncio.Protocol):
         self._splitter = FrameSplitter(sequencer.limits.frame_bytes)
         self._nonce = secrets.token_bytes(16)
         self.process: str | None = None
+        self.publishes = 0
         self._transport: asyncio.Transport | None = None
+        self._queued: list[bytes] = []
+        self._delivery_budget = min(_DELIVERY_BUDGET_BYTES, sequencer.limits.reader_buffer_bytes)
         self._paused = False
         self._open_streams: dict[tuple[int, int], str | None] = {}
         self._lost: set[tuple[int, int]] = set()
         self._acknowledged: set[tuple[int, int]] = set()
-        self._appended: dict[tuple[int, int], None] = {}
+        self._appended: dict[Appender, dict[Stream, None]] = {}
         self._subscriptions: dict[int, Subscription] = {}
         self._progressed: dict[tuple[int, int], None] = {}
         self._hello_timer: asyncio.TimerHandle | None = None
@@ -105,7 +108,7 @@ class Peer(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._paused = False
         for subscription in tuple(self._subscriptions.values()):
-            self.deliver(subscription)
+            self._deliver(subscription)
         self.send_progress()
 
     def data_received(self, data: bytes) -> None:
@@ -126,7 +129,7 @@ class Peer(asyncio.Protocol):
             return
         self._sequencer.peer_rejected(reason, self.process)
         self._unsubscribe()
-        self._transport.write(reply_frame(FrameType.REJECTED, replies.Rejected(reason)))
+        self._send(reply_frame(FrameType.REJECTED, replies.Rejected(reason)))
         self._transport.close()
 
     def _on_hello(self, kind: int, body: bytes) -> None:
@@ -285,45 +288,43 @@ class Peer(asyncio.Protocol):
             stream.yielded = True
 
     def _on_publish(self, body: bytes) -> None:
+        sequencer = self._sequencer
         number, epoch = PUBLISH_BODY.unpack_from(body)
-        appender = self._sequencer.by_number.get(number)
+        appender = sequencer.by_number.get(number)
         if appender is None:
             raise ProtocolError(f"partition number {number} is not hosted here")
-        if epoch < appender.epoch or epoch > appender.epoch:
+        if epoch != appender.epoch:
             raise ProtocolError(f"PUBLISH for epoch {epoch} received in epoch {appender.epoch}")
-        if self._sequencer.failed is not None:
+        if sequencer.failed is not None:
             return
+        self.publishes += 1
         for run in parse_runs(body, PUBLISH_BODY.size):
             key = (number, run.stream)
             if key in self._lost:
                 continue
             if key not in self._open_streams:
                 raise ProtocolError(f"stream number {run.stream} of {appender.name} is not open for writing")
-            if len(run.data) > self._sequencer.limits.record_bytes:
+            if len(run.data) > sequencer.limits.record_bytes:
                 self._check_length(run.max_payload_size())
             stream = appender.streams[run.stream]
-            agreed = stream.differing_at is None
+            differing_at = stream.differing_at
             gap = appender.publish(stream, self._open_streams[key], run)
             if gap is not None:
                 self._reject_gap(appender, gap.stream, gap.first)
-            elif agreed and stream.differing_at is not None:
+            elif stream.differing_at is not differing_at:
                 self._report_difference(appender, stream)
-            self._progressed[key] = None
             if key in self._acknowledged:
-                self._appended[key] = None
-        if self._appended:
-            self._sequencer.schedule_ack(self)
-        self._sequencer.schedule_flush(appender)
-        self._sequencer.schedule_progress()
+                self._appended.setdefault(appender, {})[stream] = None
+                sequencer.acknowledging[self] = None
+        sequencer.schedule_flush(appender)
 
-    def send_appended(self) -> None:
-        """Send the sequenced and written ends of streams whose writer, such as a journal, waits for each append."""
-        ends: dict[int, list[tuple[int, StreamEnd]]] = {}
-        for partition, number in self._appended:
-            ends.setdefault(partition, []).append((number, self._sequencer.by_number[partition].streams[number].end))
-        self._appended = {}
-        for partition, rows in ends.items():
-            self._send(reply_frame(FrameType.APPENDED, replies.Appended(partition, rows)))
+    def queue_appended(self) -> None:
+        """Queue the sequenced and written ends of streams whose writer, such as a journal, waits for each append."""
+        while self._appended:
+            appender, streams = self._appended.popitem()
+            ends = [(stream.number, stream.end) for stream in streams]
+            self._queued.append(reply_frame(FrameType.APPENDED, replies.Appended(appender.number, ends)))
+        self._sequencer.writing[self] = None
 
     def _report_difference(self, appender: Appender, stream: Stream) -> None:
         log.error(
@@ -344,8 +345,8 @@ class Peer(asyncio.Protocol):
 
     def _on_subscribe(self, body: bytes) -> None:
         absent = type(None)
-        request, name, first, level, streams, epoch, interval_ms = typed_fields(
-            body, int, str, (int, absent), int, (tuple, absent), int, int
+        request, name, first, level, streams, epoch, interval_ms, replica_group = typed_fields(
+            body, int, str, (int, absent), int, (tuple, absent), int, int, str
         )
         if streams is not None and not all(type(stream) is str for stream in streams):
             raise ProtocolError("a stream name in SUBSCRIBE is not a string")
@@ -377,13 +378,15 @@ class Peer(asyncio.Protocol):
         named = [(stream.number, stream.name, stream.end) for stream in _select_streams(appender, streams)]
         self._send(reply_frame(FrameType.SUBSCRIBED, replies.Subscribed(request, appender.epoch, position, named)))
         wanted = None if streams is None else frozenset(streams)
-        subscription = Subscription(self.deliver, request, appender, level, position, wanted, position, interval_ms)
+        subscription = Subscription(
+            self, request, appender, level, position, wanted, position, interval_ms, replica_group
+        )
         self._subscriptions[request] = subscription
         if interval_ms:
             self._deliver_batch(subscription)
         else:
             self._sequencer.add_subscription(subscription)
-            self.deliver(subscription)
+            self._deliver(subscription)
 
     def _deliver_batch(self, subscription: Subscription) -> None:
         """Serve a subscription with a delivery interval. Only this timer does, so appends and commits never see it."""
@@ -392,10 +395,11 @@ class Peer(asyncio.Protocol):
         # Subscriptions are served at multiples of the interval, so a process with several wakes and publishes once.
         loop, interval_s = asyncio.get_running_loop(), subscription.interval_ms / 1000
         loop.call_at((round(loop.time() / interval_s) + 1) * interval_s, self._deliver_batch, subscription)
-        self.deliver(subscription)
+        self.queue_blocks(subscription)
         # A failed delivery ends all subscriptions and closes the connection.
         if self._subscriptions and not self._paused and (levels := self._collect_levels([subscription])):
-            self._send(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
+            self._queued.append(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
+        self.write_queued()
 
     def _on_ignore(self, body: bytes) -> None:
         """Record the numbers of the streams that a subscription ignores."""
@@ -508,54 +512,65 @@ class Peer(asyncio.Protocol):
         self._send(reply_frame(FrameType.FAILED, replies.Failed(request, code, reason)))
 
     def _send(self, frame: bytes) -> None:
-        if self._transport is not None:
-            self._transport.write(frame)
+        self._queued.append(frame)
+        self.write_queued()
 
-    def deliver(self, subscription: Subscription) -> None:
-        """Send a subscription its next blocks, within the per-iteration budget, unless the socket is full."""
+    def write_queued(self) -> None:
+        """Send the queued frames in one write, which wakes the peer once."""
+        if self._queued:
+            data, self._queued = b"".join(self._queued), []
+            if self._transport is not None:
+                self._transport.write(data)
+
+    def _deliver(self, subscription: Subscription) -> None:
+        self.queue_blocks(subscription)
+        self.write_queued()
+
+    def queue_blocks(self, subscription: Subscription) -> None:
+        """Queue a subscription's next blocks, within the per-iteration budget, unless the socket is full."""
         if self._paused or self._transport is None or subscription.deferred:
             return
         try:
-            self._send_blocks(subscription, self._transport)
+            frames = subscription.next_frames(self._sequencer.log.reader, self._delivery_budget)
         except (LogError, OSError) as error:
             # Damaged or unreadable history disconnects only the peer that needs it, with the location as the reason.
             # Readers at the live edge keep trading.
             self._reject(reason_of(error))
-
-    def _send_blocks(self, subscription: Subscription, transport: asyncio.Transport) -> None:
-        budget = min(_DELIVERY_BUDGET_BYTES, self._sequencer.limits.reader_buffer_bytes)
-        frames = subscription.next_frames(self._sequencer.log.reader, budget)
+            return
         if frames:
-            transport.write(frames[0] if len(frames) == 1 else b"".join(frames))
+            self._queued += frames
+            self._sequencer.writing[self] = None
         if subscription.deferred:
+            self.write_queued()  # a full socket then holds back the peer's other subscriptions
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
 
     def _resume_delivery(self, subscription: Subscription) -> None:
         subscription.deferred = False
         if self._subscriptions.get(subscription.number) is subscription:
-            self.deliver(subscription)
+            self._deliver(subscription)
 
     def mark_progress(self, appender: Appender, stream: int) -> None:
         """Include a stream in the next progress update, because its end or settled end has advanced."""
         self._progressed[appender.number, stream] = None
 
     def send_progress(self) -> None:
-        """Send the ends of the streams this peer writes, and any level changes that blocks have not conveyed."""
+        """Send the blocks that a standby is due, the ends of the streams this peer writes, and level changes."""
         if self._transport is None or self._paused or (not self._progressed and not self._subscriptions):
             return  # a paused peer is updated when it resumes
+        # Blocks come first: a replica does not publish output that it knows to be settled, so it would not be compared.
+        for subscription in [each for each in self._subscriptions.values() if each.replica_group]:
+            self.queue_blocks(subscription)
         ends: dict[int, list[tuple[int, StreamEnd, StreamEnd]]] = {}
         for partition, number in self._progressed:
             stream = self._sequencer.by_number[partition].streams[number]
             ends.setdefault(partition, []).append((number, stream.end, stream.settled))
         self._progressed = {}
-        frames = [
-            reply_frame(FrameType.PROGRESS, replies.Progress(partition, rows)) for partition, rows in ends.items()
-        ]
+        for partition, rows in ends.items():
+            self._queued.append(reply_frame(FrameType.PROGRESS, replies.Progress(partition, rows)))
         levels = self._collect_levels([each for each in self._subscriptions.values() if not each.interval_ms])
         if levels:
-            frames.append(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
-        if frames:
-            self._send(b"".join(frames))
+            self._queued.append(reply_frame(FrameType.LEVELS, replies.Levels(levels)))
+        self.write_queued()
 
     def _collect_levels(self, subscriptions: list[Subscription]) -> list[replies.LevelUpdate]:
         levels: list[replies.LevelUpdate] = []

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from exchange.records.positions import End, Position
 from exchange.streams.api import LogError
@@ -14,6 +15,17 @@ from exchange.streams.local.protocol.wire import block_frame
 from exchange.streams.local.storage.log_reader import LogReader
 
 
+class SubscriberConnection(Protocol):
+    """The connection of a subscription."""
+
+    process: str | None
+    publishes: int
+    """The number of PUBLISH frames received on the connection."""
+
+    def queue_blocks(self, subscription: Subscription) -> None:
+        """Queue the subscription's next blocks for sending."""
+
+
 @dataclass(slots=True, eq=False)
 class Subscription:
     """Delivers each block once, when it reaches the reader's level: recent blocks from memory, others from the log.
@@ -22,8 +34,7 @@ class Subscription:
     subscription's position and `sent_position` is the position last sent to the reader.
     """
 
-    deliver: Callable[[Subscription], None]
-    """Sends the next frames on the subscriber's connection."""
+    subscriber: SubscriberConnection
     number: int
     appender: Appender
     level: int
@@ -32,6 +43,7 @@ class Subscription:
     sent_position: Position
     interval_ms: int
     """The delivery interval, or 0 to deliver each block as soon as it reaches the level."""
+    replica_group: str = ""
     sent_level_end: End = End(0)
     deferred: bool = False
     """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
@@ -52,9 +64,13 @@ class Subscription:
     def next_frames(self, log: LogReader, budget: int) -> list[bytes]:
         """Return the next frames up to the level, pausing after scanning `budget` bytes. The caller must send them."""
         frames: list[bytes] = []
-        scanned, end = 0, self.level_end
+        scanned, end, recent = 0, self.level_end, self.appender.recent
         while self.next < end and scanned < budget:
-            for block in self._next_blocks(log):  # levels fall on block boundaries, so the first block always fits
+            if self.next >= recent.first:
+                blocks, self._log_blocks = recent.blocks_from(self.next), None
+            else:
+                blocks = [self._next_log_block(log)]
+            for block in blocks:  # levels fall on block boundaries, so the first block always fits
                 if block.end > end or scanned >= budget:
                     break
                 self.next = Position(block.end)
@@ -78,20 +94,16 @@ class Subscription:
         Ignored streams are skipped only for cached blocks, which need no parsing.
         """
         streams = block.streams
-        if streams is None and self.streams is None:
-            return block.data
+        if self.streams is None:
+            return None if streams is not None and streams <= self._ignored else block.data
         if streams is None:
             streams = frozenset(run.stream for run in parse_runs(block.data, HEADER_SIZE))
-        if not self.wants_any(streams):
+        wanted = self._wanted(self.streams)
+        if streams.isdisjoint(wanted):
             return None
-        unfiltered = self.streams is None or streams <= self._numbers
-        return block.data if unfiltered else filter_block(block.data, self._numbers)
+        return block.data if streams <= wanted else filter_block(block.data, wanted)
 
-    def _next_blocks(self, log: LogReader) -> Sequence[DeliveryBlock]:
-        recent = self.appender.recent
-        if self.next >= recent.first:
-            self._log_blocks = None
-            return recent.blocks_from(self.next)
+    def _next_log_block(self, log: LogReader) -> DeliveryBlock:
         block = None if self._log_blocks is None else next(self._log_blocks, None)
         if block is None:  # an iterator stops at the offset that was synced when it started
             self._log_blocks = (
@@ -100,7 +112,7 @@ class Subscription:
             block = next(self._log_blocks, None)
             if block is None:
                 raise LogError(f"{self.appender.name}: no block at {self.next} in the log")
-        return [block]
+        return block
 
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
         """Yield the named streams' blocks from the log, then an empty block that skips to the cache or the level."""

@@ -18,12 +18,12 @@ def test_output_position_counts_the_records_emitted_to_the_stream() -> None:
     runner = Runner(Echo)
     runner.receive(run(0, 0, b"a", b"b", b"quiet", b"d"))
     assert runner.to_publish() == [
-        Output("user-1", "even", StreamPosition(0), [b"1 a"]),
-        Output("user-1", "odd", StreamPosition(0), [b"2 b", b"4 d"]),
+        Output(("user-1", "even"), StreamPosition(0), [b"1 a"]),
+        Output(("user-1", "odd"), StreamPosition(0), [b"2 b", b"4 d"]),
     ]
     assert runner.to_publish() == []
     runner.receive(run(9, 4, b"e"))
-    assert runner.to_publish() == [Output("user-1", "odd", StreamPosition(2), [b"5 e"])]
+    assert runner.to_publish() == [Output(("user-1", "odd"), StreamPosition(2), [b"5 e"])]
 
 
 def test_output_positions_do_not_depend_on_run_boundaries() -> None:
@@ -42,7 +42,7 @@ def test_output_positions_do_not_depend_on_run_boundaries() -> None:
 
 def outputs_by_position(runner: Runner) -> dict[tuple[str, int], bytes]:
     return {
-        (output.stream, output.first + offset): payload
+        (output.destination, output.first + offset): payload
         for output in runner.to_publish()
         for offset, payload in enumerate(output.payloads)
     }
@@ -60,8 +60,8 @@ def test_rewound_runner_repeats_its_output() -> None:
     assert (runner.applied, runner.to_publish()) == (2, [])
     runner.receive(run(2, 2, b"c", b"d"))
     assert runner.to_publish() == [
-        Output("user-1", "even", StreamPosition(1), [b"3 c"]),
-        Output("user-1", "odd", StreamPosition(1), [b"4 d"]),
+        Output(("user-1", "even"), StreamPosition(1), [b"3 c"]),
+        Output(("user-1", "odd"), StreamPosition(1), [b"4 d"]),
     ]
 
 
@@ -71,8 +71,8 @@ def test_crash_identifies_its_record_and_keeps_earlier_output() -> None:
         runner.receive(run(4, 0, b"a", b"b", b"crash", b"d"))
     assert (crash.value.position, crash.value.stream) == (6, "in")
     assert runner.to_publish() == [
-        Output("user-1", "even", StreamPosition(0), [b"1 a"]),
-        Output("user-1", "odd", StreamPosition(0), [b"2 b"]),
+        Output(("user-1", "even"), StreamPosition(0), [b"1 a"]),
+        Output(("user-1", "odd"), StreamPosition(0), [b"2 b"]),
     ]
 
 

@@ -9,7 +9,8 @@ import struct
 import sys
 import zlib
 from collections.abc import Container, Iterator, Sequence
-from typing import NamedTuple
+
+import msgspec
 
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 
@@ -26,13 +27,17 @@ HEADER_SIZE = _HEADER.size
 _HEADER_OUTLINE = struct.Struct("<4s2xH24xI")
 """The magic number, the partition and the body size."""
 _CRC_OFFSET = HEADER_SIZE - 4
+_HEADER_FIELDS = struct.Struct(_HEADER.format[:-1])
 _CRC = struct.Struct("<I")
 _RUN = struct.Struct("<IIQqII")
 RUN_HEADER_SIZE = _RUN.size
 _RUN_PREFIX = struct.Struct("<II")
+_RUN_OF_ONE = struct.Struct(_RUN.format + "I")
+"""The header and length table of a run with one record. Most runs have one, except under heavy load."""
+_LENGTH = struct.Struct("<I")
 
 
-class BlockHeader(NamedTuple):
+class BlockHeader(msgspec.Struct, frozen=True, gc=False):
     """Describes `record_count` records of `partition`, starting at `first`, that share one sequencing time.
 
     A block with no records marks the start of an epoch. `synced` is the log offset known to be on disk when the block
@@ -58,7 +63,7 @@ class BlockHeader(NamedTuple):
         return HEADER_SIZE + self.body_size
 
 
-class Run(NamedTuple):
+class Run(msgspec.Struct, frozen=True, gc=False):
     """Consecutive records of one stream. `offset` is the index of the first one within its block.
 
     `data` is the encoded run, including its header.
@@ -70,11 +75,8 @@ class Run(NamedTuple):
     event_time: Nanoseconds
     record_count: Count
     data: bytes
-
-    @property
-    def end(self) -> StreamEnd:
-        """One more than the run's last stream position."""
-        return StreamEnd(self.first + self.record_count)
+    end: StreamEnd
+    """One more than the run's last stream position."""
 
     def max_payload_size(self) -> int:
         """Return the size of the largest payload, from the length table."""
@@ -84,11 +86,17 @@ class Run(NamedTuple):
         """Split the run into payloads using its length table."""
         data = self.data
         start = RUN_HEADER_SIZE + 4 * self.record_count
+        if self.record_count == 1:
+            return [data[start:]]
         payloads = []
         for length in memoryview(data)[RUN_HEADER_SIZE:start].cast("I"):
             payloads.append(data[start : start + length])
             start += length
         return payloads
+
+    def update_checksum(self, checksum: int) -> int:
+        """Continue a CRC over the payloads. The result does not depend on how records are grouped into runs."""
+        return zlib.crc32(self.data[RUN_HEADER_SIZE + 4 * self.record_count :], checksum)
 
 
 class DamagedBlockError(ValueError):
@@ -102,10 +110,14 @@ class MalformedRunError(ValueError):
 def make_run(stream: int, first: StreamPosition, event_time: Nanoseconds, payloads: Sequence[bytes]) -> Run:
     """Build a run from `payloads`. Its offset within a block is assigned later."""
     count = len(payloads)
-    lengths = struct.pack(f"<{count}I", *map(len, payloads))
-    body = b"".join(payloads)
-    data = b"".join((_RUN.pack(stream, 0, first, event_time, count, len(lengths) + len(body)), lengths, body))
-    return Run(stream, 0, first, event_time, Count(count), data)
+    if count == 1:
+        size = len(payloads[0])
+        data = _RUN_OF_ONE.pack(stream, 0, first, event_time, 1, 4 + size, size) + payloads[0]
+    else:
+        lengths = struct.pack(f"<{count}I", *map(len, payloads))
+        body = b"".join(payloads)
+        data = b"".join((_RUN.pack(stream, 0, first, event_time, count, len(lengths) + len(body)), lengths, body))
+    return Run(stream, 0, first, event_time, Count(count), data, StreamEnd(first + count))
 
 
 def split_run(run: Run, max_bytes: int) -> Iterator[Run]:
@@ -124,7 +136,7 @@ def split_run(run: Run, max_bytes: int) -> Iterator[Run]:
 def place_run(run: Run, stream: int, offset: int) -> Run:
     """Return the run with its stream number and its offset within the block set."""
     data = _RUN_PREFIX.pack(stream, offset) + run.data[_RUN_PREFIX.size :]
-    return Run(stream, offset, run.first, run.event_time, run.record_count, data)
+    return Run(stream, offset, run.first, run.event_time, run.record_count, data, run.end)
 
 
 def tail_of_run(run: Run, skip: int) -> Run:
@@ -136,24 +148,27 @@ def tail_of_run(run: Run, skip: int) -> Run:
     offset, first = run.offset + skip, StreamPosition(run.first + skip)
     count = Count(run.record_count - skip)
     header = _RUN.pack(run.stream, offset, first, run.event_time, count, len(lengths) + len(body))
-    return Run(run.stream, offset, first, run.event_time, count, b"".join((header, lengths, body)))
+    return Run(run.stream, offset, first, run.event_time, count, b"".join((header, lengths, body)), run.end)
 
 
-def parse_runs(data: bytes, start: int = 0) -> Iterator[Run]:
-    """Yield the runs in `data[start:]`. Raises MalformedRunError unless they cover it exactly."""
+def parse_runs(data: bytes, start: int = 0) -> list[Run]:
+    """Return the runs in `data[start:]`. Raises MalformedRunError unless they cover it exactly."""
+    runs = []
     size = len(data)
     while start < size:
-        if start + RUN_HEADER_SIZE > size:
+        body = start + RUN_HEADER_SIZE
+        if body > size:
             raise MalformedRunError("a run header is truncated")
         stream, offset, first, event_time, count, body_size = _RUN.unpack_from(data, start)
-        body = start + RUN_HEADER_SIZE
         stop = body + body_size
         if count == 0 or body_size < 4 * count or stop > size:
             raise MalformedRunError(f"a run of {count} records in {body_size} bytes does not fit")
-        if sum(memoryview(data)[body : body + 4 * count].cast("I")) != body_size - 4 * count:
+        lengths = _LENGTH.unpack_from(data, body) if count == 1 else memoryview(data)[body : body + 4 * count].cast("I")
+        if sum(lengths) != body_size - 4 * count:
             raise MalformedRunError("the lengths of a run do not add up to its size")
-        yield Run(stream, offset, first, event_time, count, data[start:stop])
+        runs.append(Run(stream, offset, first, event_time, count, data[start:stop], first + count))
         start = stop
+    return runs
 
 
 def seal_block(
@@ -166,9 +181,9 @@ def seal_block(
     body: bytes,
 ) -> bytes:
     """Encode a block, including its checksum."""
-    header = _HEADER.pack(MAGIC, FORMAT_VERSION, partition, epoch, first, sequencing_time, count, len(body), synced, 0)[
-        :_CRC_OFFSET
-    ]
+    header = _HEADER_FIELDS.pack(
+        MAGIC, FORMAT_VERSION, partition, epoch, first, sequencing_time, count, len(body), synced
+    )
     return b"".join((header, _CRC.pack(zlib.crc32(body, zlib.crc32(header))), body))
 
 
@@ -245,7 +260,7 @@ def split_blocks(data: bytes) -> Iterator[tuple[BlockHeader, bytes, list[Run]]]:
     while start < len(data):
         header = checked_header(data, start)
         block = data[start : start + header.size]
-        yield header, block, list(parse_runs(block, HEADER_SIZE)) if header.record_count else []
+        yield header, block, parse_runs(block, HEADER_SIZE) if header.record_count else []
         start += header.size
 
 

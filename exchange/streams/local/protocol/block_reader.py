@@ -1,6 +1,6 @@
 """Parses a partition's blocks for a reader, tracking positions and stream names. Sans-I/O."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
 from exchange.records.platform.bindings import StreamBound, decode_binding
 from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
@@ -55,33 +55,35 @@ class BlockReader:
             raise ReadGapError(f"{self.partition}: gap: skipped range starts at {since}, expected {self.next}")
         self.next = max(self.next, end)
 
-    def read(self, block: bytes, since: Position) -> Iterator[ReadRun]:
-        """Yield the selected runs of the next block, skipping from `since` to its start.
+    def read(self, data: bytes, since: Position, start: int = 0) -> list[ReadRun]:
+        """Return the selected runs of the next block, `data[start:]`, skipping from `since` to its first position.
 
         Raises ReadGapError if the block or one of its runs is out of sequence.
         """
-        header = parse_header(block)
-        self.skip_range(since, header.first)
+        header = parse_header(data, start)
+        if since != self.next or since != header.first:
+            self.skip_range(since, header.first)
         assert self.next is not None
-        skip_below = self.next
-        for run in parse_runs(block, HEADER_SIZE):
-            name = self._names[run.stream]
-            if not name and run.stream != BINDING_NUMBER:
+        skip_below, names, ends = self.next, self._names, self._ends
+        selected = []
+        for run in parse_runs(data, start + HEADER_SIZE):
+            number = run.stream
+            name = names[number]
+            if not name and number != BINDING_NUMBER:
                 continue
             position, first, payloads = Position(header.first + run.offset), run.first, run.payloads()
             if position < skip_below:
                 skip = min(skip_below - position, len(payloads))
                 position, first, payloads = Position(position + skip), StreamPosition(first + skip), payloads[skip:]
-            if run.stream == BINDING_NUMBER:
+            if number == BINDING_NUMBER:
                 self._bind(payloads)
             if payloads and name:
-                if first != self._ends.get(run.stream, first):
-                    raise ReadGapError(
-                        f"{self.partition} {name}: got position {first}, expected {self._ends[run.stream]}"
-                    )
-                self._ends[run.stream] = first + len(payloads)
-                yield ReadRun(name, position, first, run.event_time, header.sequencing_time, payloads)
-        self.next = Position(header.end)
+                if first != ends.get(number, first):
+                    raise ReadGapError(f"{self.partition} {name}: got position {first}, expected {ends[number]}")
+                ends[number] = run.end
+                selected.append(ReadRun(name, position, first, run.event_time, header.sequencing_time, payloads))
+        self.next = Position(header.first + header.record_count)
+        return selected
 
     def _bind(self, payloads: list[bytes]) -> None:
         for payload in payloads:

@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 import msgspec
 
-PROTOCOL_VERSION = 7
+PROTOCOL_VERSION = 8
 _FRAME = struct.Struct("<IB")
 FRAME_HEADER_SIZE = _FRAME.size
 _PUBLISH = struct.Struct("<IBHI")
@@ -21,6 +21,7 @@ _RECORDS = struct.Struct("<IBIB")
 PUBLISH_BODY = struct.Struct("<HI")
 BLOCK_BODY = struct.Struct("<IQ")
 RECORDS_BODY = struct.Struct("<IB")
+_encode_reply = msgspec.msgpack.Encoder().encode
 
 LOG_BATCH_BYTES = 512 * 1024
 """Log bytes replicated per frame and event loop iteration. A frame's last block may exceed this."""
@@ -91,7 +92,7 @@ def control_frame(kind: FrameType, *fields: Any) -> bytes:
 
 def reply_frame(kind: FrameType, reply: msgspec.Struct) -> bytes:
     """Encode a control frame from one of the bodies in `replies`."""
-    body = msgspec.msgpack.encode(reply)
+    body = _encode_reply(reply)
     return _FRAME.pack(1 + len(body), kind) + body
 
 
@@ -152,11 +153,13 @@ class FrameSplitter:
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
         """Return (type, body) for each frame completed by `data`. Raises ProtocolError for a frame over the limit."""
-        self._parts.append(data)
-        self._have += len(data)
-        if self._have < self._need:
-            return []
-        buffer = b"".join(self._parts) if len(self._parts) > 1 else data
+        buffer = data
+        if self._parts:
+            self._parts.append(data)
+            self._have += len(data)
+            if self._have < self._need:
+                return []
+            buffer, self._parts = b"".join(self._parts), []
         frames = []
         start, size = 0, len(buffer)
         self._need = FRAME_HEADER_SIZE
@@ -170,8 +173,8 @@ class FrameSplitter:
                 break
             frames.append((kind, buffer[start + FRAME_HEADER_SIZE : stop]))
             start = stop
-        self._parts = [buffer[start:]] if start < size else []
-        self._have = size - start
+        if start < size:
+            self._parts, self._have = [buffer[start:]], size - start
         return frames
 
 

@@ -8,24 +8,19 @@ executes jobs: files, bytes and indexes are chosen in order on the event loop.
 from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
+
+import msgspec
 
 from exchange.streams.local.storage.disk import Disk
 
 
-class Write(NamedTuple):
-    """Blocks to append to the active segment."""
-
-    block: bytes
-
-
-class Written(NamedTuple):
+class Written(msgspec.Struct, frozen=True, gc=False):
     """A request to sync `size` bytes that `write_inline` has already appended."""
 
     size: int
 
 
-class Seal(NamedTuple):
+class Seal(msgspec.Struct, frozen=True, gc=False):
     """A request to sync and close the active segment, write its index and start the next segment."""
 
     index_path: Path
@@ -34,14 +29,15 @@ class Seal(NamedTuple):
     next_header: bytes
 
 
-class Committed(NamedTuple):
+class Committed(msgspec.Struct, frozen=True, gc=False):
     """The result of a group commit: the bytes synced and the duration of the write and sync."""
 
     size: int
     sync_ns: int
 
 
-Job = Write | Written | Seal
+Job = bytes | Written | Seal
+"""A job of type bytes is a block to append to the active segment."""
 Report = Callable[[Committed | OSError], object]
 _WRITEV_MAX = 512
 
@@ -63,7 +59,7 @@ class Committer:
         self._worker.submit(self._work)
 
     def write_inline(self, blocks: Sequence[bytes]) -> None:
-        """Append blocks on the caller's thread. No submitted Write or Seal may be outstanding.
+        """Append blocks on the caller's thread. No submitted block or Seal may be outstanding.
 
         Raises OSError if the write fails, or if the worker's last sync failed and has not been reported yet.
         """
@@ -106,16 +102,17 @@ class Committer:
         size = 0
         waiting: list[bytes] = []
         for job in jobs:
-            if isinstance(job, Write):
-                waiting.append(job.block)
-                size += len(job.block)
+            if isinstance(job, bytes):
+                waiting.append(job)
+                size += len(job)
             elif isinstance(job, Written):
                 size += job.size
             else:
                 write_all(self._disk, self._descriptor, waiting)
                 waiting = []
                 self._seal(job)
-        write_all(self._disk, self._descriptor, waiting)
+        if waiting:
+            write_all(self._disk, self._descriptor, waiting)
         self._disk.sync(self._descriptor)
         return Committed(size, self._disk.now_ns() - started)
 

@@ -9,7 +9,7 @@ from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
-from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Write, Written, write_file
+from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Written, write_file
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.lineage import LogState, SequencerStart
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
@@ -58,7 +58,11 @@ class Log:
         self._index = loaded.active_index
         self.end = loaded.end
         self.synced = loaded.end
-        self._pending: list[Job] = []
+        self._written = 0
+        """Bytes that `write` has appended since the last commit."""
+        self._unwritten: list[bytes] = []
+        self._sealing: list[Job] = []
+        """The jobs up to and including the last Seal, if a segment was sealed since the last commit."""
         self._submitted_end = loaded.end
         self._worker_write_end = loaded.end
         self._slow_syncs = 0
@@ -122,29 +126,29 @@ class Log:
 
     def commit_now(self) -> None:
         """Write and sync pending blocks before returning. For start-up, before peers are served. Raises OSError."""
-        jobs, self._pending = self._pending, []
-        outcome = self._committer.commit_inline(jobs)
+        outcome = self._committer.commit_inline(self._take_jobs())
         if isinstance(outcome, OSError):
             raise outcome
-        self.synced = self.reader.end = self._submitted_end = self.end
+        self.synced = self.reader.end = self.end
 
     def append(self, block: bytes, header: BlockHeader, runs: Sequence[Run]) -> None:
         """Queue a sealed block for writing. `runs` are the block's runs, in order."""
         if self._index.block_count >= self._limits.segment_blocks or (
-            self.end - self._active.base >= self._limits.segment_bytes
+            self.end - self.reader.segments[-1].base >= self._limits.segment_bytes
         ):
             self._seal()
         self.reader.table.apply(header, block[HEADER_SIZE:] if not runs else b"", runs)
         self._index.add(self.end, header, runs)
         self.end += len(block)
-        self._pending.append(Write(block))
+        self._unwritten.append(block)
 
     def _seal(self) -> None:
         sealed = self._active
         following = Segment(segment_path(sealed.path.parent, sealed.number + 1), sealed.number + 1, self.end)
         index = encode_index(self._index, self.reader.table)
         header = segment_header(following.number, following.base)
-        self._pending.append(Seal(sealed.index_path, index, following.path, header))
+        self._sealing += [*self._unwritten, Seal(sealed.index_path, index, following.path, header)]
+        self._unwritten = []
         self._index = self.reader.roll(following)
 
     def write(self) -> None:
@@ -152,32 +156,30 @@ class Log:
 
         While a segment is being sealed, the committer thread writes them shortly afterwards instead.
         """
-        blocks = [job.block for job in self._pending if isinstance(job, Write)]
-        if not blocks:
+        if not self._unwritten:
             return
-        if self.synced < self._worker_write_end or self._has_pending_seal:
+        if self.synced < self._worker_write_end or self._sealing:
             self.submit()
             return
         try:
-            self._committer.write_inline(blocks)
+            self._committer.write_inline(self._unwritten)
         except OSError as error:
             self.committed(error)
         else:
-            written = [job for job in self._pending if isinstance(job, Written)]
-            self._pending = [*written, Written(sum(map(len, blocks)))]
+            self._written, self._unwritten = self.end - self._submitted_end, []
 
-    @property
-    def _has_pending_seal(self) -> bool:
-        return any(isinstance(job, Seal) for job in self._pending)
+    def _take_jobs(self) -> list[Job]:
+        jobs: list[Job] = [Written(self._written), *self._sealing, *self._unwritten]
+        self._written, self._sealing, self._unwritten = 0, [], []
+        self._submitted_end = self.end
+        return jobs
 
     def submit(self) -> None:
         """Pass the pending jobs to the committer thread."""
-        if self._pending:
-            if not all(isinstance(job, Written) for job in self._pending):
+        if self._submitted_end < self.end:
+            if self._unwritten:
                 self._worker_write_end = self.end  # `write` must not overtake it
-            self._committer.submit(self._pending)
-            self._pending = []
-            self._submitted_end = self.end
+            self._committer.submit(self._take_jobs())
 
     @property
     def can_commit_inline(self) -> bool:
@@ -190,12 +192,10 @@ class Log:
 
     def commit(self) -> None:
         """Sync pending blocks: inline if that is fast, otherwise on the committer thread."""
-        if not self._pending or not self.can_commit_inline or self._has_pending_seal:
+        if self._submitted_end < self.end and self.can_commit_inline and not self._sealing:
+            self._on_committed(self._committer.commit_inline(self._take_jobs()))
+        else:
             self.submit()
-            return
-        jobs, self._pending = self._pending, []
-        self._submitted_end = self.end
-        self._on_committed(self._committer.commit_inline(jobs))
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, Committed):

@@ -93,8 +93,13 @@ class LogTable:
         if partition is None or header.first > partition.end or header.first < partition.end:
             raise TableError(f"block at position {header.first} of partition {header.partition} is out of sequence")
         for run in runs:
-            self._apply_run(partition, run)
-        partition.end = header.end
+            stream = partition.streams.get(run.stream)
+            if stream is None or stream.end < run.first or stream.end > run.first:
+                raise TableError(f"run at stream position {run.first} of stream {run.stream} is out of sequence")
+            stream.end = run.end
+            if run.stream == BINDING_NUMBER:
+                self._apply_bindings(partition, run)
+        partition.end = End(header.first + header.record_count)
         partition.sequencing_time = header.sequencing_time
 
     def _apply_epoch(self, header: BlockHeader, body: bytes) -> None:
@@ -109,18 +114,13 @@ class LogTable:
         if self.starts[-1:] != [start]:
             self.starts.append(start)
 
-    def _apply_run(self, partition: PartitionTable, run: Run) -> None:
-        stream = partition.streams.get(run.stream)
-        if stream is None or stream.end < run.first or stream.end > run.first:
-            raise TableError(f"run at stream position {run.first} of stream {run.stream} is out of sequence")
-        stream.end = run.end
-        if run.stream == BINDING_NUMBER:
-            for payload in run.payloads():
-                named = decode_binding(payload)
-                if isinstance(named, StreamOwned):
-                    partition.streams[named.number].fencing_token = named.fencing_token
-                else:
-                    partition.streams[named.number] = StreamTable(named.name, named.number, StreamEnd(0))
+    def _apply_bindings(self, partition: PartitionTable, run: Run) -> None:
+        for payload in run.payloads():
+            named = decode_binding(payload)
+            if isinstance(named, StreamOwned):
+                partition.streams[named.number].fencing_token = named.fencing_token
+            else:
+                partition.streams[named.number] = StreamTable(named.name, named.number, StreamEnd(0))
 
     def to_fields(self) -> list[Any]:
         """Convert the table to arrays for msgpack."""
@@ -194,16 +194,17 @@ class SegmentIndex:
     def add(self, offset: int, header: BlockHeader, runs: Iterable[Run]) -> None:
         """Index the block at log offset `offset`."""
         self.block_count += 1
+        end = offset + header.size
         positions = self._partitions.get(header.partition)
         if positions is None:
             positions = self._partitions[header.partition] = _SparseIndex()
-        positions.add(header.first, offset, offset + header.size)
+        positions.add(header.first, offset, end)
         for run in runs:
             key = (header.partition, run.stream)
             positions = self._streams.get(key)
             if positions is None:
                 positions = self._streams[key] = _SparseIndex()
-            positions.add(run.first, offset, offset + header.size)
+            positions.add(run.first, offset, end)
 
     def position_offset(self, partition: int, position: Position) -> int | None:
         """Return a log offset at or before the block containing `position`, or None if it precedes this segment."""

@@ -132,9 +132,11 @@ class Recorder:
         self.ends: dict[str, StreamEnd] = {}
         self._moved = asyncio.Event()
 
-    def subscribe(self, client: StreamClient, partition: str = "sym-1", interval_ms: int = 0) -> "Recorder":
+    def subscribe(
+        self, client: StreamClient, partition: str = "sym-1", interval_ms: int = 0, replica_group: str = ""
+    ) -> "Recorder":
         self.subscription = client.subscribe(
-            partition, self, self.level, self.first, self.streams, self.wants, interval_ms
+            partition, self, self.level, self.first, self.streams, self.wants, interval_ms, replica_group
         )
         return self
 

@@ -1,5 +1,7 @@
 """The appender: positions, blocks, replicas."""
 
+import pytest
+
 from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from exchange.streams.local.appender import Appender, Gap
 from exchange.streams.local.protocol.block import HEADER_SIZE, make_run, parse_runs
@@ -98,17 +100,27 @@ def test_appender_resumes_at_the_log_end() -> None:
     assert table.cut_after(Epoch(2)) is None
 
 
-def test_diverging_replicas_are_detected() -> None:
+@pytest.mark.parametrize(
+    ("standby_runs", "differing_at"),
+    [
+        ([(0, b"u", b"v"), (2, b"w"), (3, b"x", b"y")], None),
+        ([(0, b"u", b"v"), (2, b"?"), (3, b"x", b"y")], 2),
+        ([(0, b"u", b"v", b"w", b"x", b"y")], None),
+        ([(0, b"u", b"v", b"w", b"x", b"?")], 0),
+        ([(0, b"u"), (1, b"v", b"w", b"x"), (4, b"y")], None),
+        ([(0, b"?"), (1, b"v", b"w", b"x"), (4, b"y")], 0),
+        ([(2, b"w", b"x", b"y", b"z")], None),
+        ([(2, b"w", b"x", b"?", b"z")], 2),
+        ([(0, b"u"), (3, b"x", b"y")], None),
+        ([(1, b"v"), (2, b"?")], 2),
+    ],
+)
+def test_replicas_are_compared_however_they_group_records(standby_runs: list[tuple], differing_at: int | None) -> None:
     appender = appender_at()
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None
-    appender.publish(tape, "a", run(0, b"x", b"y"))
-    appender.publish(tape, "b", run(0, b"x", b"y"))
-    appender.publish(tape, "b", run(2, b"z"))
-    appender.publish(tape, "a", run(2, b"z", b"more"))
-    assert tape.differing_at is None
-    appender.publish(tape, "b", run(3, b"other"))
-    assert tape.differing_at is None, "a run with other bounds is not compared"
-    appender.publish(tape, "a", run(4, b"q"))
-    appender.publish(tape, "b", run(4, b"p"))
-    assert tape.differing_at == 4
+    for lead_run in (run(0, b"u", b"v"), run(2, b"w"), run(3, b"x", b"y")):
+        appender.publish(tape, "a", lead_run)
+    for standby_run in standby_runs:
+        appender.publish(tape, "b", run(*standby_run))
+    assert tape.differing_at == differing_at

@@ -10,7 +10,7 @@ from exchange.streams.api import Publication, ReadGapError, StreamClient
 from exchange.streams.levels import COMMITTED_1, SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.appender import Appender
-from exchange.streams.local.protocol.block import make_run
+from exchange.streams.local.protocol.block import filter_block, make_run
 from exchange.streams.local.protocol.block_reader import BlockReader
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_table import PartitionTable
@@ -136,7 +136,8 @@ def test_reader_detects_a_gap_within_a_stream() -> None:
     first, second, third, fourth = blocks_of("a", "b", "a", "a")
     reader = BlockReader("sym-1", Position(0))
     reader.on_subscribed(Epoch(1), Position(0), [])
-    assert [run[:3] for block in (first, second) for run in reader.read(block, Position(0))] == [
+    runs = reader.read(first, Position(0)) + reader.read(second, Position(0))
+    assert [(run.stream, run.position, run.first) for run in runs] == [
         ("streams", 0, 0), ("a", 1, 0), ("streams", 2, 1), ("b", 3, 0),
     ]  # fmt: skip
     with pytest.raises(ReadGapError, match="sym-1 a: got position 2, expected 1"):
@@ -152,8 +153,9 @@ def test_newly_bound_stream_must_start_at_position_0() -> None:
     first, _, third = blocks_of("a", "b", "a")
     reader = BlockReader("sym-1", Position(0))
     reader.on_subscribed(Epoch(1), Position(0), [])
-    bound_only = next(iter(reader.read(first, Position(0))))
-    assert bound_only.stream == "streams"
+    bindings_only = filter_block(first, frozenset({0}))
+    assert bindings_only is not None
+    assert [run.stream for run in reader.read(bindings_only, Position(0))] == ["streams"]
     reader.on_subscribed(Epoch(1), Position(1), [(1, "a", End(0))])  # type: ignore[list-item]
     with pytest.raises(ReadGapError, match="sym-1 a: got position 1, expected 0"):
         list(reader.read(third, Position(1)))

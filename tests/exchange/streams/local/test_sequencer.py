@@ -147,7 +147,7 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
     [
         (b"\xff\xff\xff\x7f\x01", "a frame of 2147483647 bytes is outside 1 to frame_bytes 16777216"),
         (b"GET / HTTP/1.1\r\n\r\n", "a frame of 542393671 bytes is outside 1 to frame_bytes 16777216"),
-        (control_frame(FrameType.HELLO, 1, "writer", None), "protocol version 1 is not 7"),
+        (control_frame(FrameType.HELLO, 1, "writer", None), "protocol version 1 is not 8"),
         (control_frame(FrameType.HELLO, PROTOCOL_VERSION, "nobody", None), "process 'nobody' is not configured"),
         (control_frame(FrameType.OPEN, 1, "sym-1", "tape", None), "the first frame is not HELLO"),
         (b"\x02\x00\x00\x00\x01\xc1", "a control frame is not msgpack: FormatError"),
@@ -157,19 +157,19 @@ HELLO = control_frame(FrameType.HELLO, PROTOCOL_VERSION, "writer", None)
         (HELLO + publish_frame(1, 7, []), "PUBLISH for epoch 7 received in epoch 1"),
         (HELLO + control_frame(FrameType.OPEN, 1, "sym-9", "tape", None), "partition 'sym-9' is not hosted here"),
         (
-            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 7, None, 0, 0),
+            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 7, None, 0, 0, ""),
             "level 7 exceeds the number of committers",
         ),
         (
-            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", "0", 0, None, 0, 0),
+            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", "0", 0, None, 0, 0, ""),
             "field 2 of a control frame is a str",
         ),
         (
-            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", -1, 0, None, 0, 0),
+            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", -1, 0, None, 0, 0, ""),
             "field 2 of a control frame is negative",
         ),
         (
-            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 0, [["tape"]], 0, 0),
+            HELLO + control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, 0, [["tape"]], 0, 0, ""),
             "a stream name in SUBSCRIBE is not a string",
         ),
         (HELLO + control_frame(FrameType.READ, 1, "sym-1", "tape", 1.5, 1), "field 3 of a control frame is a float"),

@@ -86,13 +86,13 @@ async def test_blocks_of_ignored_streams_are_not_sent(tmp_path: Path, level: int
 
 def count_blocks(reading: StreamClient) -> list[bytes]:
     sent: list[bytes] = []
-    handle = reading._handlers[FrameType.BLOCK]
+    handle = reading._on_block
 
     def counted(body: bytes) -> None:
         sent.append(body)
         handle(body)
 
-    reading._handlers[FrameType.BLOCK] = counted
+    reading._on_block = counted
     return sent
 
 
@@ -134,7 +134,7 @@ async def test_ignore_rejects_unknown_subscriptions_and_streams(
 ) -> None:
     async with sequencer(tmp_path):
         raw = await RawClient.connect(tmp_path)
-        raw.writer.write(control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, SEQUENCED, None, 0, 0))
+        raw.writer.write(control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, SEQUENCED, None, 0, 0, ""))
         raw.writer.write(control_frame(FrameType.IGNORE, number, streams))
         assert await raw.until(FrameType.REJECTED) == (reason,)
         raw.writer.close()
@@ -143,7 +143,7 @@ async def test_ignore_rejects_unknown_subscriptions_and_streams(
 async def test_subscription_number_must_fit_32_bits(tmp_path: Path) -> None:
     async with sequencer(tmp_path):
         raw = await RawClient.connect(tmp_path)
-        raw.writer.write(control_frame(FrameType.SUBSCRIBE, 2**32, "sym-1", None, SEQUENCED, None, 0, 0))
+        raw.writer.write(control_frame(FrameType.SUBSCRIBE, 2**32, "sym-1", None, SEQUENCED, None, 0, 0, ""))
         assert await raw.until(FrameType.REJECTED) == ("subscription 4294967296 is above 4294967295",)
         raw.writer.close()
 
@@ -167,7 +167,7 @@ async def test_filtered_reader_is_not_delayed_by_other_streams(tmp_path: Path) -
         await write_history(running, writer, 100)
         raw = await RawClient.connect(tmp_path)
         await raw.until(FrameType.WELCOME)
-        raw.writer.write(control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, COMMITTED_1, ["orders/A/1"], 0, 0))
+        raw.writer.write(control_frame(FrameType.SUBSCRIBE, 1, "sym-1", 0, COMMITTED_1, ["orders/A/1"], 0, 0, ""))
         while b"order" not in (await raw.until(FrameType.BLOCK))[0]:
             pass
         (peer,) = (peer for peer in running.peers if peer.process == "observer")

@@ -51,7 +51,7 @@ def test_tail_of_run_keeps_the_last_records(skip: int) -> None:
     tail = tail_of_run(RUN_OF_THREE, skip)
     assert tail.payloads() == payloads[skip:]
     assert tail.first == 5 + skip
-    assert next(parse_runs(tail.data)) == tail
+    assert parse_runs(tail.data)[0] == tail
 
 
 def test_any_flipped_bit_is_detected() -> None:

@@ -14,7 +14,7 @@ from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position,
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import checked_header, make_run, parse_runs, place_run, seal_block
-from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Write
+from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
 from exchange.streams.local.storage.disk import DISK, Disk, Worker
 from exchange.streams.local.storage.log import Log, create_segment
 from exchange.streams.local.storage.log_reader import LogReader, load_log, open_log
@@ -100,7 +100,7 @@ class BrokenDisk(Disk):
 def test_write_fails_after_an_unreported_sync_failure(tmp_path: Path) -> None:
     reported: SimpleQueue[Committed | OSError] = SimpleQueue()
     committer = Committer(tmp_path / "segment", reported.put, BrokenDisk())
-    committer.submit([Write(b"first")])
+    committer.submit([b"first"])
     error = reported.get(timeout=10)
     with pytest.raises(OSError, match="broken") as raised:
         committer.write_inline([b"second"])
@@ -322,7 +322,7 @@ def test_missing_first_or_middle_segment_is_rejected(tmp_path: Path, missing: in
 def test_full_disk_is_reported_without_retry() -> None:
     outcomes: list[Committed | OSError] = []
     committer = Committer(Path("/dev/full"), outcomes.append, DISK)
-    committer.submit([Write(b"x" * 100)])
+    committer.submit([b"x" * 100])
     committer.stop()
     (outcome,) = outcomes
     assert isinstance(outcome, OSError)
