@@ -56,10 +56,12 @@ class StatusPoller:
         await asyncio.gather(*(self._poll(name) for name in self.latest))
 
     async def _poll_one_forever(self, name: str) -> None:
+        # The polls are spread over the interval. Together they would keep the CPUs from orders for milliseconds.
+        first_due = time.monotonic() + INTERVAL_S * list(self.latest).index(name) / len(self.latest)
         while True:
             await self._poll(name)
-            # All polls start at the same instants, so that they share wake-ups.
-            await asyncio.sleep(INTERVAL_S * (round(time.monotonic() / INTERVAL_S) + 1) - time.monotonic())
+            intervals = round((time.monotonic() - first_due) / INTERVAL_S) + 1
+            await asyncio.sleep(first_due + intervals * INTERVAL_S - time.monotonic())
 
     async def _poll(self, name: str) -> None:
         try:
