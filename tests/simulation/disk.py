@@ -26,13 +26,22 @@ class File:
     """File contents, of which the first `synced` bytes are durable.
 
     `before` holds the contents that a crash may restore after an unsynced truncation. `dropped` is the byte range of a
-    failed sync: the kernel marks those pages clean and never writes them out.
+    failed sync: the kernel marks those pages clean and never writes them out. `zeros` preallocated bytes follow `data`.
     """
 
     data: bytearray = field(default_factory=bytearray)
     synced: int = 0
     before: bytes | None = None
     dropped: tuple[int, int] | None = None
+    zeros: int = 0
+
+    def write(self, data: bytes) -> None:
+        self.data += data
+        self.zeros = max(0, self.zeros - len(data))
+
+    def seek_end(self) -> None:
+        """Make the preallocated zeros part of the contents."""
+        self.write(bytes(self.zeros))
 
     def sync(self) -> None:
         self.synced = len(self.data)
@@ -49,6 +58,7 @@ class File:
             self.dropped = None
 
     def cut(self, size: int) -> None:
+        self.seek_end()
         if size < self.synced:
             self.before = bytes(self.data[: self.synced])
             self.synced = size
@@ -63,10 +73,10 @@ class File:
             self.data[first:last] = bytes(last - first)
             self.dropped = None
         if self.before is not None and rng.random() < 0.5:
-            self.data = bytearray(self.before)
+            self.data, self.zeros = bytearray(self.before), 0
             self.sync()
             return None
-        tail = len(self.data) - self.synced
+        tail, size = len(self.data) - self.synced, len(self.data) + self.zeros
         if not tail:
             return None
         loss = rng.choice(("lost", "torn", "flipped", "zeroed"))
@@ -77,6 +87,8 @@ class File:
                 self.data[self.synced + rng.randrange(kept)] ^= 1 << rng.randrange(8)
         if loss == "zeroed":
             self.data += bytes(tail - kept)
+        if self.zeros:
+            self.zeros = rng.choice((0, size - len(self.data)))
         self.sync()
         return loss
 
@@ -205,6 +217,7 @@ class SimulatedDisk(Disk):
         self._operate()
         if path not in self._storage.names:
             self._storage.name(None, path, File())
+        self._storage.names[path].seek_end()
         return self._open(path, self._storage.names[path])
 
     def create(self, path: Path) -> int:
@@ -216,7 +229,7 @@ class SimulatedDisk(Disk):
         file, data = self._descriptors[descriptor].file, b"".join(pieces)
         inject = self._storage.pop_due_fault() if self._process.alive else None
         if inject is not None:
-            file.data += data[: self._process.world.rng.randrange(len(data) + 1)]
+            file.write(data[: self._process.world.rng.randrange(len(data) + 1)])
             inject()
         if not self._process.alive:
             raise KilledError
@@ -224,8 +237,19 @@ class SimulatedDisk(Disk):
             raise OSError(errno.ENOSPC, "No space left on device")
         written = data[: self._storage.room]
         self._storage.room -= len(written)
-        file.data += written
+        file.write(written)
         return len(written)
+
+    def preallocate(self, descriptor: int, size: int) -> int:
+        self._operate()
+        if self._storage.room <= 0:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        zeros = self._descriptors[descriptor].file.zeros = min(size, self._storage.room)
+        return zeros
+
+    def trim(self, descriptor: int) -> None:
+        self._operate()
+        self._descriptors[descriptor].file.zeros = 0
 
     def overwrite(self, path: Path, offset: int, data: bytes) -> None:
         self._operate()
@@ -268,10 +292,11 @@ class SimulatedDisk(Disk):
         )
 
     def size(self, path: Path) -> int:
-        return len(self._file(path).data)
+        return len(self._file(path).data) + self._file(path).zeros
 
     def read(self, path: Path, offset: int = 0, size: int = -1) -> bytes:
-        data = self._file(path).data
+        file = self._file(path)
+        data = file.data + bytes(file.zeros) if size < 0 or offset + size > len(file.data) else file.data
         return bytes(data[offset:] if size < 0 else data[offset : offset + size])
 
     def _file(self, path: Path) -> File:

@@ -7,6 +7,7 @@ executes jobs: files, bytes and indexes are chosen in order on the event loop.
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -40,6 +41,8 @@ Job = bytes | Written | Seal
 """A job of type bytes is a block to append to the active segment."""
 Report = Callable[[Committed | OSError], object]
 _WRITEV_MAX = 512
+_PREALLOCATED_BYTES = 64 * 1024
+"""Zeros written ahead of small writes, so that most syncs need not update the file's metadata (decision 63)."""
 
 
 class Committer:
@@ -48,6 +51,7 @@ class Committer:
     def __init__(self, path: Path, report: Report, disk: Disk) -> None:
         self._disk = disk
         self._descriptor = disk.append(path)
+        self._preallocated = 0
         self._report = report
         self._submitted: deque[list[Job]] = deque()
         self._failed: OSError | None = None
@@ -66,7 +70,7 @@ class Committer:
         if self._failed is not None:
             raise self._failed
         try:
-            write_all(self._disk, self._descriptor, blocks)
+            self._append(blocks)
         except OSError as error:
             self._failed = error
             raise
@@ -88,6 +92,9 @@ class Committer:
     def stop(self) -> None:
         """Finish the queued jobs, sync and close."""
         self._worker.finish()
+        if self._failed is None:
+            with suppress(OSError):  # the next start removes the zeros otherwise
+                self._trim()
         self._disk.close(self._descriptor)
 
     def _work(self) -> None:
@@ -108,15 +115,26 @@ class Committer:
             elif isinstance(job, Written):
                 size += job.size
             else:
-                write_all(self._disk, self._descriptor, waiting)
+                self._append(waiting)
                 waiting = []
                 self._seal(job)
         if waiting:
-            write_all(self._disk, self._descriptor, waiting)
+            self._append(waiting)
         self._disk.sync(self._descriptor)
         return Committed(size, self._disk.now_ns() - started)
 
+    def _append(self, blocks: Sequence[bytes]) -> None:
+        size = write_all(self._disk, self._descriptor, blocks)
+        self._preallocated = max(0, self._preallocated - size)
+        if not self._preallocated and size < _PREALLOCATED_BYTES // 4:  # large groups need few syncs anyway
+            self._preallocated = self._disk.preallocate(self._descriptor, _PREALLOCATED_BYTES)
+
+    def _trim(self) -> None:
+        self._disk.trim(self._descriptor)
+        self._preallocated = 0
+
     def _seal(self, job: Seal) -> None:
+        self._trim()
         self._disk.sync(self._descriptor)
         write_file(self._disk, job.index_path, job.index_bytes)
         # Written atomically, because a torn segment header would prevent the next start.
@@ -127,13 +145,14 @@ class Committer:
         self._descriptor = following
 
 
-def write_all(disk: Disk, descriptor: int, pieces: Sequence[bytes]) -> None:
-    """Write all of `pieces`, retrying short writes. Raises OSError."""
-    for start in range(0, len(pieces), _WRITEV_MAX):
-        group = pieces[start : start + _WRITEV_MAX]
-        rest = sum(map(len, group)) - disk.write(descriptor, group)
-        if rest:
-            _write_rest(disk, descriptor, b"".join(group)[-rest:])
+def write_all(disk: Disk, descriptor: int, pieces: Sequence[bytes]) -> int:
+    """Write all of `pieces`, retrying short writes, and return their size. Raises OSError."""
+    if len(pieces) > _WRITEV_MAX:
+        pieces = [b"".join(pieces)]
+    size = sum(map(len, pieces))
+    if size and (written := disk.write(descriptor, pieces)) < size:
+        _write_rest(disk, descriptor, b"".join(pieces)[written:])
+    return size
 
 
 def _write_rest(disk: Disk, descriptor: int, rest: bytes) -> None:

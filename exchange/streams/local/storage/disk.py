@@ -60,8 +60,10 @@ class Disk:
         return descriptor
 
     def append(self, path: Path) -> int:
-        """Open a file for appending."""
-        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+        """Open a file for writing at its current end."""
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)  # O_APPEND would skip preallocated space
+        os.lseek(descriptor, 0, os.SEEK_END)
+        return descriptor
 
     def create(self, path: Path) -> int:
         """Create or truncate a file and open it for writing."""
@@ -70,6 +72,14 @@ class Disk:
     def write(self, descriptor: int, pieces: Sequence[bytes]) -> int:
         """Write up to 512 buffers in order. Return the number of bytes written, which may be short."""
         return os.writev(descriptor, pieces)
+
+    def preallocate(self, descriptor: int, size: int) -> int:
+        """Write zeros for later writes to replace. Return the number of bytes, which may be below `size`."""
+        return os.pwrite(descriptor, bytes(size), os.lseek(descriptor, 0, os.SEEK_CUR))
+
+    def trim(self, descriptor: int) -> None:
+        """Remove the preallocated space that has not been written."""
+        os.ftruncate(descriptor, os.lseek(descriptor, 0, os.SEEK_CUR))
 
     def overwrite(self, path: Path, offset: int, data: bytes) -> None:
         """Overwrite existing bytes of a file at `offset`."""

@@ -239,6 +239,8 @@ def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
     disk, segment = loaded.disk, loaded.segments[-1]
     if loaded.torn is not None:
         _truncate_segment(disk, segment, loaded.torn.offset, "torn")
+    else:
+        disk.truncate(segment.path, SEGMENT_HEADER_SIZE + loaded.end - segment.base)  # removes preallocated space
     unsynced_from = SEGMENT_HEADER_SIZE + loaded.synced - segment.base if loaded.synced > segment.base else 0
     disk.overwrite(segment.path, unsynced_from, disk.read(segment.path, unsynced_from))
     _sync_segment(disk, segment)

@@ -23,6 +23,8 @@ from exchange.streams.local.storage.segment import (
     Segment,
     damage_is_torn_tail,
     encode_index,
+    is_block_start,
+    is_preallocated,
     list_segments,
     load_index,
     read_blocks,
@@ -125,7 +127,13 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
             loaded.end = offset + header.size
             loaded.synced = header.synced
     except DamagedBlockError as error:
-        if not damage_is_torn_tail(loaded.disk, segment, loaded.end):
+        if is_preallocated(loaded.disk, segment, loaded.end):
+            return
+        is_torn = damage_is_torn_tail(loaded.disk, segment, loaded.end)
+        # Checked last: a running writer may have replaced the zeros since they were read, and synced further blocks.
+        if is_block_start(loaded.disk, segment, loaded.end):
+            return
+        if not is_torn:
             raise LogError(f"{segment.path}: damaged at log offset {loaded.end}: {error}") from error
         loaded.torn = TornTail(segment, loaded.end, str(error))
     except ValueError as error:

@@ -56,7 +56,7 @@ class Segment:
         return archive_path(self.path)
 
     def size(self, disk: Disk) -> int:
-        """Return the current size of the segment's blocks in bytes."""
+        """Return the size in bytes without the header. In the active segment, it includes preallocated space."""
         return max(0, SegmentBytes(disk, self.path).size - SEGMENT_HEADER_SIZE)
 
 
@@ -173,6 +173,20 @@ def read_blocks(
         if partition is not None:
             following = skip_other_partitions(buffer, following, partition)
         start, offset = following, offset + following - start
+
+
+def is_preallocated(disk: Disk, segment: Segment, offset: int) -> bool:
+    """Return whether a segment has only zeros from log offset `offset` to its end."""
+    rest = SegmentBytes(disk, segment.path).read(SEGMENT_HEADER_SIZE + offset - segment.base, segment.size(disk))
+    return rest.count(0) == len(rest)
+
+
+def is_block_start(disk: Disk, segment: Segment, offset: int) -> bool:
+    """Return whether an intact block starts at log offset `offset`."""
+    try:
+        return any(read_blocks(disk, segment, offset, offset + 1))
+    except DamagedBlockError:
+        return False
 
 
 def damage_is_torn_tail(disk: Disk, segment: Segment, offset: int) -> bool:

@@ -27,7 +27,7 @@ from exchange.streams.local.storage.segment import list_segments
 from operations.config.loader import load_venue
 from operations.config.process_plan import access_table
 from tests.exchange.clearing.partition import START_TIME
-from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, until
+from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, until, written_size
 from tests.operations.venues import LEDGER
 
 PARTITIONS = ("clearing", "command", "state")
@@ -82,7 +82,7 @@ class LedgerVenue:
     def suspend_settling(self) -> None:
         self._disk.may_sync.clear()
         self._segment = max(self.directory.glob("log/segment-*.log"))
-        self._settled_size = self._segment.stat().st_size
+        self._settled_size = written_size(self._segment)
 
     def resume_settling(self) -> None:
         self._disk.may_sync.set()

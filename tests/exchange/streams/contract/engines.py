@@ -9,7 +9,7 @@ from typing import Protocol
 from exchange.hosting.history import open_history
 from exchange.streams.api import History, StreamClient
 from exchange.streams.limits import StreamLimits
-from tests.exchange.streams.local.harness import HeldDisk, client, sequencer
+from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, written_size
 
 
 class Engine(Protocol):
@@ -61,7 +61,7 @@ class LocalEngine:
     def suspend_settling(self) -> None:
         self._disk.may_sync.clear()
         self._segment = max(self._directory.glob("log/segment-*.log"))
-        self._settled_size = self._segment.stat().st_size
+        self._settled_size = written_size(self._segment)
 
     def resume_settling(self) -> None:
         self._disk.may_sync.set()

@@ -20,6 +20,8 @@ from exchange.streams.local.replication.repair import mark_as_run, repair
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer
 from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log_reader import load_log
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 
 ACCESS = (
     Access("writer", "sym-1", ("*",), ("tape", "orders/*")),
@@ -94,6 +96,12 @@ async def committer(
         server.close()
         follower.close()
         await asyncio.sleep(0)
+
+
+def written_size(segment: Path) -> int:
+    """Return the size of a log's active segment file without its preallocated space."""
+    loaded = load_log(segment.parent)
+    return SEGMENT_HEADER_SIZE + loaded.end - loaded.segments[-1].base
 
 
 class HeldDisk(Disk):

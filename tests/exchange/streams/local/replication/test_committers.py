@@ -17,7 +17,7 @@ from exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from exchange.streams.local.replication.repair import LogLostError
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import open_log
-from tests.exchange.streams.local.harness import Recorder, client, committer, sequencer, until
+from tests.exchange.streams.local.harness import Recorder, client, committer, sequencer, until, written_size
 from tests.exchange.streams.local.storage.test_log import DeferredDisk, FullDisk
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk
 
@@ -181,7 +181,7 @@ async def test_stale_tail_is_truncated_and_saved(tmp_path: Path) -> None:
     async with committer(data, "two") as follower:
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"A")
-            surviving_size = segment.stat().st_size
+            surviving_size = written_size(segment)
             await publish(writer, b"lost with the machine")
             await until(lambda: running.appenders["sym-1"].committed == [3, 3])
         written = segment.read_bytes()
@@ -207,7 +207,7 @@ async def test_committer_fails_if_it_cannot_truncate_a_stale_tail(tmp_path: Path
     segment = data / "log" / "segment-00000001.log"
     async with committer(data, "two", FailingTruncateDisk()) as follower:
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
-            surviving_size = segment.stat().st_size
+            surviving_size = written_size(segment)
             await publish(writer, b"lost with the machine")
             await until(lambda: running.appenders["sym-1"].committed == [2, 2])
         os.truncate(segment, surviving_size)

@@ -1,5 +1,6 @@
 """The log: synced data survives any crash, torn tails are truncated, and damage is rejected."""
 
+import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import product
@@ -90,6 +91,46 @@ def test_read_concurrent_with_a_sync_has_no_gaps(tmp_path: Path) -> None:
     assert tape_of(tmp_path) == [b"A", b"B", b"C", b"D"]
 
 
+def test_preallocated_space_is_not_a_torn_tail_and_is_removed(tmp_path: Path) -> None:
+    running, killed = tmp_path / "running", tmp_path / "killed"
+    writer = LogWriter(running)
+    writer.bind(1, "tape")
+    writer.write(1, b"A")
+    writer.log.commit()
+    assert segment_path(running / "log", 1).stat().st_size == 65_616
+    assert tape_of(running) == [b"A"]
+    shutil.copytree(running, killed)
+    writer.close()
+    assert segment_path(running / "log", 1).stat().st_size == 257
+
+    restarted = LogWriter(killed)
+    restarted.write(1, b"B")
+    restarted.close()
+    assert restarted.log.torn is None
+    assert tape_of(killed) == [b"A", b"B"]
+
+
+def test_reader_is_not_confused_by_blocks_that_replace_the_zeros_it_has_read(tmp_path: Path) -> None:
+    writer = LogWriter(tmp_path)
+    writer.bind(1, "tape")
+    writer.log.commit()
+
+    class RacingDisk(Disk):
+        """Lets the writer commit two more blocks after each read."""
+
+        def read(self, path: Path, offset: int = 0, size: int = -1) -> bytes:
+            data = super().read(path, offset, size)
+            for _ in range(2):
+                writer.write(1, b"A")
+                writer.log.commit()
+            return data
+
+    loaded = load_log(tmp_path / "log", RacingDisk())
+    writer.close()
+    assert loaded.torn is None
+    assert loaded.end < writer.log.end
+
+
 class BrokenDisk(Disk):
     """A disk on which writes succeed and syncs fail."""
 
@@ -106,7 +147,7 @@ def test_write_fails_after_an_unreported_sync_failure(tmp_path: Path) -> None:
         committer.write_inline([b"second"])
     assert raised.value is error
     committer.stop()
-    assert (tmp_path / "segment").read_bytes() == b"first"
+    assert (tmp_path / "segment").read_bytes().rstrip(b"\0") == b"first"
 
 
 class DeferredWorker(Worker):
