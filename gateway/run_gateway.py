@@ -201,6 +201,8 @@ class Gateway:
                 continue
             now = instant()
             detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values()]
+            for detector in detectors:
+                detector.reopen_recovered(now.wall, now.monotonic)
             stalled = sorted({name for each in detectors for name in each.stalled_partitions(now.monotonic)})
             if stalled and stalled != self._stalled_partitions:
                 log.error("gate closed", stalled_partitions=stalled, limit="stall_timeout_ms")
@@ -254,6 +256,8 @@ class Gateway:
             await dispatcher.ready.wait()
         if self._opening:
             await asyncio.wait(self._opening.values())
+        for dispatcher in list(self._dispatchers.values()):
+            await dispatcher.read_stored_heartbeats(list(self._references))
         # A gateway that starts during a stall must not accept orders.
         # A detector's timeout starts at its first check, so this test must not short-circuit.
         while False in [each.stalls.is_initialized(instant().monotonic) for each in self._dispatchers.values()]:  # noqa: ASYNC110

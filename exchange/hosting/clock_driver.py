@@ -26,20 +26,24 @@ class ClockDriver:
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
+        await self._writer.wait_open()
+        if self._writer.end == 0:  # gateways of a new venue wait for this tick, and it cannot shorten any period
+            self._clock.between_ticks(self._writer.end)
+            await self._tick()
         while True:
-            await self._writer.wait_open()
             self._clock.between_ticks(self._writer.end)
             await asyncio.sleep((self._interval_ns - time.time_ns() % self._interval_ns + _TIMER_ERROR_NS) / 1e9)
-            if self._writer.is_open:  # ticks are not queued while the sequencer is unreachable
-                self._tick()
-            await asyncio.sleep(self._interval_ns / 2e9)
+            await self._tick()
 
-    def _tick(self) -> None:
+    async def _tick(self) -> None:
+        """Publish a tick, and wait half an interval. One tick on reconnecting replaces all those due in an outage."""
+        await self._writer.wait_open()
         position = self._clock.tick(self._writer.end)
         if position is not None:
             self._ticked_ns = time.monotonic_ns()
             self._writer.continue_from(position)
             self._writer.stage([TICK_PAYLOAD])
+        await asyncio.sleep(self._interval_ns / 2e9)
 
     def status(self) -> DecoderStatus:
         """Return the clock's status. `position` is the end of its stream."""

@@ -24,7 +24,7 @@ class Clock:
     def tick(self, end: StreamEnd) -> StreamPosition | None:
         """Return the position at which to publish this tick, given the current stream `end`.
 
-        Returns None if no end has been observed yet, or if a new epoch truncated the stream below the observed end. The
-        next tick then continues from the surviving end.
+        Returns None if no end has been observed yet. If a new epoch truncated the stream below the observed end, the
+        tick continues from the surviving end.
         """
-        return None if self._observed_end is None or self._observed_end > end else StreamPosition(self._observed_end)
+        return None if self._observed_end is None else StreamPosition(min(self._observed_end, end))

@@ -8,15 +8,15 @@ gateway.sessions.replayer.
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import NamedTuple, Protocol
 
 import msgspec
 
-from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderReport
 from exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
@@ -28,7 +28,7 @@ from exchange.records.trading.user_feed import (
     feed_heartbeat_stream,
     user_stream,
 )
-from exchange.streams.api import ReadGapError, ReadRun, StreamClient
+from exchange.streams.api import LogError, ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.telemetry.status import ReaderStatus
 from gateway.clock import instant
@@ -185,6 +185,18 @@ class ReportDispatcher:
         partition = feed.symbol_partition_name
         if feed.name == user_stream(partition, ALL_PARTICIPANTS):  # projections repeat heartbeats, possibly much later
             self.stalls.on_heartbeat(partition, tick_time, sequencing_time, time.monotonic_ns())
+
+    async def read_stored_heartbeats(self, symbol_partitions: Iterable[str]) -> None:
+        """Pass each partition's last heartbeat to the stall detector, so that a start need not wait for a tick."""
+        for partition in symbol_partitions:
+            feed = self._feeds.get(user_stream(partition, ALL_PARTICIPANTS))
+            if feed is None or not feed.end:
+                continue
+            with suppress(ConnectionError, LogError):  # the next heartbeat serves as well
+                batch = await self.client.read_stream(self.partition, feed.name, StreamPosition(feed.end - 1))
+                if batch.payloads and isinstance(heartbeat := decode_user_feed(batch.payloads[-1]), FeedHeartbeat):
+                    now = instant()
+                    self.stalls.on_stored_heartbeat(partition, heartbeat.sequencing_time, now.wall, now.monotonic)
 
     def on_level(self, end: End) -> None:
         """Finish a block, with one write for each session that has output."""

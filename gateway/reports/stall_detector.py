@@ -12,10 +12,10 @@ from gateway.messages.news import news
 
 _MILLISECOND = 1_000_000
 _REOPEN_DELAY_NS = 250 * _MILLISECOND
-"""How long heartbeats must keep arriving before a stalled partition counts as recovered.
+"""The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.
 
 If the gateway itself was suspended, this lets it read and reject the orders that waited in its sockets. Heartbeats that
-waited there arrive all at once, so they do not reopen the gate.
+waited there may be old, so reopening also takes another heartbeat, or a last tick that is recent by the wall clock.
 """
 _SYMBOLS_LISTED = 50
 
@@ -51,11 +51,31 @@ class StallDetector:
             return
         if self._is_overdue(partition, now):
             self._recovering_since[partition] = now
-        elif now - self._recovering_since.get(partition, now) >= _REOPEN_DELAY_NS:
-            del self._recovering_since[partition]
-            self._reopened_at[partition] = now
+        else:
+            self._reopen_after_delay(partition, now)
         self._last_tick_at[partition] = now - lag
         self._tick_times[partition] = tick_time
+
+    def on_stored_heartbeat(self, partition: str, tick_time: int, wall_time: int, now: int) -> None:
+        """Record the last heartbeat from before the gateway's start, if it is recent and no other has arrived."""
+        if partition not in self._tick_times and self._is_recent(partition, tick_time, wall_time):
+            self.on_heartbeat(partition, tick_time, wall_time, now)
+
+    def reopen_recovered(self, wall_time: int, now: int) -> None:
+        """Reopen the gate, without waiting for another heartbeat, for recovering partitions with a recent tick."""
+        for partition in list(self._recovering_since):
+            if self._is_recent(partition, self._tick_times[partition], wall_time):
+                self._reopen_after_delay(partition, now)
+
+    def _reopen_after_delay(self, partition: str, now: int) -> None:
+        if now - self._recovering_since.get(partition, now) >= _REOPEN_DELAY_NS:
+            del self._recovering_since[partition]
+            self._reopened_at[partition] = now
+
+    def _is_recent(self, partition: str, tick_time: int, wall_time: int) -> bool:
+        """Return whether a tick is at most half the timeout old, which leaves time for the next one to arrive."""
+        timeout_ms = self._partitions[partition].stall_timeout_ms
+        return timeout_ms is not None and 0 <= wall_time - tick_time <= timeout_ms * _MILLISECOND // 2
 
     def stalled_partitions(self, now: int, since: int | None = None) -> list[str]:
         """Return the symbol partitions for which new orders and replaces must be rejected.

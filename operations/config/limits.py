@@ -12,7 +12,7 @@ from exchange.hosting.limits import LimitTable, SupervisionLimits
 from exchange.market_data.limits import MarketDataLimits
 from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES
 from exchange.records.codec import MAX_PAYLOAD_BYTES
-from exchange.records.trading.clock import TICK_INTERVALS_MS
+from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
 from gateway.limits import GatewayLimits
@@ -44,6 +44,8 @@ _MAX_IDENTIFIER_BYTES = MAX_PAYLOAD_BYTES // 64
 drop-copy scope, which takes up to three quarters of it."""
 _MAX_REPLAY_LOOP_PERCENT = 99
 """Replays must leave some loop time to live sessions."""
+_TICKS_PER_TIMEOUT = {"stall_timeout_ms": 3, "stale_after_ms": 2, "market_data_stale_ms": 2}
+"""The tick intervals that each timeout must cover, so that it cannot expire in a healthy venue."""
 
 
 def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
@@ -61,7 +63,18 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
             errors.add(f"limits.{key}", f"{format_value(value)} is not allowed; allowed: a whole number from {least}")
         else:
             values[key] = value
+    if "tick_interval_ms" not in table:
+        # A configured number of expiries per tick bounds both the ledger's pause and its rate, so neither may change.
+        values["tick_interval_ms"] = BASE_TICK_MS if "hold_expiries_per_tick" in table else _longest_interval(values)
+    if "hold_expiries_per_tick" not in table:
+        values["hold_expiries_per_tick"] *= max(1, values["tick_interval_ms"] // BASE_TICK_MS)
     return LimitTable(values)
+
+
+def _longest_interval(values: dict[str, int]) -> int:
+    """Return the longest tick interval that the timeouts permit, or the shortest one if they permit none."""
+    longest_ms = min(values[key] // ticks for key, ticks in _TICKS_PER_TIMEOUT.items())
+    return max((interval for interval in TICK_INTERVALS_MS if interval <= longest_ms), default=BASE_TICK_MS)
 
 
 def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -> None:
@@ -103,7 +116,8 @@ def _check_tick_interval(limits: LimitTable, errors: ConfigErrors) -> None:
         allowed = ", ".join(map(str, TICK_INTERVALS_MS))
         errors.add("limits.tick_interval_ms", f"{interval_ms} is not allowed; allowed: {allowed}")
         return
-    for key, ticks in (("stall_timeout_ms", 3), ("stale_after_ms", 2), ("market_data_stale_ms", 2)):
-        if limits.values[key] < ticks * interval_ms:
+    for key, ticks in _TICKS_PER_TIMEOUT.items():
+        # The other timeouts do not stop trading, so any value is accepted if clocks cannot tick faster.
+        if limits.values[key] < ticks * interval_ms and (key == "stall_timeout_ms" or interval_ms > BASE_TICK_MS):
             allowed = f"at least {ticks * interval_ms}, {ticks} times limits.tick_interval_ms"
             errors.add(f"limits.{key}", f"{limits.values[key]} is too small; allowed: {allowed}")

@@ -25,9 +25,9 @@ def test_lagging_clock_resumes_at_the_stream_end() -> None:
     assert clock.tick(StreamEnd(40)) == 40
 
 
-def test_clock_skips_a_tick_after_truncation() -> None:
+def test_clock_ticks_at_the_surviving_end_after_truncation() -> None:
     clock = Clock()
     clock.between_ticks(StreamEnd(7))
-    assert clock.tick(StreamEnd(5)) is None
+    assert clock.tick(StreamEnd(5)) == 5
     clock.between_ticks(StreamEnd(5))
     assert clock.tick(StreamEnd(5)) == 5

@@ -1,7 +1,16 @@
 """Stall detection from heartbeats."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock, call
 
+import pytest
+
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.user_feed import FeedHeartbeat
+from exchange.streams.api import StreamBatch
+from gateway.fix.instant import Instant
+from gateway.reports.dispatcher import ReportDispatcher
 from gateway.reports.stall_detector import StallDetector
 
 MS = 1_000_000
@@ -56,3 +65,34 @@ def test_the_receive_time_does_not_follow_a_wall_clock_that_was_set_back() -> No
     detector = make_detector()
     detector.on_heartbeat("sym-1", 500, 500, 0)
     assert [detector.receive_time("sym-1", wall_time) for wall_time in (20, 600)] == [500, 600]
+
+
+def test_a_recent_tick_reopens_the_gate_without_another_heartbeat() -> None:
+    detector = make_detector()
+    assert detector.stalled_partitions(0) == []
+    detector.on_heartbeat("sym-1", 9_000 * MS, 9_000 * MS, 9_000 * MS)
+    detector.on_heartbeat("sym-2", 1_000 * MS, 1_000 * MS, 9_000 * MS)  # it waited in the gateway's socket
+    detector.reopen_recovered(9_249 * MS, 9_249 * MS)
+    assert detector.stalled_partitions(9_249 * MS) == ["sym-1", "sym-2"]
+    detector.reopen_recovered(9_250 * MS, 9_250 * MS)
+    assert detector.stalled_partitions(9_250 * MS) == ["sym-2"]
+    assert detector.stalled_partitions(9_300 * MS, since=9_249 * MS) == ["sym-1", "sym-2"]
+
+
+@pytest.mark.parametrize(("age_ms", "is_used"), [(-1, False), (0, True), (1_500, True), (1_501, False)])
+def test_a_stored_heartbeat_is_used_only_if_recent(age_ms: int, is_used: bool) -> None:
+    detector = make_detector()
+    detector.on_heartbeat("sym-2", 7, 7, 0)
+    detector.on_stored_heartbeat("sym-1", 5_000 * MS, (5_000 + age_ms) * MS, 0)
+    assert detector.is_initialized(0) == is_used
+    assert detector.stalled_partitions(1_501 * MS) == (["sym-1"] if age_ms == 1_500 else [])
+
+
+async def test_a_starting_gateway_reads_the_last_stored_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gateway.reports.dispatcher.instant", lambda: Instant(0, 5_100 * MS))
+    read_stream = AsyncMock(return_value=StreamBatch([encode(FeedHeartbeat(8, 20, 5_000 * MS))], True))
+    dispatcher = ReportDispatcher("user-1", Mock(read_stream=read_stream), [], make_detector())
+    dispatcher.on_subscribed({"sym-1/*": StreamEnd(9), "sym-2/*": StreamEnd(4)})
+    await dispatcher.read_stored_heartbeats(["sym-1", "sym-2", "sym-3"])
+    assert read_stream.call_args_list == [call("user-1", "sym-1/*", 8), call("user-1", "sym-2/*", 3)]
+    assert dispatcher.stalls.is_initialized(0)

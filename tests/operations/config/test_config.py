@@ -1,5 +1,6 @@
 """Config validation reports each error on one line, with the file, the key and the allowed values."""
 
+import tomllib
 from pathlib import Path
 
 import msgspec
@@ -9,8 +10,9 @@ from exchange.records.codec import encode
 from exchange.records.trading.reference_data import SessionOptions
 from gateway.limits import GatewayLimits
 from operations.config.drop_copy_scopes import missing_scopes
+from operations.config.limits import check_limits, read_limits
 from operations.config.loader import load_venue
-from operations.errors import ConfigError
+from operations.errors import ConfigError, ConfigErrors
 from tests.operations.venues import DEMO, write_demo
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000'
@@ -528,6 +530,27 @@ def test_default_account_must_belong_to_the_same_participant(tmp_path: Path) -> 
 def test_a_stall_timeout_below_the_minimum_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"limits\.stall_timeout_ms: 50 is too small; allowed: at least 300"):
         load_venue(write_demo(tmp_path, append="\n[limits]\nstall_timeout_ms = 50\n"))
+
+
+@pytest.mark.parametrize(
+    ("limits", "interval_ms", "expiries"),
+    [
+        ("", 1_000, 10_000),
+        ("stall_timeout_ms = 2999", 500, 5_000),
+        ("stall_timeout_ms = 300", 100, 1_000),
+        ("stale_after_ms = 400", 200, 2_000),
+        ("stale_after_ms = 150", 100, 1_000),
+        ("market_data_stale_ms = 1000", 500, 5_000),
+        ("hold_expiries_per_tick = 7", 100, 7),
+        ("hold_expiries_per_tick = 7\ntick_interval_ms = 500", 500, 7),
+    ],
+)
+def test_the_tick_interval_follows_from_other_limits(limits: str, interval_ms: int, expiries: int) -> None:
+    errors = ConfigErrors("venue.toml")
+    table = read_limits(tomllib.loads(limits), errors)
+    check_limits(table, True, errors)
+    errors.raise_if_any()
+    assert (table.values["tick_interval_ms"], table.values["hold_expiries_per_tick"]) == (interval_ms, expiries)
 
 
 def test_timeouts_must_cover_several_clock_ticks(tmp_path: Path) -> None:
