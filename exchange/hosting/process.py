@@ -6,6 +6,7 @@ import gc
 import resource
 import signal
 import sys
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -28,9 +29,14 @@ from exchange.telemetry.status import LinkStatus, ProcessStatus
 from exchange.telemetry.status_socket import serve_status
 
 log = logger()
+_libc = ctypes.CDLL(None)
 
 _TRIM_BYTES, _MMAP_BYTES = 16 * 1024 * 1024, 1024 * 1024
 """Free bytes that malloc(3) keeps at the top of its heap, and the allocation size from which it uses mmap(2)."""
+_IDLE_S, _IDLE_CPU_SHARE = 1.0, 0.02
+"""A process is idle if it has used less than this share of a core for this long."""
+_BUSY_CPU_S = 0.2
+"""The CPU time, outside idle periods, after which a process may have freed enough memory to release."""
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 """Constants from malloc.h."""
 EXIT_RESTART = 75
@@ -124,10 +130,35 @@ def _keep_freed_memory() -> None:
 
     By default it returns most of it to the system at once, and reacquiring it cost a gateway 7 % of its time.
     """
-    libc = ctypes.CDLL(None)
-    if hasattr(libc, "mallopt"):  # glibc only
-        libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_BYTES)
-        libc.mallopt(_M_TRIM_THRESHOLD, _TRIM_BYTES)
+    if hasattr(_libc, "mallopt"):  # glibc only
+        _libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_BYTES)
+        _libc.mallopt(_M_TRIM_THRESHOLD, _TRIM_BYTES)
+
+
+class BurstDetector:
+    """Detects that a process has become idle after a burst of work. Times are in seconds."""
+
+    def __init__(self) -> None:
+        self._sampled_at = self._cpu = self._busy_cpu = 0.0
+
+    def has_ended(self, now: float, cpu: float) -> bool:
+        """Return True once after each burst. `cpu` is the process's CPU time."""
+        elapsed, used = now - self._sampled_at, cpu - self._cpu
+        if elapsed < _IDLE_S:
+            return False
+        self._sampled_at, self._cpu = now, cpu
+        if used > elapsed * _IDLE_CPU_SHARE:
+            self._busy_cpu += used
+        elif self._busy_cpu > _BUSY_CPU_S:
+            self._busy_cpu = 0.0
+            return True
+        return False
+
+
+def _release_freed_memory() -> None:
+    """Return the memory that `_keep_freed_memory` has kept to the system."""
+    if hasattr(_libc, "malloc_trim"):  # glibc only
+        _libc.malloc_trim(0)
 
 
 def _raise_descriptor_limit() -> None:
@@ -184,10 +215,12 @@ async def serve(
     reload: ReloadHandler | None = None,
 ) -> "ProcessServices":
     """Open the status socket. If `stop` and `reload` are given, also watch the config file for changes."""
-    services = ProcessServices(config)
+    services, burst = ProcessServices(config), BurstDetector()
 
     def report_status() -> ProcessStatus:
         services.status_requested.set()
+        if burst.has_ended(time.monotonic(), time.process_time()):
+            _release_freed_memory()
         return replace(status(), config=services.digest)
 
     services.server = await serve_status(config.status_path, config.name, report_status)

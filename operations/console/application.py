@@ -12,7 +12,6 @@ from exchange.telemetry.health import FAILED
 from operations.config.http_limits import HttpLimits
 from operations.console.access import check_access, may_read_session_metrics
 from operations.console.errors import send_errors
-from operations.console.openapi import build_openapi
 from operations.console.operator_routes import list_console_routes
 from operations.console.public.routes import OPENAPI_PATH
 from operations.console.public.server import PublicApi
@@ -91,4 +90,6 @@ async def _serve_openapi(_request: web.Request) -> web.Response:
 
 @cache
 def _encode_openapi() -> bytes:
+    from operations.console.openapi import build_openapi  # rarely requested, and it imports importlib.metadata
+
     return msgspec.json.encode(build_openapi())

@@ -12,7 +12,6 @@ from exchange.records.trading.reference_data import InstrumentAdded, Units, deco
 from exchange.streams.api import History, LogError, LogNotFoundError
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import PartitionStatus, SequencerStatus
-from gateway.order_entry.converter import order_position
 from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError, UsageError
@@ -89,6 +88,8 @@ def check_partition(venue: Venue, name: str) -> None:
 
 def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
     """Split an OrderID(37) into symbol partition and position. Raise UsageError if it is invalid for this venue."""
+    from gateway.order_entry.converter import order_position  # the supervisor does not need the FIX dictionary
+
     partition = order_id.rpartition("-")[0]
     position = order_position(order_id.encode("utf-8", "replace"), partition)
     if partition not in venue.symbol_partitions or position is None or position == NO_ORDER:

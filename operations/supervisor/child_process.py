@@ -25,7 +25,8 @@ class ChildProcess:
 
     def __init__(self, command: list[str]) -> None:
         """Start the process. Raise OSError on failure."""
-        environment = os.environ | {SUPERVISOR_PID: str(os.getpid())}
+        # Importing aiohttp loads the system's CA certificates, 2 MiB. A venue trusts only the CAs in its config.
+        environment = os.environ | {SUPERVISOR_PID: str(os.getpid()), "SSL_CERT_FILE": os.devnull}
         # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.
         self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment, process_group=0)
         self.pid = self._process.pid

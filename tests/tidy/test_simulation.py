@@ -22,6 +22,7 @@ CLOCK_READERS = {
     "exchange.streams.local.storage.disk",
     "exchange.streams.local.sequencer",
     # Not run in the simulator.
+    "exchange.hosting.process",  # only in `serve`, which the simulator replaces
     "exchange.telemetry.status_socket",
 }
 
