@@ -43,7 +43,7 @@ from gateway.sessions.context import SessionContext
 Records = Sequence[UserFeedPayload]
 
 _FLUSH_RECORDS = 1_000
-"""Flush after a run of this many records, because a block may exceed a session's `unsettled_seq_nums`."""
+"""Flush before a run that would exceed this many unflushed records: one read may exceed `unsettled_seq_nums`."""
 _BULK_RECORDS = 100
 """This many reports with one cause, as from a mass cancel, are sent as backlog so that they delay no other member."""
 
@@ -113,7 +113,7 @@ class ReportDispatcher:
         self.last_ticks: dict[str, int] = {}
         """By tick stream: the time of the last feed heartbeat received, in nanoseconds UTC."""
         self._now: Instant | None = None
-        """The arrival time of the current block, used as the sending time of all its reports."""
+        """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
         self._live: dict[str, dict[str, SessionContext]] = {}
         self._control_callbacks: dict[SessionContext, ControlCallback] = {}
@@ -123,6 +123,7 @@ class ReportDispatcher:
         self._feeds_of: dict[str, list[Feed]] = {}
         self._feed_names = feed_names
         self._touched: dict[SessionContext, None] = {}
+        self._unflushed_records = 0
         self._subscription = client.subscribe(partition, self, SEQUENCED, None)
 
     # --- subscription callbacks
@@ -149,6 +150,8 @@ class ReportDispatcher:
             if run.first > expected:
                 raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
             payloads = payloads[expected - run.first :]
+        if self._unflushed_records + len(payloads) > _FLUSH_RECORDS:
+            self._flush()
         if len(payloads) >= _BULK_RECORDS and _is_bulk(payloads):
             for session in (*feed.live.values(), *feed.drop_copies):
                 assert session.owned is not None
@@ -174,8 +177,7 @@ class ReportDispatcher:
             for session, drop_copy in drop_copies.items():
                 drop_copy.on_records(feed, expected, records, reports, now)
                 self._touched[session] = None
-        if len(records) >= _FLUSH_RECORDS:
-            self._flush()
+        self._unflushed_records += len(records)
 
     def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
         heartbeat = decode_user_feed(payload)
@@ -199,7 +201,7 @@ class ReportDispatcher:
                     self.stalls.on_stored_heartbeat(partition, heartbeat.sequencing_time, now.wall, now.monotonic)
 
     def on_level(self, end: End) -> None:
-        """Finish a block, with one write for each session that has output."""
+        """Finish a batch of blocks, with one write for each session that has output."""
         self._now = None
         if self._next_update is not None:
             self._notify_update()
@@ -207,7 +209,7 @@ class ReportDispatcher:
             self._flush()
 
     def _flush(self) -> None:
-        touched, self._touched = self._touched, {}
+        touched, self._touched, self._unflushed_records = self._touched, {}, 0
         for session in touched:
             if session.owned is not None:
                 session.owned.flush()  # may close the connection

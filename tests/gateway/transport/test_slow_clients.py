@@ -199,11 +199,14 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         await until(lambda: not running.connection().pause_reasons and running.is_live())
 
 
-@pytest.mark.parametrize(("is_live", "sent_unsettled"), [(False, 4_000), (True, 8_000)])
+@pytest.mark.parametrize(
+    ("is_live", "run_records", "sent_unsettled"), [(False, 4_096, 4_000), (True, 4_096, 8_000), (True, 500, 5_000)]
+)
 @on_uvloop
 async def test_mass_cancel_reports_respect_unsettled_seq_nums(
-    is_live: bool, sent_unsettled: int, monkeypatch: pytest.MonkeyPatch
+    is_live: bool, run_records: int, sent_unsettled: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
     if is_live:  # as for a block of reports with different causes
         monkeypatch.setattr("gateway.reports.dispatcher._BULK_RECORDS", 10_000)
     async with venue(unsettled_seq_nums=8_200) as running:
