@@ -17,6 +17,7 @@ from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     encode_index,
+    is_preallocated,
     list_segments,
     segment_header,
     segment_path,
@@ -239,8 +240,10 @@ def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
     disk, segment = loaded.disk, loaded.segments[-1]
     if loaded.torn is not None:
         _truncate_segment(disk, segment, loaded.torn.offset, "torn")
-    else:
-        disk.truncate(segment.path, SEGMENT_HEADER_SIZE + loaded.end - segment.base)  # removes preallocated space
+    elif is_preallocated(disk, segment, loaded.end):
+        disk.truncate(segment.path, SEGMENT_HEADER_SIZE + loaded.end - segment.base)
+    else:  # loading stops early if a block is invalid at first and then intact, which it attributes to a running writer
+        raise LogError(f"{segment.path}: log offset {loaded.end} changed while it was being read")
     unsynced_from = SEGMENT_HEADER_SIZE + loaded.synced - segment.base if loaded.synced > segment.base else 0
     disk.overwrite(segment.path, unsynced_from, disk.read(segment.path, unsynced_from))
     _sync_segment(disk, segment)

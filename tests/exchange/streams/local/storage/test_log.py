@@ -131,6 +131,29 @@ def test_reader_is_not_confused_by_blocks_that_replace_the_zeros_it_has_read(tmp
     assert loaded.end < writer.log.end
 
 
+def test_start_does_not_truncate_blocks_that_it_failed_to_read(tmp_path: Path) -> None:
+    writer = LogWriter(tmp_path)
+    writer.bind(1, "tape")
+    writer.write(1, b"FLAKY")
+    writer.close()
+
+    class FlakyDisk(Disk):
+        """Returns a wrong byte in the last block, but only for the first two reads of it."""
+
+        bad_reads = 2
+
+        def read(self, path: Path, offset: int = 0, size: int = -1) -> bytes:
+            data = super().read(path, offset, size)
+            if self.bad_reads and b"FLAKY" in data:
+                self.bad_reads -= 1
+                return data.replace(b"FLAKY", b"FLAKE")
+            return data
+
+    with pytest.raises(LogError, match="changed while it was being read"):
+        LogWriter(tmp_path, disk=FlakyDisk())
+    assert tape_of(tmp_path) == [b"FLAKY"]
+
+
 class BrokenDisk(Disk):
     """A disk on which writes succeed and syncs fail."""
 
