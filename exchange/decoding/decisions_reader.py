@@ -44,7 +44,7 @@ class DecisionsReader:
                 self._on_decision(self.history[-1])
 
     def on_level(self, end: End) -> None:
-        """Check after each block whether the reader has caught up."""
+        """Check after each batch of blocks whether the reader has caught up."""
         self._check_caught_up()
 
     def _check_caught_up(self) -> None:

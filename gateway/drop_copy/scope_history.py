@@ -63,7 +63,7 @@ class ScopeHistory:
         scope = self._latest
         if participant not in scope.participants or scope.projections:
             return False
-        # Time never decreases within a stream, so the first record is the oldest.
+        # Time never decreases within a stream, so the first record is the oldest. Only reports have a time.
         if not records or getattr(records[0], "transact_time", -1) < self._since:
             return False
         for record in records:  # noqa: SIM110 (a generator costs more than the usual batch of one record)

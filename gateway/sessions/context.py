@@ -57,7 +57,7 @@ class SessionContext:
         return self.last_numbers or (None, None)
 
     def count_response(self, stream: str, position: int) -> bool:
-        """Count a response in a user stream. Return False instead if it was already sent, before a reset."""
+        """Count the response at a user stream position, unless it was sent before a reset. Return True if counted."""
         assert self.owned is not None
         if position < self.owned.journal.state.poss_resend_below_position.get(stream, 0):
             return False

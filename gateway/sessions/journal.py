@@ -239,7 +239,7 @@ class SessionJournal:
         """Append the record of `runs`, if there are any, preceded by the state if that is due."""
         if not runs:
             return
-        state, unacked = self.state, self._unacked.seq_nums
+        state, unacked_seq_nums = self.state, self._unacked.seq_nums
         if self.position % STATE_EVERY == 0:
             payloads.append(self.record_state(StateChangeReason.UPDATED))
         record = MessagesSent(state.next_out, sending_time, state.settled_inbound_seq_num, runs)
@@ -249,8 +249,8 @@ class SessionJournal:
         # The new record is tracked in place of its predecessor if neither has anything to resend. Market data writes
         # ten such records a second. Some are kept, so that acknowledgements still make progress.
         if (
-            len(unacked) > _MIN_UNACKED_RECORDS
-            and state.last_application <= unacked[-2]
+            len(unacked_seq_nums) > _MIN_UNACKED_RECORDS
+            and state.last_application <= unacked_seq_nums[-2]
             and self.position % STATE_EVERY != 0
         ):
             self._unacked.merge_newest()
@@ -258,11 +258,11 @@ class SessionJournal:
 
     def acknowledge(self, number: int) -> None:
         """Record that the member has received every message up to MsgSeqNum `number`."""
-        state, unacked = self.state, self._unacked.seq_nums
-        if unacked and unacked[0] <= number:
+        state, unacked_seq_nums = self.state, self._unacked.seq_nums
+        if unacked_seq_nums and unacked_seq_nums[0] <= number:
             state.acked_seq_num, state.acked_position, read = self._unacked.pop_acked(number)
             state.acked_read.update(read)
-        if not unacked:
+        if not unacked_seq_nums:
             state.acked_read = dict(state.read)
 
     def reset(self, sequence_index: int, settled_inbound_seq_num: int = 0) -> bytes:

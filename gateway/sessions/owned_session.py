@@ -210,11 +210,11 @@ class OwnedSession:
         if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
         else:
-            deadline, other = fix.next_deadline, self.handler.next_deadline()
-            if deadline is not None:
-                connection.set_timer(deadline)
-            if other is not None:
-                connection.set_timer(other)
+            fix_deadline, handler_deadline = fix.next_deadline, self.handler.next_deadline()
+            if fix_deadline is not None:
+                connection.set_timer(fix_deadline)
+            if handler_deadline is not None:
+                connection.set_timer(handler_deadline)
         if is_sendable or self._pending_close_reason is not None:
             self._write_journalled()
 

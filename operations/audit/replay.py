@@ -159,7 +159,7 @@ def audit_venue(
         try:
             return AuditReport(audit.results(), audit.unproved)
         except (CheckFailedError, LogError) as error:
-            return error  # it lies beyond the published output, so a difference in a later partition comes first
+            return error  # raised last, because a difference in any partition's published output takes precedence
 
     # Other partitions are empty, or hold no decoder output.
     audited = [name for name in venue.partitions if name in ends and name in venue.audited_partitions]

@@ -56,7 +56,7 @@ class StatusPoller:
         await asyncio.gather(*(self._poll(name) for name in self.latest))
 
     async def _poll_one_forever(self, name: str) -> None:
-        # The polls are spread over the interval. Together they would keep the CPUs from orders for milliseconds.
+        # The polls are spread over the interval. Simultaneous polls would delay orders by milliseconds.
         first_due = time.monotonic() + INTERVAL_S * list(self.latest).index(name) / len(self.latest)
         while True:
             await self._poll(name)

@@ -453,9 +453,9 @@ class Sequencer:
         """Do the work that no order waits for: sync the rest of the log, serve standbys and notify writers."""
         if self.failed is None:
             self._commit()
-        self._progress_due = False
+        self._progress_due = False  # only now, or an inline commit would schedule another update
         self._progress_updates += 1
-        for group in list(self._replica_groups.values()):
+        for group in self._replica_groups.values():
             lead = group.lead
             group.start_turn(self._progress_updates // _UPDATES_PER_TURN)
             self._replace_reader(lead, group.lead)

@@ -90,7 +90,7 @@ class Committer:
             return error
 
     def stop(self) -> None:
-        """Finish the queued jobs, sync and close."""
+        """Finish the queued jobs, remove the preallocated space and close the segment."""
         self._worker.finish()
         if self._failed is None:
             with suppress(OSError):  # the next start removes the zeros otherwise

@@ -74,9 +74,7 @@ def load_log(directory: Path, disk: Disk = DISK, rebuild_indexes: bool = False) 
     known = _last_indexed(disk, segments)
     if known is not None:
         segment_idx, loaded.table = known
-        loaded.end = (
-            segments[segment_idx + 1].base if segment_idx + 1 < len(segments) else _end_of(disk, segments[segment_idx])
-        )
+        loaded.end = segments[segment_idx + 1].base
     _scan_new(segments[known[0] + 1 if known else 0 :], loaded, rebuild_indexes)
     return loaded
 
@@ -114,14 +112,10 @@ def _last_indexed(disk: Disk, segments: list[Segment]) -> tuple[int, LogTable] |
     return None
 
 
-def _end_of(disk: Disk, segment: Segment) -> int:
-    return segment.base + segment.size(disk)
-
-
 def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
     try:
         for offset, header, block in read_blocks(loaded.disk, segment, start):
-            runs = list(parse_runs(block, HEADER_SIZE)) if header.record_count else []
+            runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
             loaded.table.apply(header, block[HEADER_SIZE:], runs)
             loaded.active_index.add(offset, header, runs)
             loaded.end = offset + header.size
@@ -406,7 +400,7 @@ class LogReader:
         for segment, following in pairwise(self.segments[start : segment_idx + 2]):
             index = SegmentIndex()
             for offset, header, block in self._read(segment, segment.base, following.base):
-                runs = list(parse_runs(block, HEADER_SIZE)) if header.record_count else []
+                runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
                 table.apply(header, block[HEADER_SIZE:], runs)
                 index.add(offset, header, runs)
         return index, table
