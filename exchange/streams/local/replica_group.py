@@ -13,18 +13,18 @@ class ReplicaGroup:
         self.lead = lead
         self.members = [lead]
         """Sorted by process, so that the groups of a pair of processes select the same lead."""
-        self._publishes = {lead: lead.subscriber.publishes}
+        self._publish_counts = {lead: lead.subscriber.publish_count}
         """For each member, its connection's PUBLISH count when it joined or its last turn ended."""
 
     def add(self, subscription: Subscription) -> None:
         """Add a standby."""
         self.members = sorted([*self.members, subscription], key=lambda member: member.subscriber.process or "")
-        self._publishes[subscription] = subscription.subscriber.publishes
+        self._publish_counts[subscription] = subscription.subscriber.publish_count
 
     def remove(self, subscription: Subscription) -> None:
         """Remove a member. If it was the lead, a remaining standby replaces it."""
         self.members.remove(subscription)
-        del self._publishes[subscription]
+        del self._publish_counts[subscription]
         if subscription is self.lead and self.members:
             self.lead = self.members[0]
 
@@ -34,6 +34,6 @@ class ReplicaGroup:
         Such a replica may be hung or replaying history, and would delay every order.
         """
         member = self.members[turn % len(self.members)]
-        if member is not self.lead and member.subscriber.publishes > self._publishes[member]:
-            self._publishes[self.lead] = self.lead.subscriber.publishes
+        if member is not self.lead and member.subscriber.publish_count > self._publish_counts[member]:
+            self._publish_counts[self.lead] = self.lead.subscriber.publish_count
             self.lead = member

@@ -64,7 +64,7 @@ class Peer(asyncio.Protocol):
         self._splitter = FrameSplitter(sequencer.limits.frame_bytes)
         self._nonce = secrets.token_bytes(16)
         self.process: str | None = None
-        self.publishes = 0
+        self.publish_count = 0
         self._transport: asyncio.Transport | None = None
         self._queued: list[bytes] = []
         self._delivery_budget = min(_DELIVERY_BUDGET_BYTES, sequencer.limits.reader_buffer_bytes)
@@ -297,7 +297,7 @@ class Peer(asyncio.Protocol):
             raise ProtocolError(f"PUBLISH for epoch {epoch} received in epoch {appender.epoch}")
         if sequencer.failed is not None:
             return
-        self.publishes += 1
+        self.publish_count += 1
         for run in parse_runs(body, PUBLISH_BODY.size):
             key = (number, run.stream)
             if key in self._lost:

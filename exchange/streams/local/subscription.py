@@ -19,7 +19,7 @@ class SubscriberConnection(Protocol):
     """The connection of a subscription."""
 
     process: str | None
-    publishes: int
+    publish_count: int
     """The number of PUBLISH frames received on the connection."""
 
     def queue_blocks(self, subscription: Subscription) -> None:

@@ -233,9 +233,8 @@ def test_average_price_rounds_to_eight_decimals_or_tick_precision(
     assert "." not in written or written[-1] not in "0."
 
 
-def test_text_cache_is_cleared_when_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(value_texts, "_CACHE_SIZE", 3)
-    texts = value_texts._Cache(lambda number: b"%d" % number)
+def test_text_cache_is_cleared_when_full() -> None:
+    texts = value_texts._Cache(lambda number: b"%d" % number, capacity=3)
     for number in range(30):
         assert texts[number] == b"%d" % number
         assert len(texts) == number % 3 + 1

@@ -62,7 +62,7 @@ class Log:
         self._written = 0
         """Bytes that `write` has appended since the last commit."""
         self._unwritten: list[bytes] = []
-        self._sealing: list[Job] = []
+        self._jobs_to_seal: list[Job] = []
         """The jobs up to and including the last Seal, if a segment was sealed since the last commit."""
         self._submitted_end = loaded.end
         self._worker_write_end = loaded.end
@@ -148,7 +148,7 @@ class Log:
         following = Segment(segment_path(sealed.path.parent, sealed.number + 1), sealed.number + 1, self.end)
         index = encode_index(self._index, self.reader.table)
         header = segment_header(following.number, following.base)
-        self._sealing += [*self._unwritten, Seal(sealed.index_path, index, following.path, header)]
+        self._jobs_to_seal += [*self._unwritten, Seal(sealed.index_path, index, following.path, header)]
         self._unwritten = []
         self._index = self.reader.roll(following)
 
@@ -159,7 +159,7 @@ class Log:
         """
         if not self._unwritten:
             return
-        if self.synced < self._worker_write_end or self._sealing:
+        if self.synced < self._worker_write_end or self._jobs_to_seal:
             self.submit()
             return
         try:
@@ -170,8 +170,8 @@ class Log:
             self._written, self._unwritten = self.end - self._submitted_end, []
 
     def _take_jobs(self) -> list[Job]:
-        jobs: list[Job] = [Written(self._written), *self._sealing, *self._unwritten]
-        self._written, self._sealing, self._unwritten = 0, [], []
+        jobs: list[Job] = [Written(self._written), *self._jobs_to_seal, *self._unwritten]
+        self._written, self._jobs_to_seal, self._unwritten = 0, [], []
         self._submitted_end = self.end
         return jobs
 
@@ -193,7 +193,7 @@ class Log:
 
     def commit(self) -> None:
         """Sync pending blocks: inline if that is fast, otherwise on the committer thread."""
-        if self._submitted_end < self.end and self.can_commit_inline and not self._sealing:
+        if self._submitted_end < self.end and self.can_commit_inline and not self._jobs_to_seal:
             self._on_committed(self._committer.commit_inline(self._take_jobs()))
         else:
             self.submit()

@@ -12,7 +12,7 @@ from exchange.streams.api import StreamClient
 from exchange.streams.levels import COMMITTED_1
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage.log_reader import open_log
-from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until
+from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until, written_size
 
 EXTENDED_ACCESS = AccessTable(
     (*ACCESS, Access("writer", "sym-2", ("*",), ("*",)), Access("writer", "command", ("*",), ("*",)))
@@ -52,8 +52,8 @@ async def test_added_partition_is_usable_on_existing_connections(tmp_path: Path,
             assert epochs == {"sym-1": 1, "sym-2": 1}
         if committers:
             await until(lambda: follower.log.end == running.log.end)
-            copied = b"".join(path.read_bytes() for path in sorted(follower.log.directory.glob("*.log")))
-            assert copied == b"".join(path.read_bytes() for path in sorted((data_dir / "log").glob("*.log")))
+            (copy,), (original,) = follower.log.directory.glob("*.log"), (data_dir / "log").glob("*.log")
+            assert copy.read_bytes()[: written_size(copy)] == original.read_bytes()[: written_size(original)]
     assert read_records(data_dir, "sym-2")[-2:] == [(2, "tape", b"a"), (3, "tape", b"b")]
     async with (
         committer(data_dir, "committer-2"),

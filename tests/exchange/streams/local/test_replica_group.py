@@ -19,7 +19,7 @@ class Member:
     subscriber: SimpleNamespace = field(init=False)
 
     def __post_init__(self) -> None:
-        self.subscriber = SimpleNamespace(process=self.process, publishes=0)
+        self.subscriber = SimpleNamespace(process=self.process, publish_count=0)
 
 
 def leads(group: ReplicaGroup, turns: range, publishing: list[Member]) -> str:
@@ -27,7 +27,7 @@ def leads(group: ReplicaGroup, turns: range, publishing: list[Member]) -> str:
     names = ""
     for turn in turns:
         for member in publishing:
-            member.subscriber.publishes += 1
+            member.subscriber.publish_count += 1
         group.start_turn(turn)
         names += group.lead.process
     return names

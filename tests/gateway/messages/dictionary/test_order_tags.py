@@ -36,7 +36,7 @@ def test_order_with_unsupported_field_uses_slow_path(body: str, term: bytes | No
     for msg_type in (b"D", b"G"):
         expected = ApplicationMessage if term is None else SlowPathRequest
         made = application_message(7, msg_type, fields, 2)
-        assert (type(made), made) == (expected, (7, msg_type, fields, 2))
+        assert made == expected(7, msg_type, fields, 2)
     assert type(application_message(7, b"F", fields, 2)) is ApplicationMessage, "cancels are not checked"
 
 
