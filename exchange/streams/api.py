@@ -150,7 +150,7 @@ class Publication(Protocol):
         """Whether the engine currently accepts records of this publication."""
 
     def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
-        """Queue records at `next`, to be sent after this event loop iteration. `event_time` defaults to now.
+        """Queue records at `next`, to be sent by the end of this loop iteration. `event_time` defaults to now.
 
         Records at positions that the stream already has are absorbed. Staging beyond its end fails the client.
         """

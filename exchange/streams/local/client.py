@@ -2,7 +2,7 @@
 
 Every connection starts with GREETING and HELLO. Each reader then subscribes from its current position and learns
 whether it has read past the end of its epoch. Only then do writers open their streams, receive the surviving ends and
-republish unsettled records (architecture, rule 4). Records are batched into one write per event loop
+republish unsettled records (architecture, rule 4). Records are batched, usually into one write per event loop
 iteration and one PUBLISH frame per partition.
 """
 
@@ -60,6 +60,11 @@ _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
 _LINGER_S = 2.0
+_BATCH_BYTES = 8 * 1024
+"""Input or output, about 100 records, after which output is sent without waiting for the end of the iteration.
+
+Under heavy load, the next process then works in parallel instead of waiting for one large batch.
+"""
 _BLOCK = int(FrameType.BLOCK)
 _decode_appended = Decoder(replies.Appended).decode
 _Reply = TypeVar("_Reply", bound=replies.Reply)
@@ -114,6 +119,8 @@ class LocalClient(asyncio.Protocol):
         self._progress_waiter: asyncio.Future[None] | None = None
         self._requests = 0
         self._flush_due = False
+        self._unsent_bytes = 0
+        self._batch_bytes = 0
         self._dirty: dict[str, list[StreamWriter]] = {}
         self._task: asyncio.Task[None] | None = None
         self._handlers: dict[int, Callable[[bytes], None]] = {
@@ -211,10 +218,13 @@ class LocalClient(asyncio.Protocol):
                     raise ClaimRejectedError(ClaimRejectReason(rejected.code), rejected.reason)
                 return writer
 
-    def schedule_flush(self, writer: StreamWriter) -> None:
-        """Send the writer's unsent runs at the end of this event loop iteration."""
+    def schedule_flush(self, writer: StreamWriter, size: int) -> None:
+        """Send the writer's unsent runs, which have grown by `size` bytes, by the end of this event loop iteration."""
         self._dirty.setdefault(writer.partition, []).append(writer)
-        if not self._flush_due:
+        self._unsent_bytes += size
+        if self._unsent_bytes >= _BATCH_BYTES:
+            self._flush()
+        elif not self._flush_due:
             self._flush_due = True
             self._loop.call_soon(self._flush)
 
@@ -352,7 +362,7 @@ class LocalClient(asyncio.Protocol):
 
     def _end_batches(self) -> None:
         """Call `on_level` once for all consecutive blocks, so that a decoder publishes one run for them."""
-        batches, self._open_batches = self._open_batches, {}
+        batches, self._open_batches, self._batch_bytes = self._open_batches, {}, 0
         for reader in batches.values():
             reader.handler.on_level(reader.block_reader.end)
 
@@ -443,6 +453,9 @@ class LocalClient(asyncio.Protocol):
         for run in block_reader.read(body, since, BLOCK_BODY.size):
             reader.handler.on_records(run)
         self._open_batches[number] = reader
+        self._batch_bytes += len(body)
+        if self._batch_bytes >= _BATCH_BYTES:
+            self._end_batches()
         if len(block_reader.ignored) > reader.ignored_sent:
             self._send_ignored(number, reader)
 
@@ -499,7 +512,7 @@ class LocalClient(asyncio.Protocol):
             writer.release()
         elif outcome is not None:
             outcome.set_result(None)
-        self.schedule_flush(writer)
+        self.schedule_flush(writer, 0)
         if outcome is None and writer.on_resumed is not None:
             writer.on_resumed(writer)
         self._wake_waiters()
@@ -560,11 +573,11 @@ class LocalClient(asyncio.Protocol):
             return
         writer.opened(opened.stream, opened.end, opened.settled)
         self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
-        self.schedule_flush(writer)
+        self.schedule_flush(writer, 0)
         self._wake_waiters()
 
     def _flush(self) -> None:
-        self._flush_due = False
+        self._flush_due, self._unsent_bytes = False, 0
         if self._transport is None:
             self._dirty.clear()
             return

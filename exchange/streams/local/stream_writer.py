@@ -27,8 +27,8 @@ class WriterConnection(Protocol):
     run_bytes: int
     """Maximum encoded size of a run of several records, so that it fits in a frame."""
 
-    def schedule_flush(self, writer: "StreamWriter") -> None:
-        """Send the writer's unsent runs at the end of this event loop iteration."""
+    def schedule_flush(self, writer: "StreamWriter", size: int) -> None:
+        """Send the writer's unsent runs, which have grown by `size` bytes, by the end of this event loop iteration."""
 
     def send_yield(self, writer: "OwnedWriter") -> None:
         """Send all unsent runs, then a YIELD for the writer's stream."""
@@ -126,7 +126,7 @@ class StreamWriter:
             self._retained.append(run)
             self._unsent.append(run)
             self.retained_bytes += len(run.data)
-        self._connection.schedule_flush(self)
+        self._connection.schedule_flush(self, len(whole.data))
 
     async def wait_open(self) -> None:
         """Wait until the sequencer has opened the stream."""

@@ -121,7 +121,7 @@ class IdleConnection:
 
     run_bytes = 100_000
 
-    def schedule_flush(self, writer: object) -> None:
+    def schedule_flush(self, writer: object, size: int) -> None:
         pass
 
 
