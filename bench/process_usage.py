@@ -49,3 +49,9 @@ def cpu_of(processes: Mapping[str, int]) -> dict[str, int]:
 def resident_mib(processes: Mapping[str, int]) -> dict[str, float]:
     """Return RSS in MiB by process name."""
     return {name: round(resident_bytes(pid) / 2**20, 1) for name, pid in processes.items()}
+
+
+def read_steal_ticks() -> tuple[int, int]:
+    """Return the CPU time that the hypervisor has withheld from this machine, and all CPU time, in clock ticks."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+    return ticks[7], sum(ticks)

@@ -62,8 +62,10 @@ def _tabulate_curve(result: Figures, sessions: int, targets: Figures) -> Table:
             spread = f"{_format(min(point['round_p50_ms']))} to {_format(max(point['round_p50_ms']))}"
             overloaded = f"{point['overloaded_rounds']} of {result['rounds']}" if point["overloaded_rounds"] else ""
             cpu = _format(_sum_processes(point, "cpu_us")), _format(point["per_order"][CLIENT]["cpu_us"])
-            rows.append([shown, _label(result, name), *ms, spread, point["samples"], overloaded, *cpu])
-    columns = ["orders/s", "target", *SAMPLES_NEEDED, "p50 by round", "samples", "overloaded", "CPU µs", "client µs"]
+            steal = f"{point['steal_percent']:.0f} %"
+            rows.append([shown, _label(result, name), *ms, spread, point["samples"], overloaded, *cpu, steal])
+    columns = ["orders/s", "target", *SAMPLES_NEEDED, "p50 by round", "samples", "overloaded"]
+    columns += ["CPU µs", "client µs", "steal"]
     curve = table(f"Order to first report in ms and CPU per order, {sessions} sessions", columns, rows)
     curve.caption = "An asterisk marks a percentile with fewer than ten samples above it."
     return curve

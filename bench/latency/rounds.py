@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 from tempfile import TemporaryDirectory
 from typing import Any
 
@@ -18,7 +18,7 @@ from bench.latency.report import tables, write_files
 from bench.latency.targets import ROOT, Target, Usage, check_out, start_target
 from bench.measured_run import percentiles_us
 from bench.order_program import OrderProgram, alternating_program, seeded_program
-from bench.process_usage import resident_mib
+from bench.process_usage import read_steal_ticks, resident_mib
 from bench.report_check import RunReports, percentile
 from bench.venue_config import WARM_UP_ORDERS
 
@@ -42,6 +42,7 @@ class Point:
     round_p50_ms: list[float] = field(default_factory=list)
     requests: int = 0
     overloaded_rounds: int = 0
+    round_steal: list[float] = field(default_factory=list)
     usage: Usage = field(default_factory=lambda: defaultdict(Counter))
 
     def add(self, reports: RunReports, usage: Usage, open_loop: bool) -> None:
@@ -61,6 +62,7 @@ class Point:
             "samples": len(self.delays),
             "ms": {f"p{share * 100:g}": percentile(self.delays, share) / 1e6 for share in (0.5, 0.99, 0.999)},
             "round_p50_ms": self.round_p50_ms,
+            "steal_percent": 100 * mean(self.round_steal),
             "overloaded_rounds": self.overloaded_rounds,
             "orders_per_second": median(self.throughputs),
             "per_order": {
@@ -129,7 +131,10 @@ async def _alternate(options: Options, targets: list[Target], sessions: int) -> 
             program, rate, window = _build_load(load, sessions, seed=number * len(loads) + index)
             first = (number + index) % len(targets)
             for target in targets[first:] + targets[:first]:
-                points[target.name][load].add(*await target.run(program, rate, window), open_loop=rate > 0)
+                point, before = points[target.name][load], read_steal_ticks()
+                point.add(*await target.run(program, rate, window), open_loop=rate > 0)
+                stolen, total = (now - then for now, then in zip(read_steal_ticks(), before, strict=True))
+                point.round_steal.append(stolen / total)
     return {name: {"loads": {load: each[load].summarize() for load in loads}} for name, each in points.items()}
 
 

@@ -33,7 +33,7 @@ class Connection:
     def wall_clock(self) -> int:
         return self.now_ms * MS
 
-    def schedule_flush(self, writer: StreamWriter) -> None:
+    def schedule_flush(self, writer: StreamWriter, size: int) -> None:
         self.ticks.append((self.now_ms, writer.next - 1))
         writer.update_ends(StreamEnd(writer.next), StreamEnd(writer.next))
 

@@ -1,12 +1,14 @@
 """StreamWriter retains records until they are settled and does not send settled duplicates."""
 
+from pathlib import Path
+
 import pytest
 
 from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from exchange.streams.api import ForeignRecordsError
 from exchange.streams.local.protocol.block import Run
 from exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
-from tests.exchange.streams.local.harness import IdleConnection
+from tests.exchange.streams.local.harness import IdleConnection, client, sequencer
 
 NOW = Nanoseconds(1)
 
@@ -139,3 +141,12 @@ def test_sole_writer_rejects_foreign_records() -> None:
     with pytest.raises(ForeignRecordsError, match="sym-1 orders/A/1 ends at 9, beyond its only writer's position 8"):
         writer.opened(4, StreamEnd(9), StreamEnd(8))
     assert writer.number is None
+
+
+@pytest.mark.parametrize(("size", "waiting_runs"), [(100, 1), (9_000, 0)])
+async def test_large_output_is_sent_before_the_iteration_ends(tmp_path: Path, size: int, waiting_runs: int) -> None:
+    async with sequencer(tmp_path), client(tmp_path, "writer") as connected:
+        writer = connected.publication("sym-1", "tape", None)
+        await writer.wait_open()
+        writer.stage([bytes(size)])
+        assert len(writer.take_unsent()) == waiting_runs
