@@ -113,9 +113,8 @@ class Gateway:
         return next((dispatcher for dispatcher in dispatchers if dispatcher.ready.is_set()), None)
 
     def _create_dispatcher(self, user_partition: str) -> ReportDispatcher:
-        return ReportDispatcher(
-            user_partition, self._clients[user_partition], self._feed_names, StallDetector(self._references)
-        )
+        stalls = StallDetector(self._references)
+        return ReportDispatcher(user_partition, self._clients[user_partition], self._feed_names, stalls, self._limits)
 
     def _add_session(self, entry: SessionEntry, user_partition: str) -> None:
         committed = entry.options.committed

@@ -35,6 +35,7 @@ from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
+from gateway.limits import GatewayLimits
 from gateway.messages.execution_report import render
 from gateway.reports.recipients import ControlReport, RejectReport, recipients
 from gateway.reports.stall_detector import StallDetector
@@ -105,7 +106,9 @@ class ReportDispatcher:
     `feed_names` lists all streams that this gateway reads. Sessions refer to a stream by its index in this list.
     """
 
-    def __init__(self, partition: str, client: StreamClient, feed_names: list[str], stalls: StallDetector) -> None:
+    def __init__(
+        self, partition: str, client: StreamClient, feed_names: list[str], stalls: StallDetector, limits: GatewayLimits
+    ) -> None:
         self.stalls = stalls
         self.partition = partition
         self.ready = asyncio.Event()
@@ -124,6 +127,9 @@ class ReportDispatcher:
         self._feed_names = feed_names
         self._touched: dict[SessionContext, None] = {}
         self._unflushed_records = 0
+        self._max_live_records = limits.unsettled_seq_nums // 2
+        """A longer run is sent as backlog, because a live session may have used the other half of the limit."""
+        self._flush_records = min(_FLUSH_RECORDS, self._max_live_records)
         self._subscription = client.subscribe(partition, self, SEQUENCED, None)
 
     # --- subscription callbacks
@@ -150,13 +156,14 @@ class ReportDispatcher:
             if run.first > expected:
                 raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
             payloads = payloads[expected - run.first :]
-        if self._unflushed_records + len(payloads) > _FLUSH_RECORDS:
+        count = len(payloads)
+        if self._unflushed_records + count > self._flush_records:
             self._flush()
-        if len(payloads) >= _BULK_RECORDS and _is_bulk(payloads):
+        if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
             for session in (*feed.live.values(), *feed.drop_copies):
                 assert session.owned is not None
                 session.owned.catch_up()  # before the end advances, so that the backlog starts with this run
-        feed.end += len(payloads)
+        feed.end += count
         if feed.watched:
             _forward_connection_states(feed, payloads)
         live, drop_copies = feed.live, feed.drop_copies

@@ -231,6 +231,33 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums(
         assert (len(set(values(canceled, 11))), values(canceled[-1:], 533)) == (9_001, ["9000"])
 
 
+@pytest.mark.parametrize("run_records", [4_096, 10])
+@on_uvloop
+async def test_live_reports_respect_a_small_unsettled_seq_nums(
+    run_records: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
+    async with venue(unsettled_seq_nums=40) as running:
+        client = await running.logged_on()
+        ids = [f"A{number}" for number in range(90)]  # too few for their mass cancel to count as bulk reports
+        await client.send(b"".join(client.order_frame(cl_ord_id, "buy 1 ALFA 9.90") for cl_ord_id in ids))
+        await client.frames(90)
+        owned = running.session().owned
+        assert owned is not None
+        await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
+        journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
+        end = journal.end
+        running.disk.released.clear()
+        running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
+        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        canceled = await client.frames(20)
+        unsettled = owned.store.count_unsettled()
+        running.disk.held = lambda: False
+        running.disk.released.set()
+        assert unsettled <= 40
+        assert values(canceled + await client.frames(71), 11) == [*ids, "M1"]
+
+
 @on_uvloop
 async def test_slow_reader_times_out_even_with_orders_in_flight() -> None:
     async with venue(outbound_bytes=LIMIT, in_flight_orders=100) as running:
