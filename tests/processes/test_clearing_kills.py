@@ -31,7 +31,8 @@ from tests.operations.venues import write_demo
 from tests.processes.audits import assert_audit_passes
 
 VICTIMS = (("clearing-a",), ("clearing-b",), ("clearing-a", "clearing-b"), ("ledger",), ("sequencer",))
-LIMITS = "\n[limits]\ncheckpoint_records = 500\ncrashes_per_minute = 1000\n"
+LIMITS = "\n[limits]\ncheckpoint_records = 500\ncrashes_per_minute = 1000\nstall_timeout_ms = 120000\n"
+"""Repeated kills delay a restart by more than the default stall timeout, which would reject the orders."""
 WAIT_LEVELS = ("computed", "committed", "readable")
 SYMBOLS = ("ALFA", "GAMA")
 
