@@ -112,7 +112,7 @@ def _tabulate_comparison(result: Figures, sessions: int, targets: Figures) -> Ta
         ratio = [f"{values[CURRENT] / values[BASELINE]:.2f}" if values[BASELINE] else ""] if has_ratio else []
         rows.append([measures[0][0], *cells, *ratio])
     columns = ["measure", *(_label(result, name) for name in targets), *["current / baseline"] * has_ratio]
-    return table(f"Comparison, {sessions} sessions with drop copies, {result['rounds']} rounds", columns, rows)
+    return table(f"Comparison, {sessions} sessions with drop copies, rounds: {result['rounds']}", columns, rows)
 
 
 def write_files(result: Figures, out: Path) -> None:
