@@ -111,4 +111,5 @@ async def test_command_waits_for_a_restarting_gateway(
     finally:
         starting.close()
         aside.rename(gateway)
+        await asyncio.sleep(0.05)  # the monitor polls this socket too, and its last connection must close
     assert list(ends) == []
