@@ -15,7 +15,7 @@ import msgspec
 from exchange.hosting.limits import LimitTable
 from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from exchange.streams.access import Access
-from exchange.streams.address import SequencerAddress
+from exchange.streams.address import JetStreamAddress, SequencerAddress
 from exchange.streams.tls import TlsEntry
 from exchange.symbol_partition.projection_entry import ProjectionEntry
 
@@ -175,6 +175,8 @@ class ProcessConfig:
     """The symbol partitions on which a market data decoder runs."""
     port_base: int = 0
     """The port base in effect, needed when adding processes to the running venue."""
+    jetstream: JetStreamAddress | None = None
+    """Set if the venue uses the JetStream engine. `sequencers` is then empty, and every partition's is JETSTREAM."""
 
     @property
     def family(self) -> str:

@@ -1,4 +1,4 @@
-"""The network address of a sequencer."""
+"""The network addresses of the stream engines."""
 
 from dataclasses import dataclass
 
@@ -14,3 +14,22 @@ class SequencerAddress:
     tcp_port: int | None = None
     secret: str | None = None
     tls: TlsEntry | None = None
+
+
+JETSTREAM = "jetstream"
+"""The JetStream engine's name in the config. It also stands in for the sequencer's name in status documents."""
+
+
+@dataclass(frozen=True, slots=True)
+class JetStreamAddress:
+    """The NATS servers of a venue, as `nats://HOST:PORT` URLs in order of preference, and one process's password.
+
+    The user name is the process name. With `authorities`, the path of the PEM certificates that sign the servers'
+    certificates, connections require TLS. `replicas` is the number of servers that store each partition.
+    """
+
+    venue: str
+    servers: tuple[str, ...]
+    password: str | None = None
+    authorities: str | None = None
+    replicas: int = 3

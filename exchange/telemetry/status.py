@@ -109,6 +109,27 @@ class SequencerStatus(ProcessStatus, tag="sequencer"):
     retention: RetentionStatus | None = None
 
 
+class ReplicationStatus(Struct):
+    """The NATS servers that store a partition. `leader` is None while this node cannot reach one."""
+
+    leader: str | None
+    followers: dict[str, bool]
+    """By server name, whether it has caught up with the leader."""
+    bytes: int
+    """The size of the partition's log on each server."""
+
+
+class IndexerStatus(ProcessStatus, tag="indexer"):
+    """The status of an indexer: the partitions of a JetStream venue, as seen from its node."""
+
+    partitions: list[PartitionStatus]
+    appended: RecordCounts
+    absorbed: RecordCounts
+    replica_differences: list[ReplicaDifference]
+    replication: dict[str, ReplicationStatus]
+    """By partition."""
+
+
 class FollowerStatus(Struct):
     """An extra committer's own view: whether a sequencer is connected, and the log bytes synced."""
 
@@ -322,6 +343,13 @@ class MonitorStatus(ProcessStatus, tag="monitor"):
 
 
 StatusDocument = (
-    SequencerStatus | CommitterStatus | DecoderHostStatus | GatewayStatus | LedgerStatus | NodeStatus | MonitorStatus
+    SequencerStatus
+    | CommitterStatus
+    | IndexerStatus
+    | DecoderHostStatus
+    | GatewayStatus
+    | LedgerStatus
+    | NodeStatus
+    | MonitorStatus
 )
 """Every kind of document. In JSON, the `type` field holds the tag."""

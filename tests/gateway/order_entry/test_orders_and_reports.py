@@ -1,6 +1,7 @@
 """Each report goes once to the session that entered the order, and each response once to the requester."""
 
 import asyncio
+import socket
 
 import pytest
 
@@ -193,7 +194,7 @@ async def test_session_catches_up_under_load() -> None:
 
 @on_uvloop
 async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> None:
-    async with venue() as running:
+    async with venue(outbound_bytes=65_536) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")
         await acme.frames(1)
@@ -201,9 +202,12 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
         await sell(running, bolt, 1, 4_000)
         selling = asyncio.create_task(sell(running, bolt, 4_001, 6_000))
         held: dict[int, int] = {}
+        # With small buffers, three connections cannot take the whole backlog, however fast the gateway is.
+        (listener,) = running.fix_port().acceptor._server.sockets
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32_768)
         for _ in range(3):
             await running.released()
-            acme = await running.connect(number=acme.number)
+            acme = await running.connect(number=acme.number, receive_buffer=4096)
             await acme.log_on()
             keep(held, await acme.until("|150=F|"))
             assert not running.is_live()

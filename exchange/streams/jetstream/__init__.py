@@ -1,0 +1,1 @@
+"""The JetStream engine: each partition is a replicated NATS JetStream stream (docs/internals/jetstream.md)."""
