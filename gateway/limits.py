@@ -52,6 +52,9 @@ class GatewayLimits(Limits):
     disconnect_outcome_timeout_s: int = 2
     """Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
 
+    election_timeout_s: int = 15
+    """Time that an order-entry session waits for its journal on JetStream. The client is then disconnected."""
+
     throttle_orders: int = 100_000
     """Maximum orders and replaces per session per throttle_window_ms. Further ones are rejected as THROTTLED."""
 

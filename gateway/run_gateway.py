@@ -194,6 +194,7 @@ class Gateway:
     async def monitor_stalls(self) -> None:
         """Log stalled partitions and stale market data, and notify the clients, until cancelled."""
         timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
+        election_ms = 0 if self._config.jetstream is None else self._limits.election_timeout_s * 1000
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
             if not self._listening:
@@ -208,7 +209,7 @@ class Gateway:
             elif self._stalled_partitions and not stalled:
                 log.info("gate open")
             self._stalled_partitions = stalled
-            self.order_entry.check_stalls(timeout_ms, now)
+            self.order_entry.check_stalls(timeout_ms, election_ms, now)
             self.market_data.check_staleness(now)
 
     async def reload(self, config: ProcessConfig) -> None:

@@ -97,10 +97,10 @@ class OrderEntryApplication:
                 if self.handlers.get(session) is handler:
                     self.cancel_on_disconnect.extend(handler.orders, added)
 
-    def check_stalls(self, timeout_ms: int, now: Instant) -> None:
+    def check_stalls(self, timeout_ms: int, election_ms: int, now: Instant) -> None:
         """Notify clients of stalls, and disconnect those that are blocked. Call this every STALL_CHECK_MS."""
         for handler in list(self.handlers.values()):
-            handler.check_stalls(timeout_ms, now)
+            handler.check_stalls(timeout_ms, election_ms, now)
 
 
 class OrderEntryHandler(SessionHandler):
@@ -217,11 +217,12 @@ class OrderEntryHandler(SessionHandler):
     def on_input_delayed(self, since: int) -> None:
         self._gate.on_input_delayed(since)
 
-    def check_stalls(self, timeout_ms: int, now: Instant) -> None:
+    def check_stalls(self, timeout_ms: int, election_ms: int, now: Instant) -> None:
         """Announce partitions that have stalled or recovered, and disconnect the client if the connection is blocked.
 
         A connection is blocked if its journal cannot be written, so that no News can be sent, or if it has reached
-        `in_flight_orders`, so that unread orders would appear new after the stall and trade.
+        `in_flight_orders`, so that unread orders would appear new after the stall and trade. A connection that is still
+        being read has no unread orders, so it may wait `election_ms` for its journal.
         """
         owned, pause_reasons = self._owned, self._owned.connection.pause_reasons
         if not owned.active or not owned.fix.established:
@@ -235,6 +236,7 @@ class OrderEntryHandler(SessionHandler):
             blocked_on = "in_flight_orders", self._session.in_flight
         elif owned.store.held_bytes:
             blocked_on = "session journal", owned.store.writer.appended
-        if self._gate.check_blocked(blocked_on, timeout_ms) and blocked_on is not None:
+        has_timed_out = self._gate.check_blocked(blocked_on, timeout_ms, 0 if pause_reasons else election_ms)
+        if has_timed_out and blocked_on is not None:
             log.error("client disconnected because the venue is stalled", session=owned.name, blocked_on=blocked_on[0])
             owned.connection.abort()

@@ -44,13 +44,14 @@ class StallGate:
         changed = sorted(set(before) ^ set(self._announced))
         return [self._detector.build_news(partition, partition in self._announced) for partition in changed]
 
-    def check_blocked(self, blocked_on: tuple[str, int] | None, timeout_ms: int) -> bool:
+    def check_blocked(self, blocked_on: tuple[str, int] | None, timeout_ms: int, election_ms: int = 0) -> bool:
         """Return whether the connection has been blocked for too long. Call this after each `check`.
 
         `blocked_on` is (cause, a counter that changes with progress), or None if the connection is not blocked.
+        It may stay blocked for at least `election_ms`, the time allowed for a leader election.
         """
         # Count checks rather than elapsed time: a gateway that was suspended has not read its acknowledgements yet.
         self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if blocked_on == self._blocked_on else 0
         self._blocked_on = blocked_on
         limit_ms = _BLOCKED_DURING_STALL_MS if self._announced else timeout_ms
-        return blocked_on is not None and self._blocked_ms >= limit_ms
+        return blocked_on is not None and self._blocked_ms >= max(limit_ms, election_ms)

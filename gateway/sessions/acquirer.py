@@ -142,7 +142,8 @@ class SessionAcquirer:
     async def _claim(self, name: str, is_wanted: bool) -> ExclusivePublication:
         """Claim a session's journal, retrying while another gateway may be releasing it.
 
-        After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it.
+        After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it. On JetStream, a claim with
+        `is_wanted` takes the journal over once its owner has been silent for that long.
         """
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
         while True:

@@ -60,9 +60,9 @@ class Passwords:
 
 
 async def claim_passwords(client: StreamClient, session: str) -> ExclusivePublication:
-    """Claim a session's password stream, retrying until it is free. Writers hold it only briefly."""
+    """Claim a session's password stream, retrying until it is free or its owner is dead. Writers hold it briefly."""
     while True:
         try:
-            return await client.claim(SESSION, password_stream(session))
+            return await client.claim(SESSION, password_stream(session), is_wanted=True)
         except ClaimRejectedError:
             await asyncio.sleep(_CLAIM_RETRY_S)

@@ -31,3 +31,10 @@ def test_blocked_connection_times_out_without_progress_and_sooner_during_a_stall
     gate.check(False, 4_000 * MS)
     assert [gate.check_blocked(None, 750) for _ in range(3)] == [False] * 3
     assert [gate.check_blocked(("journal", 3), 750) for _ in range(3)] == [False, False, True]
+
+
+def test_blocked_connection_outlasts_a_leader_election_even_during_a_stall() -> None:
+    gate = StallGate(make_detector())
+    gate.check(False, 0)
+    assert headlines(gate, False, 4_000) == [b"GATE_CLOSED", b"GATE_CLOSED"]
+    assert [gate.check_blocked(("journal", 1), 750, election_ms=2_000) for _ in range(9)] == [False] * 8 + [True]
