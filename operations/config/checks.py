@@ -24,7 +24,7 @@ from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.ports import FIX_PORTS, PORTS
 from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
-from operations.config.venue import AUDITOR, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
+from operations.config.venue import AUDITOR, INDEXER, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
 
 CREDIT_NEEDS_RISK_DECODER = "true requires partition.clearing and the risk decoder; add the role risk:clearing:a"
@@ -37,9 +37,9 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
         if PartitionKind.of(name) is None:
             names = ", ".join(naming for kind in PartitionKind for naming in kind.naming)
             errors.add(f"partition.{name}", f"no such kind; allowed: {names}, with N from 1")
-        check_one_of(
-            f"partition.{name}.home", partition.home, [p.name for p in venue.processes_in_family("sequencer")], errors
-        )
+        if venue.jetstream is None:
+            sequencers = [process.name for process in venue.processes_in_family("sequencer")]
+            check_one_of(f"partition.{name}.home", partition.home, sequencers, errors)
     for instrument in venue.instruments:
         key = f"instrument[{instrument.symbol}]"
         check_one_of(f"{key}.partition", instrument.partition, symbol, errors)
@@ -227,7 +227,7 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
         for kind, partition in _colocated_replicas(process):
             errors.add(key, f"both replicas of {kind}:{partition}; run them in separate processes")
     for role_text, names in running.items():
-        if len(names) > 1 and role_text not in SERVICE_KINDS:
+        if len(names) > 1 and role_text not in (*SERVICE_KINDS, INDEXER):
             errors.add(f"process.{names[1]}.runs", f"{role_text} runs in {names[0]} too; assign it to one process")
     for key, message in _missing_roles(venue, running):
         errors.add(key, message)
@@ -255,7 +255,7 @@ def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
 
 
 def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
-    for kind in ("sequencer", "ledger" if venue.is_ledger_only else "gateway"):
+    for kind in (INDEXER if venue.jetstream else "sequencer", "ledger" if venue.is_ledger_only else "gateway"):
         if kind not in running:
             yield "process", f"no process runs {kind}; add at least one"
     homes = {partition.home for partition in venue.partitions.values()}
@@ -273,7 +273,13 @@ def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[t
 
 
 def _check_ports(venue: Venue, errors: ConfigErrors) -> None:
-    taken: dict[int, tuple[str, str]] = {}
+    hosts: dict[str | None, str] = {name: node.host for name, node in venue.nodes.items()}
+    taken: dict[tuple[str | None, int], tuple[str, str]] = {}
+    for name, node in venue.nodes.items():
+        for key, number in node.ports.items():
+            other, other_key = taken.setdefault((node.host, number), (f"node {name}", key))
+            if (other, other_key) != (f"node {name}", key):
+                errors.add(f"node.{name}.{key}", f"{number} is used by {other}; choose another port")
     for process in venue.processes.values():
         for kind in PORTS:
             key, port = kind.key, process.ports.get(kind.name)
@@ -281,7 +287,7 @@ def _check_ports(venue: Venue, errors: ConfigErrors) -> None:
                 if kind.family == process.family and kind.required:
                     errors.add(f"process.{process.name}.{key}", "missing; allowed: a port, 1 to 65535")
                 continue
-            other, other_key = taken.setdefault(port, (process.name, key))
+            other, other_key = taken.setdefault((hosts.get(process.node), port), (process.name, key))
             # Gateways on one node may share a port, so that a client fails over by reconnecting.
             if (other, other_key) != (process.name, key) and (kind.family, other_key) != ("gateway", key):
                 errors.add(f"process.{process.name}.{key}", f"{port} is used by {other}; choose another port")
@@ -343,12 +349,15 @@ def min_committer_count(venue: Venue) -> int:
 
 def check_plain_tcp(venue: Venue, allowed: bool, errors: ConfigErrors) -> None:
     """Reject plain TCP on a non-loopback address unless explicitly allowed, because it exposes passwords."""
-    if venue.tls is None and not allowed and not _is_loopback(venue.host):
-        others = "a loopback address such as 127.0.0.1, a table [tls], or venue.plain_tcp = true (--plain-tcp)"
-        errors.add("venue.host", f"{format_value(venue.host)} is not allowed with plain TCP; allowed: {others}")
+    nodes = {f"node.{name}.host": node.host for name, node in venue.nodes.items()}
+    for key, host in ({"venue.host": venue.host} if venue.host else nodes).items():
+        if venue.tls is None and not allowed and not is_loopback(host):
+            others = "a loopback address such as 127.0.0.1, a table [tls], or venue.plain_tcp = true (--plain-tcp)"
+            errors.add(key, f"{format_value(host)} is not allowed with plain TCP; allowed: {others}")
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can reach a host name or address."""
     try:
         return ip_address(host).is_loopback
     except ValueError:

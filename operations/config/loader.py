@@ -5,6 +5,7 @@ Unused keys are rejected, because a misspelled key would otherwise silently leav
 """
 
 import re
+import ssl
 import tomllib
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -17,6 +18,7 @@ from pydantic import ValidationError
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.process_config import CLOCK, Role, TokenEntry
 from exchange.records.partitions import VENUE_PARTITIONS
+from exchange.streams.address import JETSTREAM
 from exchange.streams.tls import TlsEntry, server_context
 from exchange.symbol_partition.projection_entry import kind_of_projection
 from exchange.telemetry.reasons import reason_of, system_reason_of
@@ -33,6 +35,7 @@ from operations.config.checks import (
     check_session_reset,
     check_streams_tls,
 )
+from operations.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from operations.config.limits import check_limits, read_limits
 from operations.config.ports import PORTS
 from operations.config.tables import (
@@ -43,6 +46,8 @@ from operations.config.tables import (
     CredentialsTables,
     DurabilityTable,
     InstrumentTable,
+    JetStreamTable,
+    NodeTable,
     ParticipantTable,
     PartitionTable,
     ProcessSettings,
@@ -55,7 +60,7 @@ from operations.config.tables import (
     VenueTable,
     format_value,
 )
-from operations.config.venue import AUDITOR, BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
+from operations.config.venue import AUDITOR, BOTS, INDEXER, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigError, ConfigErrors
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
@@ -76,8 +81,13 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     venue = _read_tables(text, errors)
     errors.raise_if_any()
     assert venue is not None  # an invalid table would have raised above
+    check_engine_keys(text, errors)
+    errors.raise_if_any()
     venue = replace(venue, host=host or venue.host)
-    check_plain_tcp(venue, plain_tcp or text["venue"].get("plain_tcp", False), errors)
+    plain_tcp = plain_tcp or text["venue"].get("plain_tcp", False)
+    check_plain_tcp(venue, plain_tcp, errors)
+    check_cluster_tls(venue, plain_tcp, errors)
+    check_cluster(venue, errors)
     check_names(venue, errors)
     check_assets(venue, errors)
     check_bots(venue, errors)
@@ -91,7 +101,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     credentials = text["venue"].get("credentials")
     if not venue.comp_id and venue.processes_in_family("gateway"):
         errors.add("venue.comp_id", f"missing; allowed: {VenueTable.model_fields['comp_id'].description}")
-    if not credentials and not venue.echoes and not venue.is_ledger_only:
+    if not credentials and (venue.jetstream or not (venue.echoes or venue.is_ledger_only)):
         errors.add("venue.credentials", f"missing; allowed: {VenueTable.model_fields['credentials'].description}")
     errors.raise_if_any()
     venue = _with_credentials(venue, file.parent / credentials if credentials else None)
@@ -99,6 +109,9 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
 
 
 def _with_system_partitions(venue: Venue) -> Venue:
+    if venue.jetstream is not None:
+        names = (*venue.partitions, *VENUE_PARTITIONS)
+        return replace(venue, partitions=dict.fromkeys(names, PartitionTable(home=JETSTREAM)))
     home = PartitionTable(home=venue.processes_in_family("sequencer")[0].name)
     own = {name: home for name in VENUE_PARTITIONS if name not in venue.partitions}
     return replace(venue, partitions={**venue.partitions, **own})
@@ -115,7 +128,7 @@ def _parse(file: Path) -> dict[str, Any]:
 
 _TABLES = (
     "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
-    "projection", "tls", "asset", "bots",
+    "projection", "tls", "asset", "bots", "jetstream", "node",
 )  # fmt: skip
 _Model = TypeVar("_Model", bound=Table)
 
@@ -139,8 +152,12 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     projections = _read_named(ProjectionTable, text, "projection", errors) if "projection" in text else {}
     check_projections(projections, errors)
     parsed = {name: _parse_process(name, table, projections, errors) for name, table in processes.items()}
+    clustered = venue is not None and venue.engine == JETSTREAM
+    jetstream = _read_jetstream(text.get(JETSTREAM, {}), errors) if clustered else None
+    nodes = _read_named(NodeTable, text, "node", errors) if clustered else {}
     if venue is None or durability is None or errors.lines:
         return None
+    indexers = [Process(f"{INDEXER}-{node}", INDEXER, (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
     owners = (
         {account.name: account.participant for account in accounts},
         {it.comp_id: it.participant for it in sessions},
@@ -149,11 +166,11 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         file=Path(errors.file),
         name=venue.name,
         comp_id=venue.comp_id,
-        host=venue.host,
+        host="" if clustered else venue.host,
         port_base=venue.port_base,
         day_end=venue.day_end_s,
         partitions=partitions,
-        processes={name: process for name, process in parsed.items() if process is not None},
+        processes={process.name: process for process in (*indexers, *parsed.values()) if process is not None},
         instruments=instruments,
         participants=participants,
         sessions=sessions,
@@ -170,7 +187,25 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         http_hosts=tuple(venue.http_hosts),
         bots=bots,
         bot_instruments=bot_instruments,
+        jetstream=jetstream,
+        nodes=nodes,
     )
+
+
+def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None:
+    """Parse `[jetstream]` and make its paths absolute. Only the hosts of the servers need `certificate` and `key`."""
+    table = read_table(JetStreamTable, text, JETSTREAM, errors)
+    if table is None:
+        return None
+    directory = Path(errors.file).parent.resolve()
+    names = table.model_dump(include={"authorities", "certificate", "key"}, exclude_none=True)
+    table = table.model_copy(update={key: str(directory / name) for key, name in names.items()})
+    if table.authorities is not None:
+        try:
+            ssl.create_default_context(cafile=table.authorities)
+        except OSError as error:
+            errors.add("jetstream.authorities", f"{system_reason_of(error)}; allowed: a file of PEM certificates")
+    return table
 
 
 def _read_bots(text: object, errors: ConfigErrors) -> tuple[BotsTable | None, tuple[BotInstrumentTable, ...]]:
@@ -268,9 +303,8 @@ def _parse_process(
     for committer_key in ("directory", "replicates"):
         if getattr(table, committer_key) is not None and families[0] != "committer":
             errors.add(f"{key}.{committer_key}", "unused; applies only to a process that runs committer")
-    return Process(
-        name, families[0], tuple(roles), table.ports, table.sequencer_transport, table.directory, table.replicates
-    )
+    settings = (table.sequencer_transport, table.directory, table.replicates, table.node)
+    return Process(name, families[0], tuple(roles), table.ports, *settings)
 
 
 def _parse_role(text: str, projections: Mapping[str, ProjectionTable]) -> Role | None:
@@ -306,7 +340,11 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     sessions = [] if venue.echoes else [session.comp_id for session in venue.sessions]
     listeners = [process.name for process in venue.processes_in_family("sequencer") if "streams" in process.ports]
     _check_owners("passwords", credentials.passwords, sessions, "a session", errors)
-    _check_owners("secrets", credentials.secrets, listeners, "a process with a streams_port", errors)
+    if venue.jetstream is not None and JETSTREAM not in credentials.secrets:
+        errors.add(f"secrets.{JETSTREAM}", "missing; allowed: 32 or more random characters (openssl rand -hex 32)")
+    else:
+        owners = [JETSTREAM] if venue.jetstream else listeners
+        _check_owners("secrets", credentials.secrets, owners, "a process with a streams_port", errors)
     for name, text_hash in credentials.passwords.items():
         if not _is_argon2(text_hash):
             errors.add(f"passwords.{name}", "not an argon2 hash; create one with ordinal hash-password")
@@ -370,5 +408,12 @@ def _shift_ports(venue: Venue, port_base: int | None) -> Venue:
                     f"process.{name}.{port.key}", f"{ports[port.name]} with --port-base {base}; allowed: 1 to 65535"
                 )
         processes[name] = replace(process, ports=ports)
+    nodes = {}
+    for name, node in venue.nodes.items():
+        ports = {key: number - venue.port_base + base for key, number in node.ports.items()}
+        for key, number in ports.items():
+            if not 1 <= number <= 65535:
+                errors.add(f"node.{name}.{key}", f"{number} with --port-base {base}; allowed: 1 to 65535")
+        nodes[name] = node.model_copy(update=ports)
     errors.raise_if_any()
-    return replace(venue, processes=processes, port_base=base)
+    return replace(venue, processes=processes, nodes=nodes, port_base=base)

@@ -25,6 +25,9 @@ PORTS = (
     PortKind("streams", "sequencer"),
 )
 
+NODE_PORTS = ("nats_port", "route_port")
+"""The keys of `[node.NAME]` for the ports of the node's NATS server: for clients, and for the other servers."""
+
 FIX_PORTS = tuple(port for port in PORTS if port.family == "gateway")
 PURPOSES = tuple(port.name for port in FIX_PORTS)
 """The values of a session's `purpose`, which names the FIX port that it uses."""

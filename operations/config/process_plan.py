@@ -1,5 +1,6 @@
 """Derives one ProcessConfig per process from a Venue, in start order."""
 
+import hmac
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -22,8 +23,8 @@ from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
 from exchange.records.trading import clock, market_data, operator_commands, reference_data
 from exchange.streams.access import Access
-from exchange.streams.address import SequencerAddress
-from operations.config.venue import AUDITOR, Process, Venue
+from exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
+from operations.config.venue import AUDITOR, INDEXER, Process, Venue
 from operations.errors import UsageError
 
 OPERATOR = "operator"
@@ -31,8 +32,8 @@ OPERATOR = "operator"
 OBSERVER = "observer"
 """The peer name of read-only tools such as `tail`."""
 
-_START_ORDER = ("committer", "sequencer", "decoders", "gateway", "ledger", "monitor", "auditor")
-_STOP_ORDER = ("auditor", "gateway", "ledger", "decoders", "monitor", "sequencer", "committer")
+_START_ORDER = ("committer", "sequencer", INDEXER, "decoders", "gateway", "ledger", "monitor", "auditor")
+_STOP_ORDER = ("auditor", "gateway", "ledger", "decoders", "monitor", INDEXER, "sequencer", "committer")
 """Publishers stop first. The sequencer and its committers stop last, because they settle the others' final records."""
 
 _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
@@ -41,6 +42,7 @@ _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 _ENTRY_MODULES = {
     "sequencer": "exchange.hosting.run_sequencer",
     "committer": "exchange.hosting.run_committer",
+    INDEXER: "exchange.hosting.run_indexer",
     "decoders": "exchange.hosting.run_decoders",
     "gateway": "gateway.run_gateway",
     "ledger": "operations.ledger.run_ledger",
@@ -91,15 +93,19 @@ def _first_start_order(config: ProcessConfig) -> int:
     return min(orders.get(Role.parse(role).kind, 0) for role in config.roles)
 
 
-def plan_processes(venue: Venue, data_dir: Path) -> dict[str, ProcessConfig]:
-    """Return the config of every process, in start order. Raise UsageError if `data_dir` is not valid UTF-8."""
+def plan_processes(venue: Venue, data_dir: Path, node: str | None = None) -> dict[str, ProcessConfig]:
+    """Return the config of every process, or of those on `node`, in start order.
+
+    Raises UsageError if `data_dir` is not valid UTF-8.
+    """
     data_dir = data_dir.resolve()
     try:
         str(data_dir).encode()  # process configs and status documents are JSON
     except UnicodeEncodeError as error:
         raise UsageError(f"--data {str(data_dir)!a}: not valid UTF-8; choose another directory") from error
     access = access_table(venue)
-    configs = (_process_config(venue, process, data_dir, access) for process in venue.processes.values())
+    processes = (process for process in venue.processes.values() if node in (None, process.node))
+    configs = (_process_config(venue, process, data_dir, access) for process in processes)
     return {config.name: config for config in sorted(configs, key=start_rank)}
 
 
@@ -108,6 +114,16 @@ def peer_config(venue: Venue, data_dir: Path, peer: str) -> ProcessConfig:
     data_dir = data_dir.resolve()
     process = Process(peer, peer, (), {}, "unix")
     return _process_config(venue, process, data_dir, access_table(venue))
+
+
+def nats_password(venue: Venue, user: str) -> str:
+    """Derive a NATS user's password from the cluster's secret. A process cannot compute the others' from its own."""
+    return hmac.new(venue.secrets[JETSTREAM].encode(), f"{venue.name}/{user}".encode(), "sha256").hexdigest()
+
+
+def join_address(host: str, port: int | None) -> str:
+    """Return `HOST:PORT`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def access_table(venue: Venue) -> tuple[Access, ...]:
@@ -165,6 +181,8 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
             return [*controls, journal, *_market_data_permissions(venue)]
         reports = [(name, ("*",), ()) for name in venue.user_partitions]
         return [*orders, *reports, journal, *_market_data_permissions(venue)]
+    if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
+        return [(name, ("*",), ()) for name in venue.partitions]
     if role.kind == "monitor":
         return _market_data_permissions(venue)
     if role.kind == "ledger":
@@ -201,14 +219,14 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         roles=tuple(str(role) for role in process.roles),
         partitions=tuple(PartitionHome(name, table.home) for name, table in venue.partitions.items()),
         sequencers=_sequencers(venue, process, data_dir),
-        # Only the sequencer enforces access. Other processes get just their own rows.
-        access=tuple(row for row in access if runs_sequencer or row.process == process.name),
+        # Only a sequencer or an indexer needs the whole table. Other processes get just their own rows.
+        access=tuple(row for row in access if process.family in ("sequencer", INDEXER) or row.process == process.name),
         settle_level=venue.settle_level,
         history=venue.history,
         limits=venue.limits,
         gateway=_gateway_entry(venue, process) if process.family == "gateway" else None,
         monitor=_monitor_entry(venue, process) if process.family == "monitor" else None,
-        ledger=LedgerServiceEntry(venue.host, process.ports["ledger"], venue.tls, venue.tokens)
+        ledger=LedgerServiceEntry(venue.listen_host(process), process.ports["ledger"], venue.tls, venue.tokens)
         if process.family == "ledger"
         else None,
         committers={
@@ -223,7 +241,18 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         market_data_partitions=venue.market_data_partitions,
         port_base=venue.port_base,
         projections=dict(venue.projections),
+        jetstream=_jetstream_address(venue, process),
     )
+
+
+def _jetstream_address(venue: Venue, process: Process) -> JetStreamAddress | None:
+    settings = venue.jetstream
+    if settings is None:
+        return None
+    own_first = sorted(venue.server_nodes.items(), key=lambda item: item[0] != process.node)
+    servers = settings.servers or [f"nats://{join_address(node.host, node.nats_port)}" for _, node in own_first]
+    password = nats_password(venue, process.name)
+    return JetStreamAddress(venue.name, tuple(servers), password, settings.authorities, settings.replicas)
 
 
 def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, SequencerAddress]:
@@ -243,7 +272,7 @@ def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, Seq
 def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
     return GatewayEntry(
         comp_id=venue.comp_id,
-        host=venue.host,
+        host=venue.listen_host(process),
         ports=process.ports,
         sessions=tuple(
             SessionEntry(
@@ -267,7 +296,7 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
 def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
     served = {participant.user_partition for participant in venue.participants}
     return MonitorEntry(
-        host=venue.host,
+        host=venue.listen_host(process),
         port=process.ports["http"],
         processes=tuple(venue.processes),
         decoder_roles=decoder_roles(venue.processes),

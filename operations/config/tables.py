@@ -23,7 +23,7 @@ from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
 from gateway.fix.dictionary.version import Version
 from gateway.sessions.reset_schedule import ALLOWED
-from operations.config.ports import PORTS, PURPOSES
+from operations.config.ports import NODE_PORTS, PORTS, PURPOSES
 
 _DECIMAL = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")
 _PERCENT = re.compile(r"(0|[1-9][0-9]{0,3})(\.[0-9]{1,2})?")
@@ -54,6 +54,7 @@ class VenueTable(Table):
 
     name: Name
     comp_id: Name = ""
+    engine: Literal["local", "jetstream"] = Field(default="local", description='"local" or "jetstream"')
     credentials: str = Field(default="", description="the path of the credentials file, relative to this one")
     host: str = Field(default="127.0.0.1", min_length=1, description="the address that ports listen on, in quotes")
     port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000 (overridden by --port-base)")
@@ -89,16 +90,46 @@ class TlsTable(Table):
     )
 
 
+class JetStreamTable(Table):
+    """`[jetstream]`."""
+
+    servers: list[Annotated[str, Field(pattern=r"^nats://[A-Za-z0-9_.:\[\]-]+:[0-9]{1,5}$")]] = Field(
+        default=[], description='the URLs of an external cluster in brackets, such as ["nats://10.0.0.1:4222"]'
+    )
+    replicas: Literal[1, 3, 5] = Field(default=3, description="1, 3 or 5")
+    authorities: str | None = Field(
+        default=None, min_length=1, description="the path of the PEM CA certificates for verifying the NATS servers"
+    )
+    certificate: str | None = Field(
+        default=None, min_length=1, description="the path of the NATS server's PEM certificate, relative to this file"
+    )
+    key: str | None = Field(default=None, min_length=1, description="the path of its key, in PEM without a password")
+
+
+class NodeTable(Table):
+    """`[node.NAME]`."""
+
+    host: str = Field(pattern=r"^[A-Za-z0-9_.:-]+$", description="the node's address or host name, in quotes")
+    nats_port: Port | None = Field(default=None, description="a port, 1 to 65535, for the NATS server's clients")
+    route_port: Port | None = Field(default=None, description="a port, 1 to 65535, for the other NATS servers")
+
+    @property
+    def ports(self) -> dict[str, int]:
+        """The port numbers that the table sets, by key."""
+        return {key: number for key in NODE_PORTS if (number := getattr(self, key)) is not None}
+
+
 class PartitionTable(Table):
     """`[partition.NAME]`."""
 
-    home: str = Field(description="the name of the process that runs the sequencer")
+    home: str = Field(default="", description="the name of the process that runs the sequencer")
 
 
 class ProcessSettings(Table):
     """The keys of `[process.NAME]` other than ports."""
 
     runs: list[str] = Field(min_length=1, description='roles such as "sequencer" or "matcher:sym-1:a"')
+    node: str | None = Field(default=None, description="the name of a node of this file")
     directory: str | None = Field(
         default=None, min_length=1, description="a path in quotes, on a separate disk; committers only"
     )

@@ -1,7 +1,7 @@
 """The validated venue config, as used by the rest of `operations`."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,8 @@ if TYPE_CHECKING:  # lets the monitor and auditors import this module without lo
         BotInstrumentTable,
         BotsTable,
         InstrumentTable,
+        JetStreamTable,
+        NodeTable,
         ParticipantTable,
         PartitionTable,
         SessionTable,
@@ -32,6 +34,9 @@ SERVICE_KINDS = ("sequencer", "committer", "gateway", "ledger", "monitor")
 
 AUDITOR = "auditor"
 """The role kind that audits one partition continuously."""
+
+INDEXER = "indexer"
+"""The role kind that maintains the logs of a JetStream venue. Each node runs one, named `indexer-NODE`."""
 
 PROJECTION = "projection"
 """The role kind that runs a projection. Each projection is a separate decoder kind."""
@@ -55,6 +60,7 @@ class Process:
     sequencer_transport: str
     directory: str | None = None
     replicates: str | None = None
+    node: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +69,7 @@ class Venue:
 
     `limits` has every `[limits]` key. `password_hashes` is keyed by session and `secrets` by process. `day_end` is in
     seconds after midnight UTC. `session_reset` is a schedule (gateway.sessions.reset_schedule), or empty for none.
+    `jetstream` is None, and `nodes` empty, on the local engine. On JetStream, `host` is empty unless `--host` sets it.
     """
 
     file: Path
@@ -90,6 +97,13 @@ class Venue:
     http_hosts: tuple[str, ...] = ()
     bots: "BotsTable | None" = None
     bot_instruments: tuple["BotInstrumentTable", ...] = ()
+    jetstream: "JetStreamTable | None" = None
+    nodes: Mapping[str, "NodeTable"] = field(default_factory=dict)
+
+    @property
+    def server_nodes(self) -> dict[str, "NodeTable"]:
+        """The nodes that have a NATS server, by name."""
+        return {name: node for name, node in self.nodes.items() if node.nats_port is not None}
 
     @property
     def has_clearing(self) -> bool:
@@ -150,10 +164,14 @@ class Venue:
         """The names of the partitions that hold participants' reports, in config order."""
         return PartitionKind.USER.select(self.partitions)
 
+    def listen_host(self, process: Process) -> str:
+        """Return the address on which a process's ports listen."""
+        return self.host or self.nodes[str(process.node)].host
+
     def replicated_sequencer(self, committer: Process) -> str:
         """Return the name of the sequencer whose log an extra committer replicates."""
         return committer.replicates or self.processes_in_family("sequencer")[0].name
 
     def processes_in_family(self, family: str) -> tuple[Process, ...]:
-        """Return the processes of a family: `decoders`, `auditor` or one of SERVICE_KINDS."""
+        """Return the processes of a family: `decoders`, `auditor`, `indexer` or one of SERVICE_KINDS."""
         return tuple(process for process in self.processes.values() if process.family == family)

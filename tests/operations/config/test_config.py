@@ -120,8 +120,8 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
     [
         ([('name = "demo"', 'nmae = "demo"')], [
             'venue.toml: venue.name: missing; allowed: 1 to 32 of A-Z a-z 0-9 _ . - in quotes',
-            'venue.toml: venue.nmae: no such key; allowed: name, comp_id, credentials, host, port_base, day_end, '
-            "session_reset, plain_tcp, http_hosts",
+            'venue.toml: venue.nmae: no such key; allowed: name, comp_id, engine, credentials, host, port_base, '
+            "day_end, session_reset, plain_tcp, http_hosts",
         ]),
         ([('credentials = "demo.credentials.toml"\n', "")], [
             "venue.toml: venue.credentials: missing; allowed: the path of the credentials file, relative to this one",
@@ -137,7 +137,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ([("[durability]", "[durabilty]")], [
             "venue.toml: durabilty: no such table; allowed: "
             "venue, durability, limits, partition, process, instrument, participant, account, session, projection, "
-            "tls, asset, bots",
+            "tls, asset, bots, jetstream, node",
         ]),
         ([('tick = "0.01"', "tick = 0.01")], [
             'venue.toml: instrument[ALFA].tick: 0.01 is not allowed; '
