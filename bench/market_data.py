@@ -28,6 +28,7 @@ from bench.subscribers import DEPTH, Books, RoundReport
 from bench.tables import as_range, spread, table
 from bench.venue_config import WARM_UP_ORDERS, WINDOW
 from bench.venue_process import VenueError, VenueProcess, running_venue
+from exchange.hosting.history import open_local_history
 from operations.config.loader import load_venue
 from operations.inspection.book import view_book
 
@@ -110,7 +111,10 @@ async def _check_books(subscriber_process: Process, venue: _Venue) -> RoundRepor
 
 def _replay_books(venue: _Venue) -> Books:
     config = load_venue(venue.config)
-    views = (view_book(config, venue.process.data, {}, symbol, None, lambda *_: None) for symbol in SYMBOLS)
+    views = (
+        view_book(config, open_local_history(venue.process.data), {}, symbol, None, lambda *_: None)
+        for symbol in SYMBOLS
+    )
     return tuple(
         tuple(tuple(map(msgspec.structs.astuple, side[:DEPTH])) for side in (view.bids, view.asks)) for view in views
     )

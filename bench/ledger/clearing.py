@@ -22,7 +22,7 @@ from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
 from bench.venue_config import COMP_IDS, CONFIG, WARM_UP_ORDERS, WINDOW, extend_config, read_clearing_section
 from bench.venue_process import VenueError, VenueProcess, running_venue
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.streams import TRANSACTIONS
 from exchange.records.clearing.trades import TradeExecuted
@@ -94,7 +94,7 @@ async def _summarize(venue: _Venue) -> dict[str, Any]:
 
 
 def _count_booked_trades(data: Path, last_id: int) -> int:
-    history = open_history(data)
+    history = open_local_history(data)
     records = history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(0))
     return sum(
         each.id <= last_id and isinstance(each.operation, TradeExecuted) and each.status is Status.OK

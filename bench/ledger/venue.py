@@ -12,7 +12,7 @@ from bench.venue_config import SHIPPED_CONFIGS, extend_config
 from bench.venue_process import VenueProcess, running_venue
 from exchange.clearing.service.limits import LedgerServiceLimits
 from exchange.clearing.service.queries import open_stored_queries
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.clearing.streams import TRANSACTOR
 from exchange.telemetry.status import DecoderStatus
 from operations.ledger.api.operations import CallFunction, Deposit, OpenAccount, RegisterFunction, Submission, Transfer
@@ -78,7 +78,7 @@ class LedgerVenue:
     def stop_and_read_totals(self, accounts: Iterable[str]) -> dict[str, int]:
         """Stop the venue, and return each account's cents from its log."""
         self.process.stop()
-        history = open_history(self.process.data)
+        history = open_local_history(self.process.data)
         queries = open_stored_queries(history, LedgerServiceLimits())
         return {account: queries.balances(account)[ASSET].total for account in accounts}
 

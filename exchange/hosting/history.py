@@ -3,10 +3,16 @@
 from pathlib import Path
 
 from exchange.hosting.local_storage import find_log_directories
+from exchange.hosting.process_config import ProcessConfig
 from exchange.streams.api import History
 from exchange.streams.local.history import LocalHistory
 
 
-def open_history(data_dir: Path) -> History:
+def open_history(config: ProcessConfig) -> History:
     """Open the history of a running or stopped venue. Raises LogNotFoundError, another LogError, or OSError."""
+    return open_local_history(Path(config.data_dir))
+
+
+def open_local_history(data_dir: Path) -> History:
+    """Open the history in the data directory of a venue on the local engine. Raises like `open_history`."""
     return LocalHistory(find_log_directories(data_dir))

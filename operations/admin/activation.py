@@ -14,6 +14,7 @@ from typing import NamedTuple
 from exchange.decoding.decisions import decisions_about, logged_decisions
 from exchange.decoding.source_digest import SOURCE_DIGEST
 from exchange.hosting.limits import SupervisionLimits
+from exchange.hosting.status_client import StatusClient
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM, DecoderActivated, DecoderSuspended, decode_decision
@@ -28,7 +29,7 @@ from operations.admin.replicas import RunningReplica, fetch_replica_status, poll
 from operations.audit.replay import DifferenceError, published_input_end
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
-from operations.history.venue_log import level_end, read_log, sequencer_status
+from operations.history.venue_log import fetch_partitions, level_end, observer_config, read_log
 
 log = logger()
 
@@ -66,7 +67,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
         for pair in _pairs(venue):
             active = decisions_about(*pair, decision_records).version
             if active != pair.installed_version(venue) and (active is None or not only_new):
-                replicas = await fetch_replica_status(venue, data_dir, *pair)
+                replicas = await fetch_replica_status(venue, peer.statuses, *pair)
                 running = [
                     role for role, replica in replicas.items() if replica is not None and not replica.status.stopped
                 ]
@@ -90,7 +91,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
 
 def check_input_retained(venue: Venue, data_dir: Path) -> None:
     """Raise CheckFailedError if a decoder that has never run cannot read its input from position 0."""
-    history = read_log(data_dir)
+    history = read_log(observer_config(venue, data_dir))
     for pair in _pairs(venue):
         if pair.partition not in history.partitions or logged_decisions(history, *pair).version_ranges:
             continue
@@ -122,7 +123,7 @@ async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     sequenced: dict[str, End] = {}
     while time.monotonic() < deadline:
-        status = await sequencer_status(venue, data_dir)
+        status = await fetch_partitions(venue, data_dir)
         if status is not None:
             sequenced = sequenced or _ends(venue, status, SEQUENCED)
             settled = _ends(venue, status, venue.settle_level)
@@ -138,7 +139,9 @@ def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[s
 
 def _takeover_position(venue: Venue, data_dir: Path, pair: ReplicaPair) -> End:
     try:
-        return published_input_end(read_log(data_dir), venue.decoders[pair.kind], pair.partition)
+        return published_input_end(
+            read_log(observer_config(venue, data_dir)), venue.decoders[pair.kind], pair.partition
+        )
     except DifferenceError as difference:
         first = (
             f"{pair}: installed version {pair.installed_version(venue)} cannot take over: since the last checkpoint, "
@@ -166,10 +169,10 @@ async def activate(
     ]
     if pair not in replaced:
         raise UsageError(f"--version: {version} is already active; install another version first")
-    running = await _replica_start_times(venue, data_dir, replaced)
+    running = await _replica_start_times(venue, peer.statuses, replaced)
     await peer.publish(COMMAND, STREAM, [encode(DecoderSuspended(*affected, who, why)) for affected in replaced])
     try:
-        await _wait_until_restarted(venue, data_dir, replaced, running)
+        await _wait_until_restarted(venue, peer.statuses, replaced, running)
         activated = [await _build_activation(venue, data_dir, affected, who, why) for affected in replaced]
     except CheckFailedError:
         rollback = [
@@ -185,7 +188,7 @@ async def activate(
         f"{affected}: version {entry.version} from position {entry.position} on: {COMMAND} position {command_position}"
         for affected, entry, command_position in zip(replaced, activated, publication.positions, strict=True)
     ]
-    await _wait_until_resumed(venue, data_dir, replaced, summary)
+    await _wait_until_resumed(venue, peer.statuses, replaced, summary)
     return "\n".join(summary)
 
 
@@ -205,7 +208,7 @@ def _affected_pairs(venue: Venue, pair: ReplicaPair, version: str) -> list[Repli
     return [affected for affected in pairs if affected in together]
 
 
-async def _replica_start_times(venue: Venue, data_dir: Path, pairs: list[ReplicaPair]) -> dict[str, int]:
+async def _replica_start_times(venue: Venue, client: StatusClient, pairs: list[ReplicaPair]) -> dict[str, int]:
     """Return the process start time of each replica that must exit, by role.
 
     Replicas that are already paused with the installed version are left out.
@@ -213,14 +216,14 @@ async def _replica_start_times(venue: Venue, data_dir: Path, pairs: list[Replica
     return {
         role: replica.started
         for pair in pairs
-        for role, replica in (await fetch_replica_status(venue, data_dir, *pair)).items()
+        for role, replica in (await fetch_replica_status(venue, client, *pair)).items()
         if replica is not None
         and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)
     }
 
 
 async def _wait_until_restarted(
-    venue: Venue, data_dir: Path, pairs: list[ReplicaPair], running: dict[str, int]
+    venue: Venue, client: StatusClient, pairs: list[ReplicaPair], running: dict[str, int]
 ) -> None:
     """Wait until every replica in `running` has restarted with the installed version and paused."""
     deadline = time.monotonic() + TIMEOUT_S + venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
@@ -230,7 +233,7 @@ async def _wait_until_restarted(
             raise CheckFailedError(f"{', '.join(awaited)}: did not restart; nothing was activated")
         await asyncio.sleep(_POLL_S)
         for pair in pairs:
-            for role, replica in (await poll_replica_status(venue, data_dir, *pair)).items():
+            for role, replica in (await poll_replica_status(venue, client, *pair)).items():
                 if replica is None or replica.started == running.get(role) or not replica.status.stopped:
                     continue
                 if replica.status.version != pair.installed_version(venue):
@@ -240,7 +243,7 @@ async def _wait_until_restarted(
                 awaited.pop(role, None)
 
 
-async def _wait_until_resumed(venue: Venue, data_dir: Path, pairs: list[ReplicaPair], summary: list[str]) -> None:
+async def _wait_until_resumed(venue: Venue, client: StatusClient, pairs: list[ReplicaPair], summary: list[str]) -> None:
     """Wait until at least one replica of each pair has resumed."""
     deadline = time.monotonic() + TIMEOUT_S
     pending = pairs
@@ -248,7 +251,7 @@ async def _wait_until_resumed(venue: Venue, data_dir: Path, pairs: list[ReplicaP
         if time.monotonic() > deadline:
             raise CheckFailedError((*summary, f"no replica resumed within {TIMEOUT_S:g} s: see ordinal status"))
         await asyncio.sleep(_POLL_S)
-        replicas = {pair: (await poll_replica_status(venue, data_dir, *pair)).values() for pair in pending}
+        replicas = {pair: (await poll_replica_status(venue, client, *pair)).values() for pair in pending}
         pending = [pair for pair, statuses in replicas.items() if not any(map(_has_resumed, statuses))]
 
 

@@ -52,7 +52,13 @@ from operations.config.process_plan import run_dir, sequencer_dir
 from operations.config.tables import InstrumentTable, ParticipantTable, SessionTable, Table
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
-from operations.history.venue_log import DATA_DIR_HINT, parse_order_id, partitions_changed_error, sequencer_status
+from operations.history.venue_log import (
+    DATA_DIR_HINT,
+    fetch_partitions,
+    name_venue,
+    parse_order_id,
+    partitions_changed_error,
+)
 from operations.monitoring.status_poller import poll_statuses
 
 _Table = TypeVar("_Table", bound=Table)
@@ -342,7 +348,7 @@ class AdminClient:
 
     async def _poll_gateways(self) -> list[GatewayStatus]:
         """Return the status of each gateway that responds."""
-        return list((await poll_statuses(run_dir(self._data_dir), self._gateways, GatewayStatus)).values())
+        return list((await poll_statuses(self._peer.statuses, self._gateways, GatewayStatus)).values())
 
     async def _wait_for_gateways(self, location: str, has_applied: Callable[[GatewayStatus], bool]) -> None:
         """Wait until the running gateways have applied the records at `location`. Others apply them at start-up."""
@@ -363,9 +369,9 @@ class AdminClient:
 @asynccontextmanager
 async def connect_admin(venue: Venue, data_dir: Path, attribution: Attribution) -> AsyncIterator[AdminClient]:
     """Connect an AdminClient to the venue. Raise UnreachableError if the venue is not running."""
-    status = await sequencer_status(venue, data_dir)
+    status = await fetch_partitions(venue, data_dir)
     if status is None:
-        raise UnreachableError(f"{data_dir}: the venue is not running; nothing was published")
+        raise UnreachableError(f"{name_venue(venue, data_dir)}: the venue is not running; nothing was published")
     if {partition.name for partition in status} != venue.partitions.keys():
         # Reference data that names a partition with no sequencer would crash its readers.
         raise partitions_changed_error(venue, status)

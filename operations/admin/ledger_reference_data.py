@@ -22,7 +22,7 @@ from operations.admin.operator_peer import OperatorPeer
 from operations.config.assets import resolve_scales
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigError, ConfigErrors
-from operations.history.venue_log import read_log
+from operations.history.venue_log import observer_config, read_log
 
 
 async def read_ledger_records(venue: Venue, peer: OperatorPeer) -> list[LedgerRefdata]:
@@ -67,7 +67,9 @@ async def find_missing_assets(
 
 def _read_scales(venue: Venue, data_dir: Path) -> Mapping[str, int]:
     try:
-        return open_stored_queries(read_log(data_dir), venue.limits.select(LedgerServiceLimits)).scales
+        return open_stored_queries(
+            read_log(observer_config(venue, data_dir)), venue.limits.select(LedgerServiceLimits)
+        ).scales
     except HistoryUnavailableError as error:
         raise CheckFailedError(f"{error}; nothing was published") from error
 

@@ -10,6 +10,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from exchange.hosting.process import stream_clients
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import StatusClient, open_status_client
 from exchange.records.partitions import SESSION
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading import trade_tape
@@ -19,6 +21,7 @@ from gateway.sessions.passwords import claim_passwords
 from operations.config.process_plan import OPERATOR, peer_config
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
+from operations.history.venue_log import name_venue
 
 TIMEOUT_S = 10.0
 """Timeout for each step of an operator command."""
@@ -76,9 +79,10 @@ class Confirmation:
 class OperatorPeer:
     """Stream clients connected as the operator. Call `open` on a stream before publishing to it."""
 
-    def __init__(self, venue: Venue, data_dir: Path) -> None:
+    def __init__(self, venue: Venue, config: ProcessConfig, statuses: StatusClient) -> None:
+        self.statuses = statuses
         self._venue = venue
-        self._clients = stream_clients(peer_config(venue, data_dir, OPERATOR))
+        self._clients = stream_clients(config)
         self._writers: dict[tuple[str, str], Publication] = {}
 
     @property
@@ -180,17 +184,19 @@ class OperatorPeer:
 @asynccontextmanager
 async def operator_peer(venue: Venue, data_dir: Path) -> AsyncIterator[OperatorPeer]:
     """Connect as the operator. Raise UnreachableError if the sequencer does not respond."""
-    peer = OperatorPeer(venue, data_dir)
-    try:
-        await peer.connect()
-        yield peer
-    except (ConnectionError, TimeoutError) as error:
-        reason = next(iter(peer.distinct_clients)).reason
-        raise UnreachableError(f"{data_dir}: the sequencer is not responding ({reason})") from error
-    except StreamClientError as error:
-        raise CheckFailedError(f"{data_dir}: {error}") from error
-    finally:
-        await peer.close()
+    config, name = peer_config(venue, data_dir, OPERATOR), name_venue(venue, data_dir)
+    async with open_status_client(config) as statuses:
+        peer = OperatorPeer(venue, config, statuses)
+        try:
+            await peer.connect()
+            yield peer
+        except (ConnectionError, TimeoutError) as error:
+            reason = next(iter(peer.distinct_clients)).reason
+            raise UnreachableError(f"{name}: the sequencer is not responding ({reason})") from error
+        except StreamClientError as error:
+            raise CheckFailedError(f"{name}: {error}") from error
+        finally:
+            await peer.close()
 
 
 def _timeout_error(partition: str) -> UnreachableError:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
 from exchange.decoding.decisions import decisions_about
+from exchange.hosting.status_client import StatusClient
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
@@ -22,7 +23,7 @@ from operations.audit.replay import published_input_end
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import payload_text
-from operations.history.venue_log import read_log, settled_ends
+from operations.history.venue_log import observer_config, read_log, settled_ends
 
 _POLL_S = 0.05
 
@@ -50,8 +51,8 @@ async def quarantine(
     decision_records = map(decode_decision, await peer.read(COMMAND, STREAM))
     if target.position in decisions_about(target.kind, target.partition, decision_records).quarantined:
         raise UsageError(f"{target}: is already quarantined")
-    running = await _check_replicas_paused(venue, data_dir, target)
-    venue_log = read_log(data_dir)
+    running = await _check_replicas_paused(venue, peer.statuses, target)
+    venue_log = read_log(observer_config(venue, data_dir))
     applied = next(checkpoints_from(venue_log, target.kind, target.partition, End(target.position + 1)), None)
     if applied is not None:
         raise _usage_error(target, f"a replica has already applied it and has a checkpoint at {applied.end}")
@@ -61,7 +62,7 @@ async def quarantine(
     payload = encode(PositionQuarantined(target.kind, target.partition, target.position, who, why))
     publication = await peer.publish(COMMAND, STREAM, [payload])
     decision = f"{target} quarantined: {COMMAND} position {publication.positions[0]}"
-    await _wait_until_passed(venue, data_dir, target, running, decision)
+    await _wait_until_passed(venue, peer.statuses, target, running, decision)
     return f"{decision}\nskipped record: {record.stream}[{record.stream_position}] {payload_text(record.payload)}"
 
 
@@ -76,18 +77,18 @@ async def _record_at(venue: Venue, data_dir: Path, target: QuarantineTarget) -> 
     end = (await settled_ends(venue, data_dir))[target.partition]
     if target.position >= end:
         raise UsageError(f"{target}: is not settled; allowed: below {end}")
-    record = next(read_log(data_dir).records(target.partition, Position(target.position)))
+    record = next(read_log(observer_config(venue, data_dir)).records(target.partition, Position(target.position)))
     if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
         raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")
     return record
 
 
-async def _check_replicas_paused(venue: Venue, data_dir: Path, target: QuarantineTarget) -> list[str]:
+async def _check_replicas_paused(venue: Venue, client: StatusClient, target: QuarantineTarget) -> list[str]:
     """Return the roles of the live replicas, after checking that each is paused at the position.
 
     No replica may be past the position, or reach it without having read the quarantine.
     """
-    replicas = await fetch_replica_status(venue, data_dir, target.kind, target.partition)
+    replicas = await fetch_replica_status(venue, client, target.kind, target.partition)
     running = {role: replica for role, replica in replicas.items() if replica is not None}
     for role, replica in running.items():
         if replica.status.position != target.position or not replica.status.stopped:
@@ -97,7 +98,7 @@ async def _check_replicas_paused(venue: Venue, data_dir: Path, target: Quarantin
 
 
 async def _wait_until_passed(
-    venue: Venue, data_dir: Path, target: QuarantineTarget, replicas: list[str], decision: str
+    venue: Venue, client: StatusClient, target: QuarantineTarget, replicas: list[str], decision: str
 ) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     pending = replicas
@@ -106,7 +107,7 @@ async def _wait_until_passed(
             names = ", ".join(pending)
             raise CheckFailedError(f"{decision}; {names} has not passed it in {TIMEOUT_S:g} s: see ordinal status")
         await asyncio.sleep(_POLL_S)
-        found = await poll_replica_status(venue, data_dir, target.kind, target.partition)
+        found = await poll_replica_status(venue, client, target.kind, target.partition)
         pending = [
             role
             for role in replicas

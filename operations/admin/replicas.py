@@ -1,13 +1,11 @@
 """Fetches the status of a decoder's replicas, for activation and quarantine."""
 
-from pathlib import Path
 from typing import NamedTuple
 
 from msgspec import ValidationError
 
+from exchange.hosting.status_client import StatusClient
 from exchange.telemetry.status import DecoderStatus
-from exchange.telemetry.status_socket import fetch_status
-from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
 from operations.monitoring.health import find_decoder_status
@@ -21,7 +19,7 @@ class RunningReplica(NamedTuple):
 
 
 async def fetch_replica_status(
-    venue: Venue, data_dir: Path, kind: str, partition: str
+    venue: Venue, client: StatusClient, kind: str, partition: str
 ) -> dict[str, RunningReplica | None]:
     """Return each replica's status by role, or None if it is not running.
 
@@ -33,7 +31,7 @@ async def fetch_replica_status(
             if (role.kind, role.partition) != (kind, partition):
                 continue
             try:
-                status = await fetch_status(run_dir(data_dir) / f"{process.name}.sock")
+                status = await client.fetch(process.name)
             except TimeoutError as error:
                 raise UnreachableError(f"{process.name} is not responding; stop it first") from error
             except ValidationError as error:
@@ -47,10 +45,10 @@ async def fetch_replica_status(
 
 
 async def poll_replica_status(
-    venue: Venue, data_dir: Path, kind: str, partition: str
+    venue: Venue, client: StatusClient, kind: str, partition: str
 ) -> dict[str, RunningReplica | None]:
     """Like `fetch_replica_status`, but return {} while a process does not respond: it may only be busy."""
     try:
-        return await fetch_replica_status(venue, data_dir, kind, partition)
+        return await fetch_replica_status(venue, client, kind, partition)
     except UnreachableError:
         return {}

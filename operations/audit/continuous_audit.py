@@ -13,6 +13,7 @@ import uvloop
 
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.history import open_history
+from exchange.hosting.process_config import ProcessConfig
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM as DECISIONS
 from exchange.records.positions import End, StreamEnd
@@ -24,12 +25,13 @@ from operations.audit.replay import (
     DifferenceError,
     NotComparableError,
     PartitionAudit,
+    log_ends,
     unique_results,
 )
 from operations.audit.workers import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
-from operations.history.venue_log import check_partition, sequencer_status
+from operations.history.venue_log import check_partition, fetch_partitions, name_venue, observer_config
 
 INTERVAL_S = 0.5
 _UNREACHABLE_TIMEOUT_S = 10
@@ -68,13 +70,13 @@ class ContinuousAudit:
 
     def __init__(
         self,
-        data_dir: Path,
+        config: ProcessConfig,
         audited: Sequence[str],
         decoders: Collection[DecoderSpec],
         partitions: Collection[str],
         only_active: bool = False,
     ) -> None:
-        self._data_dir = data_dir
+        self._config = config
         self._audited = audited
         self._decoders = decoders
         self._partitions = partitions
@@ -95,6 +97,8 @@ class ContinuousAudit:
         log = self._refresh_log(settled)
         self.settled = settled
         self._apply_decisions(log)
+        # An indexer may see an effect before its cause. The JetStream history is newer, and has only settled records.
+        input_ends = settled.input_ends if self._config.jetstream is None else log_ends(log)
         for partition in self._audited:
             if partition in self.differences or partition in self.stopped or partition not in log.partitions:
                 continue
@@ -105,7 +109,7 @@ class ContinuousAudit:
             try:
                 if self._only_active:
                     self.audits[partition].check_active()
-                self.audits[partition].advance(log, settled.ends[partition], settled.input_ends, progress)
+                self.audits[partition].advance(log, settled.ends[partition], input_ends, progress)
             except DifferenceError as difference:
                 self.differences[partition] = difference
             except NotComparableError as error:
@@ -125,7 +129,7 @@ class ContinuousAudit:
         if self._history is not None and settled.epochs == self.settled.epochs:
             self._history.refresh()
         else:
-            self._history = open_history(self._data_dir)
+            self._history = open_history(self._config)
         return self._history
 
 
@@ -134,7 +138,7 @@ async def _poll_twice(
 ) -> tuple[Sequence[PartitionStatus], Sequence[PartitionStatus]] | None:
     """Poll the sequencers twice. Return None if any of them does not respond."""
     try:
-        first, second = [await sequencer_status(venue, data_dir) for _ in range(2)]
+        first, second = [await fetch_partitions(venue, data_dir) for _ in range(2)]
     except UnreachableError:
         return None
     return None if first is None or second is None else (first, second)
@@ -151,7 +155,7 @@ def follow_audit(
     if only is not None:
         check_partition(venue, only)
     audited = [name for name in venue.audited_partitions if only in (None, name)]
-    audit = ContinuousAudit(data_dir, audited, venue.decoders.values(), venue.partitions)
+    audit = ContinuousAudit(observer_config(venue, data_dir), audited, venue.decoders.values(), venue.partitions)
     last_response = -float(_UNREACHABLE_TIMEOUT_S)
     try:
         while True:
@@ -160,7 +164,9 @@ def follow_audit(
                 audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
                 last_response = time.monotonic()
             elif time.monotonic() - last_response > _UNREACHABLE_TIMEOUT_S:
-                raise UnreachableError(f"{data_dir}: the venue is not running, so there is nothing to follow")
+                raise UnreachableError(
+                    f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
+                )
             for difference in audit.differences.values():
                 raise difference
             for reason in audit.stopped.values():

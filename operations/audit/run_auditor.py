@@ -3,15 +3,16 @@
 import asyncio
 import os
 import time
-from pathlib import Path
+from contextlib import closing
 
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process import EXIT_RESTART, Stop, run_process, serve
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.hosting.status_client import StatusClient, open_status_client
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus, SequencerStatus
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
 from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
-from operations.monitoring.status_poller import StatusPoller, select_statuses
+from operations.monitoring.partition_poller import PartitionPoller
 
 _NICENESS = 10
 """Gives the auditor a lower CPU priority than the trading processes."""
@@ -25,16 +26,15 @@ class _StoppedError(Exception):
 class Auditor:
     """Audits the partitions named in this process's roles."""
 
-    def __init__(self, config: ProcessConfig, stop: Stop) -> None:
+    def __init__(self, config: ProcessConfig, stop: Stop, client: StatusClient) -> None:
         self._config = config
         self._stop = stop
         self._roles = [Role.parse(role) for role in config.roles]
         audited = [str(role.partition) for role in self._roles]
         decoders, partitions = decoder_specs(config.projections).values(), [home.name for home in config.partitions]
-        self._audit = ContinuousAudit(Path(config.data_dir), audited, decoders, partitions, only_active=True)
-        self._sequencers = list(dict.fromkeys(home.sequencer for home in config.partitions))
+        self._audit = ContinuousAudit(config, audited, decoders, partitions, only_active=True)
+        self._poller = PartitionPoller(client, config)
         self._reloaded = False
-        self._reasons = dict.fromkeys(self._sequencers, "not polled yet")
         self._settled = SettledEnds({}, {}, {})
         self._compared_ns = time.monotonic_ns()
 
@@ -46,7 +46,7 @@ class Auditor:
         comparing: asyncio.Task[None] | None = None
         decision_count = 0
         while not self._stop.requested.done():
-            await self._poll_sequencers()
+            await self._poll_ends()
             if comparing is not None and comparing.done():
                 comparing.result()
                 comparing = None
@@ -65,14 +65,9 @@ class Auditor:
         """Request a restart, because a reload may add sources to a partition. No other process waits for an auditor."""
         self._reloaded = True
 
-    async def _poll_sequencers(self) -> None:
-        rounds = [StatusPoller(Path(self._config.run_dir), self._sequencers) for _ in range(2)]
-        for poller in rounds:
-            await poller.poll_once()
-        self._reasons = {name: polled.reason for name, polled in rounds[1].latest.items()}
-        polls = [select_statuses(poller.latest, SequencerStatus).values() for poller in rounds]
-        if all(len(poll) == len(self._sequencers) for poll in polls):
-            first, second = ([entry for status in poll for entry in status.partitions] for poll in polls)
+    async def _poll_ends(self) -> None:
+        first, second = await self._poller.poll(), await self._poller.poll()
+        if first is not None and second is not None:
             self._settled = merge_settled_ends(first, second, self._config.settle_level)
 
     async def _advance(self, settled: SettledEnds) -> None:
@@ -100,7 +95,7 @@ class Auditor:
         """Return each partition's verified and settled ends, in the format of a decoder's status."""
         return DecoderHostStatus(
             ready=True,
-            sequencers={name: LinkStatus(connected=not why, reason=why) for name, why in self._reasons.items()},
+            sequencers={name: LinkStatus(connected=not why, reason=why) for name, why in self._poller.reasons.items()},
             decoders=[self._status_of(role) for role in self._roles],
         )
 
@@ -124,12 +119,10 @@ class Auditor:
 async def run_auditor(config: ProcessConfig, stop: Stop) -> int:
     """Run the auditor until shutdown."""
     os.nice(_NICENESS)
-    auditor = Auditor(config, stop)
-    server = await serve(config, auditor.status, stop, auditor.reload)
-    try:
-        return await auditor.run()
-    finally:
-        server.close()
+    async with open_status_client(config) as client:
+        auditor = Auditor(config, stop, client)
+        with closing(await serve(config, auditor.status, stop, auditor.reload)):
+            return await auditor.run()
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from exchange.records.partitions import CLEARING
 from operations.config.loader import load_venue
 from operations.config.process_plan import default_data_dir, run_dir
 from operations.errors import CheckFailedError, UnreachableError, UsageError
-from operations.history.venue_log import DATA_DIR_HINT, read_log, sequencer_status, settled_ends
+from operations.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log, settled_ends
 from operations.ledger.api.dispatch import call_route, find_route
 from operations.ledger.api.errors import TEMPORARY_CODES, ApiError
 from operations.ledger.api.operations import SetAside, Submission, Wait
@@ -41,6 +41,7 @@ class LedgerTarget:
     def __init__(self, config: Path, data: Path | None, port_base: int | None) -> None:
         self._venue = load_venue(config, port_base)
         self._data_dir = data or default_data_dir(config)
+        self._observer = observer_config(self._venue, self._data_dir)
         self._limits = self._venue.limits.select(LedgerServiceLimits)
         if not self._venue.has_clearing:
             raise UsageError(f"{config}: has no ledger; add [partition.clearing], as in config/ledger.toml")
@@ -59,7 +60,7 @@ class LedgerTarget:
         """Run a query against the service or, if the venue is stopped, against its log."""
 
         async def run() -> _Result:
-            if await sequencer_status(self._venue, self._data_dir) is None:
+            if await fetch_partitions(self._venue, self._data_dir) is None:
                 return await request(LedgerClient(self._open_log()))
             return await self._call_service(request)
 
@@ -87,7 +88,7 @@ class LedgerTarget:
         """Write a statement to stdout, and warn if it is not final."""
         settled = uvloop.run(settled_ends(self._venue, self._data_dir)).get(CLEARING)
         with _translate_errors():
-            if not write_statement(read_log(self._data_dir), day, sys.stdout, account, settled):
+            if not write_statement(read_log(self._observer), day, sys.stdout, account, settled):
                 print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
 
     async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
@@ -103,7 +104,7 @@ class LedgerTarget:
         raise UnreachableError(f"no ledger service responds in {directory}; start the venue, or {DATA_DIR_HINT}")
 
     def _open_log(self) -> Transport:
-        context = Context(OPERATOR_TOKEN, open_stored_queries(read_log(self._data_dir), self._limits))
+        context = Context(OPERATOR_TOKEN, open_stored_queries(read_log(self._observer), self._limits))
 
         async def send(target: str, body: bytes | None) -> bytes:
             path, _, query = target.partition("?")

@@ -18,7 +18,7 @@ from operations.cli.parameters import Config, Data, Json, PortBase, console, pro
 from operations.config.loader import load_venue
 from operations.config.process_plan import default_data_dir, run_dir
 from operations.errors import CheckFailedError, UnreachableError
-from operations.history.venue_log import read_log, sequencer_status
+from operations.history.venue_log import fetch_partitions, observer_config, read_log
 from operations.reporting.export import FileFormat, check_format, export_events
 from operations.reporting.merged_tape import Coverage, MergedTape, parse_cut
 from operations.reporting.surveillance import analyze_events, print_findings
@@ -98,13 +98,13 @@ def _open_tape(
 ) -> Iterator[MergedTape]:
     """Open the merged tape. If it cannot be read, here or in the block, raise CheckFailedError with the remedy."""
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-    status = uvloop.run(sequencer_status(venue, data_dir)) or ()
+    status = uvloop.run(fetch_partitions(venue, data_dir)) or ()
     if not status and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
         # Reading it as a stopped venue would include unsettled records.
         raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
     settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     try:
-        yield MergedTape(read_log(data_dir), settled, None if day is None else day.date(), cut)
+        yield MergedTape(read_log(observer_config(venue, data_dir)), settled, None if day is None else day.date(), cut)
     except HistoryRemovedError as error:
         remedy = "choose a later --day or --after, or pass a backup to --data"
         raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error

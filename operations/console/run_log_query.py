@@ -13,6 +13,7 @@ import msgspec
 
 from exchange.hosting.parent_death import exit_with_supervisor
 from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.hosting.status_client import open_status_client
 from exchange.records.codec import try_decode
 from exchange.records.partitions import PartitionKind
 from exchange.records.positions import End, Position, StreamPosition
@@ -20,7 +21,6 @@ from exchange.records.registry import decode_record
 from exchange.records.trading import trade_tape
 from exchange.streams.api import History, LogError
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import SequencerStatus
 from operations.console.log_queries import BookQuery, LogQuery, TraceQuery
 from operations.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
 from operations.console.public.messages import Level
@@ -30,7 +30,7 @@ from operations.history.venue_log import listings, read_log
 from operations.inspection.book import view_book
 from operations.inspection.trace import trace_order
 from operations.ledger.api.errors import ApiError
-from operations.monitoring.status_poller import poll_statuses
+from operations.monitoring.partition_poller import PartitionPoller
 
 _TRACED_RECORDS = 1_000
 _LATEST_ORDERS = 25
@@ -43,11 +43,11 @@ class _SettledLog:
 
     file: str
     symbol_partitions: tuple[str, ...]
-    data_dir: Path
+    log: History
     ends: dict[str, End]
 
     def trace(self, query: TraceQuery) -> Trace:
-        entries, units = trace_order(self, self.data_dir, self.ends, query.order_id, _ignore_progress)
+        entries, units = trace_order(self, self.log, self.ends, query.order_id, _ignore_progress)
         rows = [
             TraceRow(
                 partition=entry.partition,
@@ -65,14 +65,13 @@ class _SettledLog:
         return Trace(query.order_id, rows, len(entries) - len(rows))
 
     def replay_book(self, query: BookQuery) -> PastBook:
-        log = read_log(self.data_dir)
-        listing = listings(self, log).get(query.symbol)
+        listing = listings(self, self.log).get(query.symbol)
         if listing and query.position is not None and query.position > (end := self.ends[listing.partition]):
             allowed = f"allowed: 0 to {end}"
             raise UsageError(f"position: {query.position} is beyond the end of {listing.partition}; {allowed}")
-        view = view_book(self, self.data_dir, self.ends, query.symbol, query.position, _ignore_progress)
+        view = view_book(self, self.log, self.ends, query.symbol, query.position, _ignore_progress)
         assert listing is not None  # view_book rejects an unknown symbol
-        last = next(log.records(listing.partition, Position(max(view.position - 1, 0)), view.position), None)
+        last = next(self.log.records(listing.partition, Position(max(view.position - 1, 0)), view.position), None)
         bids, asks = (
             [Level(level.price, level.quantity, level.orders) for level in side[: query.depth]]
             for side in (view.bids, view.asks)
@@ -89,13 +88,12 @@ class _SettledLog:
         )
 
     def list_orders(self) -> OrderList:
-        log = read_log(self.data_dir)
-        orders = [order for partition in self.symbol_partitions for order in self._read_orders(log, partition)]
+        orders = [order for partition in self.symbol_partitions for order in self._read_orders(partition)]
         return OrderList(sorted(orders, key=lambda order: order.time)[::-1][:_LATEST_ORDERS])
 
-    def _read_orders(self, log: History, partition: str) -> Iterator[OrderRow]:
-        first = max(0, log.partitions[partition].stream_ends.get(trade_tape.STREAM, 0) - _SEARCHED_TAPE_RECORDS)
-        for record in log.stream_records(partition, trade_tape.STREAM, StreamPosition(first)):
+    def _read_orders(self, partition: str) -> Iterator[OrderRow]:
+        first = max(0, self.log.partitions[partition].stream_ends.get(trade_tape.STREAM, 0) - _SEARCHED_TAPE_RECORDS)
+        for record in self.log.stream_records(partition, trade_tape.STREAM, StreamPosition(first)):
             order = try_decode(decode_record, record.payload)
             if isinstance(order, trade_tape.OrderAccepted) and record.position < self.ends[partition]:
                 attributes = order.attributes
@@ -115,14 +113,21 @@ def _ignore_progress(_partition: str, _done: int, _total: int) -> None:
     pass
 
 
-def _open_log(config: ProcessConfig) -> _SettledLog:
-    statuses = asyncio.run(poll_statuses(Path(config.run_dir), config.sequencers, SequencerStatus))
+async def _fetch_settled_ends(config: ProcessConfig) -> dict[str, End]:
+    async with open_status_client(config) as client:
+        poller = PartitionPoller(client, config)
+        partitions = await poller.poll()
     level = f"committed:{config.settle_level}"
-    ends = {row.name: End(row.levels[level]) for status in statuses.values() for row in status.partitions}
+    ends = {row.name: End(row.levels[level]) for row in partitions or ()}
     for home in config.partitions:
-        if home.name not in ends:
+        if poller.reasons[home.sequencer] or (partitions is not None and home.name not in ends):
             raise UnreachableError(f"{home.sequencer} does not respond, so the settled end of {home.name} is unknown")
-    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), Path(config.data_dir), ends)
+    return ends
+
+
+def _open_log(config: ProcessConfig) -> _SettledLog:
+    ends = asyncio.run(_fetch_settled_ends(config))
+    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), read_log(config), ends)
 
 
 def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList:

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from exchange.hosting.process import Stop, run_process, serve
 from exchange.hosting.process_config import MonitorEntry, ProcessConfig
+from exchange.hosting.status_client import open_status_client
 from exchange.streams.tls import server_context, watch_handshakes
 from exchange.telemetry.log import logger
 from operations.config.http_limits import HttpLimits
@@ -25,8 +26,13 @@ _HEADER_BYTES = 8190
 
 async def run_monitor(config: ProcessConfig, stop: Stop) -> int:
     """Monitor the venue and serve HTTP until stopped. Return the exit code: 1 if the port cannot be bound."""
+    async with open_status_client(config) as client:
+        return await _serve_http(config, stop, Monitor(config, client))
+
+
+async def _serve_http(config: ProcessConfig, stop: Stop, monitor: Monitor) -> int:
     assert config.monitor is not None
-    monitor, source = Monitor(config), MarketDataSource(config)
+    source = MarketDataSource(config)
     await monitor.poll_once()
     http = config.limits.select(HttpLimits)
     limits = ListenerLimits(http.http_connections, http.http_client_timeout_ms, _HEADER_BYTES)

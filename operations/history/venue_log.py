@@ -1,21 +1,24 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from exchange.hosting.history import open_history
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import open_status_client
 from exchange.records.positions import End, Position
 from exchange.records.trading import reference_data
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import InstrumentAdded, Units, decode_reference_data
 from exchange.streams.api import History, LogError, LogNotFoundError
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import PartitionStatus, SequencerStatus
-from operations.config.process_plan import run_dir
+from exchange.telemetry.status import PartitionStatus
+from operations.config.process_plan import OBSERVER, peer_config
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError, UsageError
-from operations.monitoring.status_poller import StatusPoller, select_statuses
+from operations.monitoring.partition_poller import PartitionPoller
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """Error hint. The default data directory depends on the working directory, so it is easy to use the wrong one."""
@@ -33,10 +36,20 @@ class VenueLayout(Protocol):
         """The names of the partitions that hold order books."""
 
 
-def read_log(data_dir: Path) -> History:
+def observer_config(venue: Venue, data_dir: Path) -> ProcessConfig:
+    """Return the config with which a read-only command reaches the venue. Errors show `data_dir` as it was given."""
+    return replace(peer_config(venue, data_dir, OBSERVER), data_dir=str(data_dir))
+
+
+def name_venue(venue: Venue, data_dir: Path) -> Path:
+    """Return the path that identifies a venue in error messages."""
+    return data_dir
+
+
+def read_log(config: ProcessConfig) -> History:
     """Load the current log. Raise UnreachableError if there is none, and CheckFailedError if it is damaged."""
     try:
-        return open_history(data_dir)
+        return open_history(config)
     except LogNotFoundError as error:
         raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
     except (LogError, OSError) as error:
@@ -45,25 +58,24 @@ def read_log(data_dir: Path) -> History:
 
 async def settled_ends(venue: Venue, data_dir: Path) -> dict[str, End]:
     """Return each partition's settled end, or {} if the venue is stopped, in which case the whole log is settled."""
-    status = await sequencer_status(venue, data_dir)
+    status = await fetch_partitions(venue, data_dir)
     level = f"committed:{venue.settle_level}"
     return {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
 
 
-async def sequencer_status(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:
-    """Fetch the partition status of all sequencers.
+async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:
+    """Fetch the status of every partition.
 
-    Returns None if no sequencer is running. Raises UnreachableError if only some are.
+    Returns None if the venue is not running. Raises UnreachableError if it is, but a partition's ends are unknown.
     """
-    poller = StatusPoller(run_dir(data_dir), (process.name for process in venue.processes_in_family("sequencer")))
-    await poller.poll_once()
-    statuses = select_statuses(poller.latest, SequencerStatus)
-    if not statuses:
-        return None
-    for name, polled in poller.latest.items():
-        if name not in statuses:
-            raise UnreachableError(f"{name} {polled.reason}")
-    return [entry for status in statuses.values() for entry in status.partitions]
+    config = observer_config(venue, data_dir)
+    async with open_status_client(config) as client:
+        poller = PartitionPoller(client, config)
+        partitions = await poller.poll()
+    if partitions is None and poller.is_running:
+        name, reason = max(poller.reasons.items(), key=lambda item: bool(item[1]))
+        raise UnreachableError(f"{name} {reason}")
+    return partitions
 
 
 def level_end(venue: Venue, status: Sequence[PartitionStatus], partition: str, level: str) -> End:

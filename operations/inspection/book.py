@@ -7,7 +7,6 @@ import gc
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from itertools import groupby
-from pathlib import Path
 
 from msgspec import Struct
 from rich.console import Console
@@ -26,7 +25,7 @@ from operations.audit.workers import Progress
 from operations.errors import CheckFailedError, UsageError
 from operations.history.book_table import PriceLevel, build_book_table
 from operations.history.record_text import price_text, quantity_text
-from operations.history.venue_log import VenueLayout, listings, read_log
+from operations.history.venue_log import VenueLayout, listings
 
 _REPORT_EVERY = 4_096
 """Blocks between progress updates."""
@@ -43,14 +42,13 @@ class BookView(Struct, frozen=True):
 
 
 def view_book(
-    venue: VenueLayout, data_dir: Path, settled: Mapping[str, End], symbol: str, as_of: int | None, progress: Progress
+    venue: VenueLayout, log: History, settled: Mapping[str, End], symbol: str, as_of: int | None, progress: Progress
 ) -> BookView:
     """Return the book of `symbol` at the partition end `as_of`, by default the settled end (see `settled_ends`).
 
     The book is empty before the instrument was listed. Raises UsageError for an unknown symbol or an end that the
-    partition has not reached, and the errors of `read_log`.
+    partition has not reached.
     """
-    log = read_log(data_dir)
     listed = listings(venue, log)
     if symbol not in listed:
         raise UsageError(f"{venue.file}: no instrument {symbol}; allowed: {', '.join(listed) or 'none yet'}")

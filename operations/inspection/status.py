@@ -9,6 +9,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import open_status_client
 from exchange.streams.api import History
 from exchange.telemetry.health import FAILED, Check, Health
 from exchange.telemetry.status import (
@@ -26,11 +28,10 @@ from exchange.telemetry.status import (
     RejectedLogon,
     SequencerStatus,
 )
-from operations.config.process_plan import run_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
 from operations.history.record_text import printable, time_text
-from operations.history.venue_log import read_log
+from operations.history.venue_log import observer_config, read_log
 from operations.monitoring.health import NODE
 from operations.monitoring.rejected_logons import group_rejected_logons
 from operations.monitoring.status_poller import PollResult, StatusPoller, select_statuses
@@ -121,8 +122,10 @@ class VenueStatus(Struct):
 
 async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     """Return the status document, from the log if the venue is stopped. Raises UnreachableError if it has no log."""
-    poller = StatusPoller(run_dir(data_dir), (*venue.processes, NODE))
-    await poller.poll_once()
+    config = observer_config(venue, data_dir)
+    async with open_status_client(config) as client:
+        poller = StatusPoller(client, (*venue.processes, NODE))
+        await poller.poll_once()
     polled = poller.latest
     any_running = bool(select_statuses(polled, ProcessStatus))
     sequencers = select_statuses(polled, SequencerStatus)
@@ -135,7 +138,7 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
     return VenueStatus(
         processes=_processes(venue, polled),
-        partitions=partitions or _partitions_of_log(_log(data_dir, any_running)),
+        partitions=partitions or _partitions_of_log(_log(config, any_running)),
         decoders=[
             DecoderRow(role.kind, role.tag, role.partition, role.position, role.input_end, role.rewinds, role.version)
             for role in roles
@@ -163,9 +166,9 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     )
 
 
-def _log(data_dir: Path, any_running: bool) -> History | None:
+def _log(config: ProcessConfig, any_running: bool) -> History | None:
     try:
-        return read_log(data_dir)
+        return read_log(config)
     except UnreachableError:
         if any_running:
             return None

@@ -11,10 +11,16 @@ from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.api import History, ReadRun, StreamClientError
 from exchange.streams.levels import SEQUENCED, level_name, parse_level
-from operations.config.process_plan import OBSERVER, peer_config
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError, UsageError
-from operations.history.venue_log import check_partition, level_end, read_log, sequencer_status
+from operations.history.venue_log import (
+    check_partition,
+    fetch_partitions,
+    level_end,
+    name_venue,
+    observer_config,
+    read_log,
+)
 
 _RECONNECT_TIMEOUT_S = 10
 """How long to wait for the sequencer to reconnect. The supervisor restarts it within 5 s."""
@@ -52,9 +58,12 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
     except ValueError as error:
         allowed = ", ".join(level_name(level) for level in range(committers + 1))
         raise UsageError(f"--level: {query.level} is not allowed; allowed: {allowed}") from error
-    status = await sequencer_status(venue, data_dir)
+    observer = observer_config(venue, data_dir)
+    status = await fetch_partitions(venue, data_dir)
     if status is None and query.follow:
-        raise UnreachableError(f"{data_dir}: the venue is not running, so there is nothing to follow")
+        raise UnreachableError(
+            f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
+        )
     stop = None if status is None else level_end(venue, status, query.partition, query.level)
     if query.last is not None and stop is not None:
         end = stop if query.end is None else min(stop, query.end)
@@ -64,14 +73,14 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
             return
         query = replace(query, first=end)
     elif query.last is not None:
-        query = replace(query, first=_find_start_of_last(read_log(data_dir), query, query.last))
+        query = replace(query, first=_find_start_of_last(read_log(observer), query, query.last))
     if status is None:
-        _show_from_log(data_dir, query, None, show)
+        _show_from_log(read_log(observer), query, None, show)
     elif query.follow or level == SEQUENCED:
         # Records at the live edge may not be on disk yet, so read them from the sequencer.
         await _Follower(venue, data_dir, query, level, None if query.follow else stop, show).run()
     else:
-        _show_from_log(data_dir, query, stop, show)
+        _show_from_log(read_log(observer), query, stop, show)
 
 
 async def _fetch_last(
@@ -109,8 +118,7 @@ def _find_start_of_last(log: History, query: TailQuery, last: int) -> int:
         lookback *= _LOOKBACK_FACTOR
 
 
-def _show_from_log(data_dir: Path, query: TailQuery, stop: End | None, show: Show) -> None:
-    log = read_log(data_dir)
+def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show) -> None:
     if query.partition not in log.partitions:
         return  # the partition is configured but still empty
     _check_stream(query, log.partitions[query.partition].stream_ends)
@@ -137,8 +145,8 @@ class _Follower:
         ends = [end for end in (stop, query.end) if end is not None]
         self._stop = min(ends) if ends else None
         self._show = show
-        self._data_dir = data_dir
-        self._client = stream_clients(peer_config(venue, data_dir, OBSERVER))[query.partition]
+        self._name = name_venue(venue, data_dir)
+        self._client = stream_clients(observer_config(venue, data_dir))[query.partition]
         self._finished = asyncio.Event()
         self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first))
 
@@ -153,7 +161,7 @@ class _Follower:
                 await asyncio.wait((finished, self._client.failed), timeout=1, return_when=asyncio.FIRST_COMPLETED)
                 disconnected_s = 0 if self._client.connected else disconnected_s + 1
                 if disconnected_s > _RECONNECT_TIMEOUT_S:
-                    raise UnreachableError(f"{self._data_dir}: the venue has stopped")
+                    raise UnreachableError(f"{self._name}: the venue has stopped")
             if self._client.failed.done():
                 self._client.failed.result()
         except StreamClientError as error:

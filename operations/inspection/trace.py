@@ -7,7 +7,6 @@ position of a request that refers to it or the time of one of its trades, and ea
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import asdict
@@ -56,7 +55,7 @@ from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from operations.history.time_search import find_by_time
-from operations.history.venue_log import VenueLayout, listings, parse_order_id, read_log
+from operations.history.venue_log import VenueLayout, listings, parse_order_id
 
 _HEADINGS = (
     "partition",
@@ -132,15 +131,14 @@ class TraceEntry(NamedTuple):
 
 
 def trace_order(
-    venue: VenueLayout, data_dir: Path, settled: Mapping[str, End], order_id: str, progress: Progress
+    venue: VenueLayout, log: History, settled: Mapping[str, End], order_id: str, progress: Progress
 ) -> tuple[list[TraceEntry], Units | None]:
     """Return the settled records about an order, and its instrument's units (None if the symbol is unknown).
 
-    For `settled`, see `settled_ends`. Raises UsageError for a malformed OrderID(37), CheckFailedError if no order has
-    it, and the errors of `read_log`.
+    For `settled`, see `settled_ends`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no order
+    has it.
     """
     partition, position = parse_order_id(venue, order_id)
-    log = read_log(data_dir)
     ends = {name: settled.get(name, table.end) for name, table in log.partitions.items()}
     if position < ends.get(partition, 0):
         record = next(log.records(partition, position, End(position + 1)))

@@ -27,7 +27,7 @@ async def run_ledger(config: ProcessConfig, stop: Stop) -> int:
     connections = dict.fromkeys(clients[partition] for partition in (CLEARING, COMMAND, STATE))
     # uvloop's clock counts milliseconds, which is too coarse to pace reads.
     service = LedgerService(clients, config.name, config.limits.select(LedgerServiceLimits), time.monotonic)
-    api = ApiServer(service, Path(config.data_dir), config.limits.select(LedgerApiLimits))
+    api = ApiServer(service, config.path, config.limits.select(LedgerApiLimits))
     api.set_tokens(config.ledger.tokens)
     home = next(partition.sequencer for partition in config.partitions if partition.name == CLEARING)
 

@@ -7,12 +7,12 @@ import asyncio
 import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from pathlib import Path
 
 from prometheus_client import CollectorRegistry, generate_latest
 
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import StatusClient
 from exchange.telemetry.health import OK, Health
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import MonitorStatus
@@ -27,10 +27,10 @@ log = logger()
 class Monitor:
     """The latest state of the venue, which `watch` keeps up to date. `config` is the config in effect."""
 
-    def __init__(self, config: ProcessConfig) -> None:
+    def __init__(self, config: ProcessConfig, client: StatusClient) -> None:
         assert config.monitor is not None
         self.config = config
-        self._poller = StatusPoller(Path(config.run_dir), (*config.monitor.processes, NODE))
+        self._poller = StatusPoller(client, (*config.monitor.processes, NODE))
         self._evaluator = HealthEvaluator(config)
         self._collector = VenueCollector(decoder_specs(config.projections))
         self._registry = CollectorRegistry(auto_describe=False)

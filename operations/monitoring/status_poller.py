@@ -4,12 +4,11 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TypeVar
 
+from exchange.hosting.status_client import StatusClient
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import ProcessStatus
-from exchange.telemetry.status_socket import fetch_status
 
 INTERVAL_S = 0.5
 TIMEOUT_S = 2.0
@@ -30,11 +29,11 @@ NOT_POLLED = PollResult(None, "not polled yet", None)
 
 
 class StatusPoller:
-    """Polls the status sockets in `run_dir`. `latest` holds the most recent result for each process."""
+    """Polls the named processes. `latest` holds the most recent result for each process."""
 
-    def __init__(self, run_dir: Path, names: Iterable[str]) -> None:
+    def __init__(self, client: StatusClient, names: Iterable[str]) -> None:
         self.latest: dict[str, PollResult] = dict.fromkeys(names, NOT_POLLED)
-        self._run_dir = run_dir
+        self._client = client
         self._group: asyncio.TaskGroup | None = None
 
     def add(self, names: Iterable[str]) -> None:
@@ -65,7 +64,7 @@ class StatusPoller:
 
     async def _poll(self, name: str) -> None:
         try:
-            status = await fetch_status(self._run_dir / f"{name}.sock", TIMEOUT_S)
+            status = await self._client.fetch(name, TIMEOUT_S)
         except (OSError, ValueError) as error:
             self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at)
         else:
@@ -77,9 +76,9 @@ def select_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> di
     return {name: result.status for name, result in polled.items() if isinstance(result.status, kind)}
 
 
-async def poll_statuses(run_dir: Path, names: Iterable[str], kind: type[_Status]) -> dict[str, _Status]:
+async def poll_statuses(client: StatusClient, names: Iterable[str], kind: type[_Status]) -> dict[str, _Status]:
     """Poll the named processes once. Return the documents of those that respond with one of this kind."""
-    poller = StatusPoller(run_dir, names)
+    poller = StatusPoller(client, names)
     await poller.poll_once()
     return select_statuses(poller.latest, kind)
 

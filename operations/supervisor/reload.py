@@ -16,6 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
+from exchange.hosting.status_client import StatusClient
 from exchange.records.clearing.operations import LedgerRefdata
 from exchange.records.codec import encode
 from exchange.records.partitions import CLEARING, PartitionKind
@@ -75,7 +76,7 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
 async def _load_running_configs(data_dir: Path) -> dict[str, ProcessConfig]:
     """Load the current config file of each process of the running venue."""
     files = {path.stem: path for path in run_dir(data_dir).glob("*.json")}
-    statuses = await poll_statuses(run_dir(data_dir), (*files, NODE), ProcessStatus)
+    statuses = await poll_statuses(StatusClient(run_dir(data_dir)), (*files, NODE), ProcessStatus)
     if not statuses:
         raise UnreachableError(f"{data_dir}: the venue is not running; nothing was published")
     # The supervisor's list includes restarting processes. Without a supervisor, count only those that respond.
@@ -237,7 +238,7 @@ class _Reloader:
     async def _read_reference_data(self) -> tuple[dict[str, list[bytes]], list[LedgerRefdata]]:
         """Return the `refdata` of each symbol partition and of the ledger. It stays locked until the reload ends."""
         sequencers = await poll_statuses(
-            run_dir(self._data_dir),
+            self._peer.statuses,
             (process.name for process in self._venue.processes_in_family("sequencer")),
             SequencerStatus,
         )
@@ -279,7 +280,7 @@ class _Reloader:
         """Start the added processes and wait until they are ready. Return False if there are none, or no supervisor."""
         for name in self._processes:
             write_process_config(self._plan[name])
-        if not self._processes or NODE not in await poll_statuses(run_dir(self._data_dir), (NODE,), NodeStatus):
+        if not self._processes or NODE not in await poll_statuses(self._peer.statuses, (NODE,), NodeStatus):
             return False
         start_processes(self._data_dir, self._processes)
 
@@ -309,7 +310,7 @@ class _Reloader:
     ) -> None:
         """Wait until no responding process is lagging. A process that starts later reads the changes at start-up."""
         deadline = time.monotonic() + TIMEOUT_S
-        while pending := lagging(await poll_statuses(run_dir(self._data_dir), names, kind)):
+        while pending := lagging(await poll_statuses(self._peer.statuses, names, kind)):
             if time.monotonic() > deadline:
                 message = f"{', '.join(pending)} did not apply the reload within {TIMEOUT_S:g} s"
                 raise CheckFailedError(f"{message}: check its log, then repeat the reload to complete it")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.codec import encode
 from exchange.records.registry import decode_record
 from tests.gateway.fix_client import values
@@ -67,7 +67,7 @@ def test_audit_proves_all_output(data: Path) -> None:
 
 
 def test_every_record_encodes_to_its_stored_bytes(data: Path) -> None:
-    history = open_history(data)
+    history = open_local_history(data)
     records = [record for partition in history.partitions for record in history.records(partition)]
     payloads = [record.payload for record in records if record.payload]  # a clock tick has no payload
     assert (len(records), len(payloads)) == (3498, 2826)

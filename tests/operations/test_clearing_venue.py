@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.history import open_local_history
 from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.streams.local.storage.retention import REMOVE
 from operations.admin.activation import check_input_retained
 from operations.errors import CheckFailedError
-from operations.history.venue_log import read_log
 from operations.ledger.api.operations import CallFunction, Chain, RegisterFunction
 from operations.ledger.client import connect
 from tests.exchange.clearing.functions.modules import OK, build_module, call
@@ -44,7 +44,7 @@ runs = ["auditor:sym-1", "auditor:clearing"]
 
 
 def read_transactions(venue: RunningVenue) -> list[Transaction]:
-    records = read_log(venue.data).stream_records("clearing", "transactions")
+    records = open_local_history(venue.data).stream_records("clearing", "transactions")
     return [decode_transaction(record.payload) for record in records]
 
 

@@ -34,11 +34,11 @@ _CHUNK_BYTES = 64 * 1024
 
 
 class ApiServer:
-    """Serves the API of one ledger service. Statements are read from the log in `data_dir`."""
+    """Serves the API of one ledger service. `config_path` is its process config, which locates the log."""
 
-    def __init__(self, service: LedgerService, data_dir: Path, limits: LedgerApiLimits) -> None:
+    def __init__(self, service: LedgerService, config_path: Path, limits: LedgerApiLimits) -> None:
         self._service = service
-        self._statements = StatementBuilder(data_dir)
+        self._statements = StatementBuilder(config_path)
         self._limits = limits
         self._listener_limits = ListenerLimits(
             limits.ledger_connections, limits.ledger_client_timeout_ms, _HEADER_BYTES

@@ -13,6 +13,7 @@ import msgspec
 
 from exchange.clearing.service.errors import LedgerError
 from exchange.hosting.history import open_history
+from exchange.hosting.process_config import load_process_config
 from exchange.records.positions import End
 from operations.ledger.api.errors import ApiError
 from operations.ledger.statements import write_statement
@@ -38,10 +39,10 @@ class StatementJob(NamedTuple):
 
 
 class StatementBuilder:
-    """Builds one statement at a time from the log in `data_dir`."""
+    """Builds one statement at a time from the log that the process config in `config_path` names."""
 
-    def __init__(self, data_dir: Path) -> None:
-        self._data_dir = data_dir
+    def __init__(self, config_path: Path) -> None:
+        self._config_path = config_path
         self._lock = asyncio.Lock()
 
     async def build(self, job: StatementJob) -> CsvFile:
@@ -57,7 +58,7 @@ class StatementBuilder:
         return CsvFile(file)
 
     async def _run_child(self, job: StatementJob, file: IO[bytes]) -> None:
-        command = sys.executable, "-P", "-m", __name__, str(self._data_dir), msgspec.json.encode(job).decode()
+        command = sys.executable, "-P", "-m", __name__, str(self._config_path), msgspec.json.encode(job).decode()
         child = await asyncio.create_subprocess_exec(*command, stdout=file, stderr=asyncio.subprocess.PIPE)
         try:
             _, report = await child.communicate()
@@ -70,11 +71,12 @@ class StatementBuilder:
             raise ChildProcessError(f"exit code {child.returncode}: {report.decode(errors='replace')}")
 
 
-def _run_job(data_dir: Path, job: StatementJob) -> int:
+def _run_job(config_path: Path, job: StatementJob) -> int:
     os.nice(10)
     try:
+        history = open_history(load_process_config(config_path))
         with os.fdopen(1, "w", encoding="utf-8", newline="", closefd=False) as out:
-            is_final = write_statement(open_history(data_dir), job.day, out, job.account, job.settled, job.submitter)
+            is_final = write_statement(history, job.day, out, job.account, job.settled, job.submitter)
         if is_final or not job.final:
             return 0
         failure = "not_final", f"the ledger has not yet passed the end of {job.day}; retry later, or omit `final`"

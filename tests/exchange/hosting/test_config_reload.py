@@ -11,6 +11,7 @@ import pytest
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.run_sequencer import run_sequencer
+from exchange.hosting.status_client import StatusClient
 from exchange.telemetry.status_socket import read_status
 from operations.audit.run_auditor import Auditor
 from operations.config.loader import load_venue
@@ -58,7 +59,7 @@ async def test_process_survives_a_missing_config_and_loads_the_next(
 async def test_auditor_exits_with_the_reason_when_reload_fails(tmp_path: Path) -> None:
     file = write_demo(tmp_path, append='[process.auditor]\nruns = ["auditor:sym-1"]\n')
     stop = Stop()
-    auditor = Auditor(plan_processes(load_venue(file), tmp_path)["auditor"], stop)
+    auditor = Auditor(plan_processes(load_venue(file), tmp_path)["auditor"], stop, StatusClient(tmp_path / "run"))
     stop.fail(ValueError("not a config"))
     with pytest.raises(ValueError, match="not a config"):
         await auditor.run()

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
+from exchange.hosting.history import open_local_history
 from gateway.sessions.credentials import hashed_password
 from operations.cli.app import run_command
 from operations.history.record_text import describe_payload
-from operations.history.venue_log import read_log
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.operations.members import logged_on, logged_on_again
 from tests.operations.running_demo import RunningVenue, ordinal, running_demo
@@ -41,7 +41,7 @@ def admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> tup
 
 def records(venue: RunningVenue, partition: str, stream: str) -> list[tuple[int, str, dict[str, Any]]]:
     """Return the position, kind and fields of each record in a stream."""
-    found = (record for record in read_log(venue.data).records(partition) if record.stream == stream)
+    found = (record for record in open_local_history(venue.data).records(partition) if record.stream == stream)
     return [(record.position, *describe_payload(record.payload)) for record in found]
 
 

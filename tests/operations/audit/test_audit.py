@@ -14,7 +14,7 @@ from exchange.decoding.checkpoints.stored_snapshot import (
     split_into_records,
 )
 from exchange.hosting.decoders import DECODERS
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import Checkpoint, OutputEnd
 from exchange.records.platform.decoder_commands import DecoderActivated
@@ -204,7 +204,7 @@ async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
 
 async def test_damage_after_the_last_record_is_reported(tmp_path: Path) -> None:
     await write_log(tmp_path, await sequence_trade(tmp_path))
-    log = open_history(tmp_path)
+    log = open_local_history(tmp_path)
     flip_bit(*locate(open_log(tmp_path), "user-2", "sym-1/*", -1))
     audit = PartitionAudit(log, "sym-1", DECODERS, ["sym-1"], from_checkpoint=False)
     with pytest.raises(LogError, match="checksum does not match"):
@@ -214,7 +214,7 @@ async def test_damage_after_the_last_record_is_reported(tmp_path: Path) -> None:
 async def write_checkpoint(directory: Path, end: int, state_end: int | None = None, tape_end: int = 0) -> None:
     """Write a log's only checkpoint, at input position `end` but with the state at `state_end`."""
     matcher = Matcher("sym-1")
-    list(rederive(lambda: matcher, open_history(directory).records("sym-1", end=End(state_end or end))))
+    list(rederive(lambda: matcher, open_local_history(directory).records("sym-1", end=End(state_end or end))))
     ((name, digest, data),) = (encode_part(part, ()) for part in matcher.snapshot())
     parts = [StoredPart(name, digest, StreamPosition(0), 1)]
     outputs = [OutputEnd("sym-1", "tape", tape_end, 0)]

@@ -14,7 +14,7 @@ import pytest
 from exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
 from exchange.decoding.driver import DecoderDriver
 from exchange.hosting.decoders import DECODERS
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.hosting.process_config import Role
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import decode_checkpoint
@@ -30,6 +30,7 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from operations.audit.continuous_audit import ContinuousAudit, merge_settled_ends
 from operations.audit.replay import AuditedStream, DifferenceError, audit_venue
 from operations.history.record_text import payload_text
+from operations.history.venue_log import observer_config
 from operations.monitoring.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.exchange.decoding.snapshot_bytes import encode_snapshot
@@ -153,7 +154,7 @@ async def test_state_difference_is_detected_before_and_after_a_restart(
 async def test_audit_identifies_the_replica_with_corrupt_state(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorruptStateMatcher)
-    records = list(open_history(tmp_path).records("command"))
+    records = list(open_local_history(tmp_path).records("command"))
     right, wrong = (
         next(record for record in records if (record.stream, record.stream_position) == (f"{CHECKPOINTS}{tag}", 1))
         for tag in ("a", "b")
@@ -171,7 +172,7 @@ async def test_audit_identifies_the_replica_with_corrupt_state(tmp_path: Path) -
 async def test_clock_reading_replica_passes_state_comparison_but_fails_replay(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         assert await run_trades(venue, ClockReadingMatcher, ClockReadingMatcher) == []
-    records = list(open_history(tmp_path).records("sym-1"))
+    records = list(open_local_history(tmp_path).records("sym-1"))
     cause, wrote = records[23], records[25]
     right = amend(decode_tape(wrote.payload), transact_time=cause.sequencing_time)
     assert first_difference(tmp_path).lines == (
@@ -194,7 +195,7 @@ def advance(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[st
 async def test_continuous_audit_advances_until_a_record_without_a_cause(
     tmp_path: Path,
 ) -> None:
-    audit = ContinuousAudit(tmp_path, ["sym-1"], DECODERS, ["sym-1"])
+    audit = ContinuousAudit(observer_config(demo_venue(), tmp_path), ["sym-1"], DECODERS, ["sym-1"])
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorrectMatcher)
         assert advance(audit, venue) == (22, 26, [])
@@ -209,7 +210,7 @@ async def test_continuous_audit_advances_until_a_record_without_a_cause(
 
 
 async def test_continuous_audit_survives_truncation_by_a_new_epoch(tmp_path: Path) -> None:
-    audit = ContinuousAudit(tmp_path, ["sym-1"], DECODERS, ["sym-1"])
+    audit = ContinuousAudit(observer_config(demo_venue(), tmp_path), ["sym-1"], DECODERS, ["sym-1"])
     async with echo_venue(tmp_path) as venue:
         await run_trades(venue, CorrectMatcher, CorrectMatcher)
         await publish(venue, "last", [bytes(1000)], "user-1")
@@ -229,7 +230,7 @@ async def test_restore_uses_the_last_valid_checkpoint_at_or_below_the_position(t
             latest = decode_checkpoint(venue.payloads("command", f"{CHECKPOINTS}{tag}")[-1])
             corrupt = msgspec.structs.replace(latest, input_end=25, outputs=[], contents_position=0)
             await venue.write_checkpoints(corrupt, names=f"{CHECKPOINTS}{tag}")
-    log = open_history(tmp_path)
+    log = open_local_history(tmp_path)
     found = {end: restore_nearest(log, CorrectMatcher, "sym-1", End(end)) for end in (0, 10, 11, 20, 21, 26)}
     assert {end: cut.end for end, (_, cut) in found.items()} == {0: 0, 10: 0, 11: 11, 20: 11, 21: 21, 26: 21}
     for decoder, cut in found.values():

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from exchange.hosting.decoders import decoder_specs
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.codec import encode
 from exchange.records.platform.decoder_commands import PositionQuarantined
 from exchange.records.platform.projection import NotProjected
@@ -27,7 +27,7 @@ def order(number: int, side: Side) -> bytes:
 
 
 def ends(directory: Path) -> tuple[int, int]:
-    log = open_history(directory)
+    log = open_local_history(directory)
     return published_input_end(log, SPECS["matcher"], "sym-1"), published_input_end(log, SPECS["partitioner"], "sym-1")
 
 
@@ -38,7 +38,7 @@ async def test_trade_maps_to_the_taker_order_and_its_reports_to_the_tape(tmp_pat
     directory = tmp_path / "derived"
     directory.mkdir()
     await write_derived_log(directory, orders)
-    records = [(record.position, record.stream) for record in open_history(directory).records("sym-1")]
+    records = [(record.position, record.stream) for record in open_local_history(directory).records("sym-1")]
     assert records[-5:] == [(7, "orders/ACME/ACME-1"), (8, "streams"), (9, "tape"), (10, "tape"), (11, "tape")]
     assert ends(directory) == (8, 12)
 
@@ -51,7 +51,7 @@ async def test_feed_heartbeat_maps_to_its_matcher_heartbeat(tmp_path: Path) -> N
 async def test_scope_projection_output_maps_to_its_source_records(tmp_path: Path) -> None:
     orders = [order(1, Side.SELL), order(2, Side.SELL)]
     await write_derived_log(tmp_path, [("sym-1", "orders/ACME/ACME-1", None, orders), ("sym-1", "clock", "a", [b""])])
-    records = list(open_history(tmp_path).records("user-1"))
+    records = list(open_local_history(tmp_path).records("user-1"))
     reports = [(record.position, record.stream) for record in records if record.stream != "streams"]
     assert reports == [(1, "sym-1/ACME"), (2, "sym-1/ACME"), (4, "sym-1/*")]
     derived = [
@@ -59,10 +59,10 @@ async def test_scope_projection_output_maps_to_its_source_records(tmp_path: Path
     ]
     for count, end in ((1, 2), (2, 3), (3, 5)):
         await write_log(tmp_path, derived[:count])
-        assert published_input_end(open_history(tmp_path), SPECS["projection.desk"], "user-1") == end
+        assert published_input_end(open_local_history(tmp_path), SPECS["projection.desk"], "user-1") == end
     unread = encode(NotProjected("user-1", "sym-1/ACME", 1))
     quarantined = encode(PositionQuarantined("projection.other", "user-1", 2, "ana", ""))
     await write_log(tmp_path, [("command", "operator", None, [quarantined])])
     await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [*derived[0][3], unread])])
-    assert published_input_end(open_history(tmp_path), SPECS["projection.other"], "user-1") == 3
-    assert published_input_end(open_history(tmp_path), SPECS["partitioner"], "sym-1") == 15
+    assert published_input_end(open_local_history(tmp_path), SPECS["projection.other"], "user-1") == 3
+    assert published_input_end(open_local_history(tmp_path), SPECS["partitioner"], "sym-1") == 15

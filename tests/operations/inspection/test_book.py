@@ -12,6 +12,7 @@ from exchange.records.positions import End
 from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from operations.errors import UnreachableError, UsageError
+from operations.history.venue_log import observer_config, read_log
 from operations.inspection.book import BookView, PriceLevel, print_book, view_book
 from tests.operations.derived_log import REFDATA
 from tests.operations.venues import demo_venue
@@ -46,7 +47,14 @@ async def write_orders(directory: Path) -> None:
 def view(
     directory: Path, symbol: str = "ALFA", as_of: int | None = None, settled: dict[str, End] | None = None
 ) -> BookView:
-    return view_book(demo_venue(), directory, settled or {}, symbol, as_of, lambda name, done, total: None)
+    return view_book(
+        demo_venue(),
+        read_log(observer_config(demo_venue(), directory)),
+        settled or {},
+        symbol,
+        as_of,
+        lambda name, done, total: None,
+    )
 
 
 async def test_a_book_is_shown_as_of_any_position(tmp_path: Path) -> None:

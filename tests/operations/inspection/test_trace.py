@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from exchange.hosting.history import open_local_history
 from exchange.records.codec import encode
 from exchange.records.positions import End
 from exchange.records.trading.operator_commands import CancelOnBehalf
@@ -23,6 +24,7 @@ from exchange.records.trading.reference_data import InstrumentAdded, LimitSet, P
 from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.local.history import LocalHistory
 from operations.errors import CheckFailedError, UsageError
+from operations.history.venue_log import observer_config, read_log
 from operations.inspection.trace import TraceEntry, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
 from tests.operations.venues import demo_venue
@@ -61,7 +63,13 @@ ORDERS: Writes = [
 
 
 def trace(directory: Path, order_id: str, settled: dict[str, End] | None = None) -> list[TraceEntry]:
-    return trace_order(demo_venue(), directory, settled or {}, order_id, lambda name, done, total: None)[0]
+    return trace_order(
+        demo_venue(),
+        read_log(observer_config(demo_venue(), directory)),
+        settled or {},
+        order_id,
+        lambda name, done, total: None,
+    )[0]
 
 
 def outline(traced: list[TraceEntry]) -> list[str]:
@@ -126,7 +134,9 @@ async def test_resent_order_is_traced(tmp_path: Path) -> None:
         resent(order(4, "A4", SELL, 100), poss_resend=True),
     ]
     await write_derived_log(tmp_path, [("sym-1", ACME, None, requests)])
-    traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-6", lambda name, done, total: None)
+    traced, units = trace_order(
+        demo_venue(), open_local_history(tmp_path), {}, "sym-1-6", lambda name, done, total: None
+    )
     responses = [
         "order_accepted sym-1-6-0 ACME-1 1 1",
         "order_replaced sym-1-7-0 ACME-1 1 2",
@@ -185,7 +195,9 @@ async def test_reused_cl_ord_id_belongs_to_the_new_order(tmp_path: Path) -> None
 
 async def test_table_shows_decimal_prices_and_json_the_raw_record(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS[:1])
-    traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-7", lambda name, done, total: None)
+    traced, units = trace_order(
+        demo_venue(), open_local_history(tmp_path), {}, "sym-1-7", lambda name, done, total: None
+    )
     out = StringIO()
     print_trace(traced, units, Console(file=out, width=80))
     lines = [line.split() for line in out.getvalue().splitlines()]
@@ -209,7 +221,9 @@ async def test_table_shows_decimal_prices_and_json_the_raw_record(tmp_path: Path
 
 async def test_narrow_terminal_drops_columns(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS[:1])
-    traced, units = trace_order(demo_venue(), tmp_path, {}, "sym-1-7", lambda name, done, total: None)
+    traced, units = trace_order(
+        demo_venue(), open_local_history(tmp_path), {}, "sym-1-7", lambda name, done, total: None
+    )
 
     def shown(width: int) -> list[str]:
         out = StringIO()

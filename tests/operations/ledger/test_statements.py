@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from exchange.clearing.service.errors import HistoryUnavailableError, NotFoundError
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.clearing.operations import DefineAsset, Deposit, PlaceHold, Submission
 from operations.ledger.statements import write_statement
 from tests.exchange.clearing.partition import TRADE
@@ -25,7 +25,7 @@ def read_statement(
 ) -> tuple[list[str], bool]:
     """Return the rows without their date, and whether the statement is final."""
     out = io.StringIO()
-    is_final = write_statement(open_history(venue.directory), date(2100, 1, day), out, account, settled)
+    is_final = write_statement(open_local_history(venue.directory), date(2100, 1, day), out, account, settled)
     header, *rows = csv.reader(io.StringIO(out.getvalue()))
     assert ",".join(header) == "date,account,asset,type,amount,total,held,transaction,time,operation,reference"
     return [",".join(row[1:]).rstrip(",") for row in rows], is_final
@@ -86,7 +86,7 @@ async def test_a_new_account_opens_at_zero_and_a_trade_has_its_fix_id(venue: Led
 
 
 async def test_unsettled_transactions_are_left_out(venue: LedgerVenue) -> None:
-    settled = open_history(venue.directory).partitions["clearing"].end
+    settled = open_local_history(venue.directory).partitions["clearing"].end
     await venue.service.submit(transfers(1))
     assert read_statement(venue, 2, "bob", settled) == ([], False)
 

@@ -1,13 +1,13 @@
 """An invalid status document becomes a health reason, and never stops the monitor."""
 
 import asyncio
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from msgspec.json import encode
 
+from exchange.hosting.status_client import StatusClient
 from exchange.unix_sockets import listen_unix
 from operations.console.application import build_application
 from operations.console.public.source import MarketDataSource
@@ -35,7 +35,7 @@ async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, documen
             transport.write(document)
             transport.close()
 
-    monitor = Monitor(replace(monitor_config(), run_dir=str(tmp_path)))
+    monitor = Monitor(monitor_config(), StatusClient(tmp_path))
     async with await listen_unix(Reply, tmp_path / "sequencer.sock"):
         await monitor.poll_once()
     async with TestClient(TestServer(build_application(monitor, MarketDataSource(monitor.config)))) as client:

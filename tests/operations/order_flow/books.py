@@ -1,5 +1,6 @@
 """Reads the books of a running venue."""
 
+from exchange.hosting.history import open_local_history
 from operations.config.loader import load_venue
 from operations.inspection.book import view_book
 from tests.operations.running_demo import RunningVenue
@@ -10,6 +11,6 @@ Levels = list[tuple[str, int, int]]
 
 def read_book(venue: RunningVenue, symbol: str) -> tuple[Levels, Levels]:
     """Return the bids and the asks, as `ordinal book` computes them."""
-    view = view_book(load_venue(venue.config), venue.data, {}, symbol, None, lambda *_: None)
+    view = view_book(load_venue(venue.config), open_local_history(venue.data), {}, symbol, None, lambda *_: None)
     bids, asks = ([(it.price, int(it.quantity), it.orders) for it in side] for side in (view.bids, view.asks))
     return bids, asks

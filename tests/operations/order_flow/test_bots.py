@@ -10,12 +10,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from exchange.hosting.history import open_local_history
 from exchange.records.codec import try_decode
 from exchange.records.trading.trade_tape import Trade
 from operations.cli.app import run_command
 from operations.config.loader import load_venue
 from operations.errors import ConfigError
-from operations.history.venue_log import read_log
 from operations.order_flow.bots.funding import fund_accounts
 from operations.order_flow.bots.launch import plan_bots
 from operations.supervisor.supervision import pid_of
@@ -36,7 +36,7 @@ async def wait_until(condition: Callable[[], object]) -> None:
 
 
 def read_trades(venue: RunningVenue, symbol: str) -> list[Trade]:
-    records = read_log(venue.data).stream_records("sym-1" if symbol in ("ALFA", "BETA") else "sym-2", "tape")
+    records = open_local_history(venue.data).stream_records("sym-1" if symbol in ("ALFA", "BETA") else "sym-2", "tape")
     decode = msgspec.msgpack.Decoder(Trade).decode
     trades = (try_decode(decode, record.payload) for record in records)
     return [trade for trade in trades if trade and trade.maker.attributes.symbol == symbol]

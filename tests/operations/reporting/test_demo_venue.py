@@ -9,8 +9,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from exchange.hosting.history import open_local_history
 from exchange.records.positions import End
-from operations.history.venue_log import read_log
 from operations.reporting.trading_days import find_boundary
 from tests.operations.members import logged_on
 from tests.operations.running_demo import DEADLINE_S, ordinal, running_demo
@@ -86,6 +86,6 @@ async def test_exports_of_a_running_and_a_stopped_venue_match_the_fix_reports(tm
     assert run("trace", trade["sell_order_id"])["payload"]["cl_ord_id"] == "A2"
 
     # No tape record follows a tick after the last GAMA trade, so only the matchers' final checkpoints prove a boundary.
-    history = read_log(data)
+    history = open_local_history(data)
     after_trade = next(history.records("sym-2", int(orders[3]["position"]))).sequencing_time + 1
     assert find_boundary(history, "sym-2", after_trade, End(history.partitions["sym-2"].end)).is_final

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from pyarrow import parquet
 
+from exchange.hosting.history import open_local_history
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidOrder,
@@ -22,7 +23,6 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.retention import Retention, retain
 from exchange.streams.local.storage.segment import list_segments
-from operations.history.venue_log import read_log
 from operations.reporting import export
 from operations.reporting.merged_tape import MergedTape, parse_cut
 from operations.reporting.trading_days import Calendar
@@ -197,7 +197,7 @@ async def test_a_running_venue_yields_only_settled_records_that_all_partitions_h
         await market.order("ACME-1", "A2", "BUY 1 ALFA 990")
         await market.order("ACME-1", "A3", "BUY 1 ALFA 990")
         await market.tick("2030-01-01T10:00:02")
-    history = read_log(market.data)
+    history = open_local_history(market.data)
 
     def read(settled: str) -> tuple[list[str], int, str, list[str]]:
         tape = MergedTape(history, parse_cut(settled), None, None)

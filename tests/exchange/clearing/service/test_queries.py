@@ -20,7 +20,7 @@ from exchange.clearing.service.reader import PacedReader
 from exchange.clearing.service.view import LedgerView
 from exchange.clearing.state import LedgerState
 from exchange.decoding.snapshot import Part
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.records.clearing.functions import FunctionChanged
 from exchange.records.clearing.operations import Deposit, PlaceHold, ReleaseHold, Reversal, Submission
 from exchange.records.codec import encode
@@ -38,7 +38,7 @@ def ids(page: Page) -> tuple[list[int], int | None]:
 async def open_queries(venue: LedgerVenue, mode: str) -> LedgerQueries:
     if mode == "stopped":
         await venue.close()
-        return open_stored_queries(open_history(venue.directory), LedgerServiceLimits())
+        return open_stored_queries(open_local_history(venue.directory), LedgerServiceLimits())
     if mode == "restarted":
         await venue.stop_transactor()
         await venue.stop_sequencer()

@@ -6,7 +6,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Protocol
 
-from exchange.hosting.history import open_history
+from exchange.hosting.history import open_local_history
 from exchange.streams.api import History, StreamClient
 from exchange.streams.limits import StreamLimits
 from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, written_size
@@ -56,7 +56,7 @@ class LocalEngine:
         return client(self._directory, process)
 
     def history(self) -> History:
-        return open_history(self._directory)
+        return open_local_history(self._directory)
 
     def suspend_settling(self) -> None:
         self._disk.may_sync.clear()

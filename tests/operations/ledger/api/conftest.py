@@ -13,10 +13,13 @@ import pytest
 from exchange.clearing.service.limits import LedgerApiLimits
 from exchange.hosting.process_config import TokenEntry
 from exchange.streams.tls import TlsEntry
+from operations.history.venue_log import observer_config
 from operations.ledger.api.server import ApiServer
 from operations.ledger.api.tokens import hash_token
 from operations.ledger.client import LedgerClient, connect
+from operations.supervisor.node import write_process_config
 from tests.exchange.clearing.service.harness import LedgerVenue, funded_venue
+from tests.operations.venues import demo_venue
 
 TOKENS = (
     *(TokenEntry(name, hash_token(name), name) for name in ("read", "write", "admin")),
@@ -32,7 +35,8 @@ class Api:
         self._stack = stack
 
     def start(self, port: int = 0, tls: TlsEntry | None = None, **limits: int) -> None:
-        self.server = ApiServer(self.venue.service, self.venue.directory, LedgerApiLimits(**limits))
+        config_path = write_process_config(observer_config(demo_venue(), self.venue.directory))
+        self.server = ApiServer(self.venue.service, config_path, LedgerApiLimits(**limits))
         self._stack.push_async_callback(self.server.close)
         self.server.set_tokens(TOKENS)
         self.port = self.server.listen_tcp("127.0.0.1", port, tls)

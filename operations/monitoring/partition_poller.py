@@ -1,0 +1,28 @@
+"""Polls the ends of a venue's partitions: from every sequencer, or from one indexer."""
+
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import StatusClient
+from exchange.telemetry.status import PartitionStatus, SequencerStatus
+from operations.monitoring.status_poller import StatusPoller, select_statuses
+
+
+class PartitionPoller:
+    """Polls on demand. `reasons` says, for each sequencer, why its last poll failed, and is "" after a success."""
+
+    def __init__(self, client: StatusClient, config: ProcessConfig) -> None:
+        self._client = client
+        self._config = config
+        self.reasons = dict.fromkeys((home.sequencer for home in config.partitions), "not polled yet")
+        self.is_running = False
+        """Whether any process responded to the last poll."""
+
+    async def poll(self) -> list[PartitionStatus] | None:
+        """Return the status of every partition, or None if that of any is unknown."""
+        poller = StatusPoller(self._client, self._config.sequencers)
+        await poller.poll_once()
+        statuses = select_statuses(poller.latest, SequencerStatus)
+        self.reasons = {name: polled.reason for name, polled in poller.latest.items()}
+        self.is_running = bool(statuses)
+        if len(statuses) < len(poller.latest):
+            return None
+        return [entry for status in statuses.values() for entry in status.partitions]
