@@ -66,6 +66,14 @@ class CommitterEntry:
 
 
 @dataclass(frozen=True, slots=True)
+class NodeEntry:
+    """The processes on one node of a cluster, which include its indexer."""
+
+    indexer: str
+    processes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class SessionEntry:
     """One FIX session. `purpose` is the gateway port it may use, such as `order_entry`."""
 
@@ -133,7 +141,7 @@ class LedgerServiceEntry:
 
 @dataclass(frozen=True, slots=True)
 class MonitorEntry:
-    """The monitor's settings. It polls the status sockets of `processes`.
+    """The monitor's settings. It polls the status of `processes`.
 
     `without_participants` lists user partitions that receive no clock ticks. TLS is disabled if `tls` is None.
     """
@@ -149,6 +157,8 @@ class MonitorEntry:
     http_hosts: tuple[str, ...] = ()
     """The host names under which clients reach the console and the public API, in lower case."""
     tokens: tuple[TokenEntry, ...] = ()
+    monitors: tuple[str, ...] = ()
+    """The processes that run a monitor, including this one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,6 +187,10 @@ class ProcessConfig:
     """The port base in effect, needed when adding processes to the running venue."""
     jetstream: JetStreamAddress | None = None
     """Set if the venue uses the JetStream engine. `sequencers` is then empty, and every partition's is JETSTREAM."""
+    node: str | None = None
+    """The node on which the process runs. None on the local engine, and for a command."""
+    nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
+    """The nodes of a cluster, by name. Only monitors, auditors and commands have them."""
 
     @property
     def family(self) -> str:

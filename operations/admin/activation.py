@@ -120,6 +120,8 @@ async def _build_activation(venue: Venue, data_dir: Path, pair: ReplicaPair, who
 
 async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
     """Wait until everything sequenced so far is settled, including the final output of replicas that have exited."""
+    if venue.jetstream is not None:
+        return  # JetStream sequences and settles a record in one step
     deadline = time.monotonic() + TIMEOUT_S
     sequenced: dict[str, End] = {}
     while time.monotonic() < deadline:

@@ -75,12 +75,22 @@ class Attribution:
     why: str
 
 
+def check_local_engine(venue: Venue, command: str) -> None:
+    """Raise UsageError if a command that repairs log files is given for a JetStream venue."""
+    if venue.jetstream is not None:
+        raise UsageError(
+            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; to repair a node, stop it, "
+            "delete its data directory and start it again: it copies the logs from the other nodes"
+        )
+
+
 def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
     """Store the operator's acceptance of a lost log for the next start.
 
     Raises UsageError if any sequencer still has its log, and UnreachableError if no venue has ever run in `data_dir`,
     because no start would find the decision.
     """
+    check_local_engine(venue, "accept-loss")
     if not run_dir(data_dir).is_dir():
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
     directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_in_family("sequencer")]

@@ -12,7 +12,7 @@ import uvloop
 from exchange.records.trading.reference_data import CONFIG
 from exchange.telemetry.log import set_up_logging
 from gateway.sessions.credentials import hashed_password
-from operations.admin.client import AdminClient, Attribution, accept_loss, connect_admin
+from operations.admin.client import AdminClient, Attribution, accept_loss, check_local_engine, connect_admin
 from operations.cli import completion
 from operations.cli.parameters import Config, Data, read_password
 from operations.config.loader import load_venue
@@ -311,6 +311,7 @@ def accept_damage(
 
     Example: ordinal admin config/demo.toml accept-damage data/demo/log/segment-00000002.log --why "no backup"
     """
+    check_local_engine(load_venue(context.obj, port_base), "accept-damage")
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.accept_damage(file))
 
 

@@ -99,7 +99,7 @@ def _open_tape(
     """Open the merged tape. If it cannot be read, here or in the block, raise CheckFailedError with the remedy."""
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     status = uvloop.run(fetch_partitions(venue, data_dir)) or ()
-    if not status and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
+    if not status and venue.jetstream is None and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
         # Reading it as a stopped venue would include unsettled records.
         raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
     settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}

@@ -12,6 +12,7 @@ from exchange.hosting.process_config import (
     GatewayEntry,
     LedgerServiceEntry,
     MonitorEntry,
+    NodeEntry,
     PartitionHome,
     ProcessConfig,
     Role,
@@ -242,7 +243,18 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         port_base=venue.port_base,
         projections=dict(venue.projections),
         jetstream=_jetstream_address(venue, process),
+        node=process.node,
+        nodes=_node_entries(venue) if process.family in ("monitor", AUDITOR, OPERATOR, OBSERVER) else {},
     )
+
+
+def _node_entries(venue: Venue) -> dict[str, NodeEntry]:
+    return {
+        str(indexer.node): NodeEntry(
+            indexer.name, tuple(name for name, process in venue.processes.items() if process.node == indexer.node)
+        )
+        for indexer in venue.processes_in_family(INDEXER)
+    }
 
 
 def _jetstream_address(venue: Venue, process: Process) -> JetStreamAddress | None:
@@ -305,6 +317,7 @@ def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
         tls=venue.tls,
         http_hosts=venue.http_hosts,
         tokens=venue.tokens,
+        monitors=tuple(monitor.name for monitor in venue.processes_in_family("monitor")),
     )
 
 

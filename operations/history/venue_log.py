@@ -1,13 +1,14 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import ProcessConfig
-from exchange.hosting.status_client import open_status_client
+from exchange.hosting.status_client import StatusClient, open_status_client
 from exchange.records.positions import End, Position
 from exchange.records.trading import reference_data
 from exchange.records.trading.order_entry import NO_ORDER
@@ -42,8 +43,17 @@ def observer_config(venue: Venue, data_dir: Path) -> ProcessConfig:
 
 
 def name_venue(venue: Venue, data_dir: Path) -> Path:
-    """Return the path that identifies a venue in error messages."""
-    return data_dir
+    """Return the path that identifies a venue in error messages. Commands do not use a cluster's data directory."""
+    return data_dir if venue.jetstream is None else venue.file
+
+
+@asynccontextmanager
+async def connect_status(venue: Venue, config: ProcessConfig) -> AsyncIterator[StatusClient]:
+    """Yield a command's status client. Raise UnreachableError if no NATS server of a cluster accepts it."""
+    async with open_status_client(config) as client:
+        if client.reason:
+            raise UnreachableError(f"{venue.file}: {client.reason}")
+        yield client
 
 
 def read_log(config: ProcessConfig) -> History:
@@ -69,12 +79,11 @@ async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus
     Returns None if the venue is not running. Raises UnreachableError if it is, but a partition's ends are unknown.
     """
     config = observer_config(venue, data_dir)
-    async with open_status_client(config) as client:
+    async with connect_status(venue, config) as client:
         poller = PartitionPoller(client, config)
         partitions = await poller.poll()
     if partitions is None and poller.is_running:
-        name, reason = max(poller.reasons.items(), key=lambda item: bool(item[1]))
-        raise UnreachableError(f"{name} {reason}")
+        raise UnreachableError(next(f"{name} {reason}" for name, reason in poller.reasons.items() if reason))
     return partitions
 
 

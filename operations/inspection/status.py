@@ -4,20 +4,21 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import asdict, astuple
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
 from exchange.hosting.process_config import ProcessConfig
-from exchange.hosting.status_client import open_status_client
+from exchange.hosting.status_client import name_supervisor
 from exchange.streams.api import History
-from exchange.telemetry.health import FAILED, Check, Health
+from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
     ChildStatus,
     DecoderHostStatus,
     GatewayStatus,
     HaltedInstrument,
+    IndexerStatus,
     LedgerIndexes,
     LedgerStatus,
     MonitorStatus,
@@ -26,15 +27,19 @@ from exchange.telemetry.status import (
     ProcessState,
     ProcessStatus,
     RejectedLogon,
+    ReplicationStatus,
     SequencerStatus,
 )
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
 from operations.history.record_text import printable, time_text
-from operations.history.venue_log import observer_config, read_log
-from operations.monitoring.health import NODE
+from operations.history.venue_log import connect_status, observer_config, read_log
+from operations.monitoring.cluster import list_nodes, list_supervisors, select_indexer
 from operations.monitoring.rejected_logons import group_rejected_logons
 from operations.monitoring.status_poller import PollResult, StatusPoller, select_statuses
+
+_Table = tuple[str, Sequence[str], Sequence[Sequence[object]]]
+"""The title, column headings and rows of a table."""
 
 
 class UnsupervisedProcess(Struct):
@@ -120,13 +125,45 @@ class VenueStatus(Struct):
     ledgers: list[LedgerRow] = []
 
 
+class NodeSummary(Struct):
+    """A node: whether its supervisor responds, and the health that its monitor reports, if one responds."""
+
+    name: str
+    host: str
+    running: bool
+    health: str | None
+    processes: tuple[str, ...]
+
+
+class ClusterStatus(VenueStatus, kw_only=True):
+    """The status of a venue on JetStream. `replication` is by partition."""
+
+    nodes: list[NodeSummary]
+    replication: dict[str, ReplicationStatus]
+
+
 async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     """Return the status document, from the log if the venue is stopped. Raises UnreachableError if it has no log."""
     config = observer_config(venue, data_dir)
-    async with open_status_client(config) as client:
-        poller = StatusPoller(client, (*venue.processes, NODE))
+    async with connect_status(venue, config) as client:
+        poller = StatusPoller(client, (*venue.processes, *list_supervisors(config)))
         await poller.poll_once()
-    polled = poller.latest
+    indexer = select_indexer(config, poller.latest)
+    status = _combine(venue, config, poller.latest, indexer)
+    if venue.jetstream is None:
+        return status
+    monitors = select_statuses(poller.latest, MonitorStatus)
+    health = {venue.processes[name].node: monitor.health.status for name, monitor in monitors.items()}
+    nodes = [
+        NodeSummary(row.name, venue.nodes[row.name].host, row.running, health.get(row.name), row.processes)
+        for row in list_nodes(config, poller.latest)
+    ]
+    return ClusterStatus(**asdict(status), nodes=nodes, replication={} if indexer is None else indexer.replication)
+
+
+def _combine(
+    venue: Venue, config: ProcessConfig, polled: Mapping[str, PollResult], indexer: IndexerStatus | None
+) -> VenueStatus:
     any_running = bool(select_statuses(polled, ProcessStatus))
     sequencers = select_statuses(polled, SequencerStatus)
     hosts, gateways = (
@@ -134,6 +171,7 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
         select_statuses(polled, GatewayStatus).values(),
     )
     partitions = [partition for status in sequencers.values() for partition in status.partitions]
+    partitions += [] if indexer is None else indexer.partitions
     roles = [role for host in hosts for role in host.decoders]
     halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
     return VenueStatus(
@@ -176,10 +214,15 @@ def _log(config: ProcessConfig, any_running: bool) -> History | None:
 
 
 def _processes(venue: Venue, polled: Mapping[str, PollResult]) -> Sequence[ChildStatus | UnsupervisedProcess]:
-    node = polled[NODE].status
-    if isinstance(node, NodeStatus):
-        return node.processes
-    return [_unsupervised(name, polled[name].status) for name in venue.processes]
+    rows: list[ChildStatus | UnsupervisedProcess] = []
+    processes = venue.processes.values()
+    for node in dict.fromkeys(process.node for process in processes):
+        supervisor = polled[name_supervisor(node)].status
+        if isinstance(supervisor, NodeStatus):
+            rows += supervisor.processes
+        else:
+            rows += [_unsupervised(it.name, polled[it.name].status) for it in processes if it.node == node]
+    return rows
 
 
 def _unsupervised(name: str, status: ProcessStatus | None) -> UnsupervisedProcess:
@@ -198,14 +241,12 @@ def _partitions_of_log(log: History | None) -> list[PartitionStatus]:
 
 
 def _health(venue: Venue, polled: Mapping[str, PollResult]) -> Health | UnknownHealth:
-    """Return the monitor's health result. A single poll cannot show whether positions are advancing."""
-    reason = "is not running"
-    for monitor in venue.processes_in_family("monitor"):
-        result = polled[monitor.name]
-        if isinstance(result.status, MonitorStatus):
-            return result.status.health
-        reason = result.reason or reason
-    return UnknownHealth(reason=f"the monitor {reason}")
+    """Return the best result of the monitors: a cluster trades if any node does. One poll cannot show progress."""
+    results = [monitor.health for monitor in select_statuses(polled, MonitorStatus).values()]
+    if results:
+        return min(results, key=lambda health: (OK, DEGRADED, FAILED).index(health.status))
+    reasons = [polled[monitor.name].reason for monitor in venue.processes_in_family("monitor")]
+    return UnknownHealth(reason=f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}")
 
 
 def print_status(status: VenueStatus, console: Console) -> None:
@@ -226,8 +267,22 @@ def print_status(status: VenueStatus, console: Console) -> None:
             console.print(table)
 
 
-def _list_tables(status: VenueStatus) -> list[tuple[str, Sequence[str], Sequence[Sequence[object]]]]:
-    """Return the title, column headings and rows of each table."""
+def _list_cluster_tables(status: ClusterStatus) -> list[_Table]:
+    nodes = [
+        (row.name, row.host, "running" if row.running else "unreachable", row.health, ", ".join(row.processes))
+        for row in status.nodes
+    ]
+    leaders = [
+        (name, row.leader, ", ".join(it if row.followers[it] else f"{it} (behind)" for it in row.followers), row.bytes)
+        for name, row in status.replication.items()
+    ]
+    return [
+        ("nodes", ("name", "host", "state", "health", "processes"), nodes),
+        ("replication", ("partition", "leader", "followers", "bytes"), leaders),
+    ]
+
+
+def _list_tables(status: VenueStatus) -> list[_Table]:
     processes = [
         (
             row.name,
@@ -256,6 +311,7 @@ def _list_tables(status: VenueStatus) -> list[tuple[str, Sequence[str], Sequence
         for logon, times in group_rejected_logons(status.rejected_logons)
     ]
     return [
+        *(_list_cluster_tables(status) if isinstance(status, ClusterStatus) else ()),
         ("processes", ("name", "pid", "state", "deaths", "last death"), processes),
         ("partitions", ("name", "epoch", *levels), partitions),
         ("decoders", ("name", "partition", "tag", "position", "lag", "version"), decoders),

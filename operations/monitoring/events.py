@@ -4,17 +4,17 @@ The supervisor can restart a process between two polls, in which case health alo
 """
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Literal
 
 from msgspec import Struct
 
-from exchange.hosting.process_config import Role
+from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.hosting.status_client import NODE, name_supervisor
 from exchange.telemetry.health import FAILED, OK, Health
 from exchange.telemetry.status import NodeStatus, ProcessState
-from operations.monitoring.health import NODE
-from operations.monitoring.status_poller import PollResult
+from operations.monitoring.status_poller import NOT_POLLED, PollResult
 
 KEPT_EVENTS = 50
 Severity = Literal["info", "warning", "error"]
@@ -46,13 +46,16 @@ class EventLog:
         self.processes: dict[str, ProcessRow] = {}
         self._started: dict[str, int] = {}
         self._down: set[str] = set()
+        self._children: dict[str, list[str]] = {}
+        """The processes that each supervisor last listed."""
         self._health = ""
 
-    def observe(
-        self, polled: Mapping[str, PollResult], health: Health, roles: Mapping[str, tuple[str, ...]], now: datetime
-    ) -> None:
-        """Record the events of one round. `roles` has the decoder roles of each process."""
-        for row in self._list_processes(polled):
+    def observe(self, config: ProcessConfig, polled: Mapping[str, PollResult], health: Health, now: datetime) -> None:
+        """Record the events of one round. `config` is the monitor's."""
+        assert config.monitor is not None
+        roles = config.monitor.decoder_roles
+        placement = {name_supervisor(name): node.processes for name, node in config.nodes.items()}
+        for row in self._list_processes(polled, placement or {NODE: config.monitor.processes}):
             name, before = row.name, self.processes.get(row.name, row)
             self.processes[name] = row
             has_exited = row.restarts > before.restarts
@@ -69,14 +72,19 @@ class EventLog:
             self._add(now, severity, None, f"health is {health.status}")
             self._health = health.status
 
-    def _list_processes(self, polled: Mapping[str, PollResult]) -> list[ProcessRow]:
-        node = polled[NODE].status
-        if isinstance(node, NodeStatus):
-            return [
-                ProcessRow(child.name, child.state is ProcessState.RUNNING, child.deaths, child.last_death)
-                for child in node.processes
-            ]
-        return [self._describe_unsupervised(name, result) for name, result in polled.items() if name != NODE]
+    def _list_processes(
+        self, polled: Mapping[str, PollResult], placement: Mapping[str, Sequence[str]]
+    ) -> Iterator[ProcessRow]:
+        """`placement` has the configured processes of each supervisor."""
+        for supervisor, configured in placement.items():
+            status = polled[supervisor].status
+            if isinstance(status, NodeStatus):
+                self._children[supervisor] = [child.name for child in status.processes]
+                for child in status.processes:
+                    yield ProcessRow(child.name, child.state is ProcessState.RUNNING, child.deaths, child.last_death)
+            else:
+                for name in self._children.get(supervisor, configured):
+                    yield self._describe_unsupervised(name, polled.get(name, NOT_POLLED))
 
     def _describe_unsupervised(self, name: str, result: PollResult) -> ProcessRow:
         """Detect a restart by a new start time."""

@@ -7,13 +7,14 @@ of its source, and whether it keeps advancing, as it must with every clock tick.
 
 import math
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from exchange.hosting.decoders import DECODERS
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.hosting.status_client import name_supervisor
 from exchange.records.clearing.streams import TRANSACTOR
 from exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
@@ -22,6 +23,7 @@ from exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     GatewayStatus,
+    IndexerStatus,
     LedgerStatus,
     NodeStatus,
     ProcessState,
@@ -29,10 +31,10 @@ from exchange.telemetry.status import (
     SequencerStatus,
 )
 from operations.config.venue import AUDITOR
+from operations.monitoring.cluster import NO_INDEXER, NO_LEADER, list_indexers, select_indexer
 from operations.monitoring.replica_states import ReplicaStates
-from operations.monitoring.status_poller import NOT_POLLED, PollResult, select_statuses
+from operations.monitoring.status_poller import PollResult, select_statuses
 
-NODE = "node"
 NEW_PARTITION_GRACE_S = 30.0
 """How long a partition added to a running venue may take to start trading before health fails."""
 
@@ -78,11 +80,14 @@ class HealthEvaluator:
         self._homes: dict[str, str] = {}
         self._grace_deadlines: dict[str, float] = {}
         """For each recently added partition, the deadline to start trading."""
+        self._behind_since: dict[str, dict[str, float]] = {}
+        """By partition and NATS server, the time since which a follower has not caught up."""
         self.expect(config)
 
     def expect(self, config: ProcessConfig) -> None:
         """Set the expected components from the monitor's config, keeping earlier observations."""
         assert config.monitor is not None
+        self._config = config
         if self._homes:
             added = {home.name for home in config.partitions} - self._homes.keys()
             self._grace_deadlines |= dict.fromkeys(added, math.inf)
@@ -98,13 +103,18 @@ class HealthEvaluator:
         self._committers = {name: committer.sequencer for name, committer in config.committers.items()}
         self._settled = f"committed:{config.settle_level}"
         self._ledgers = config.monitor.ledgers
-        others = {*config.sequencers, *config.monitor.decoder_roles, *self._committers, *self._ledgers, config.name}
+        others = {*config.sequencers, *config.monitor.decoder_roles, *self._committers, *self._ledgers}
+        others |= {*config.monitor.monitors, *list_indexers(config)}
         self.gateways = [name for name in config.monitor.processes if name not in others]
 
     def evaluate(self, polled: Mapping[str, PollResult], now: float) -> Health:
         """Evaluate one round. `now` is in monotonic seconds and must not decrease between calls."""
-        node = _node_reasons(polled.get(NODE, NOT_POLLED).status)
-        partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
+        node = _node_reasons(select_statuses(polled, NodeStatus).values())
+        if self._config.jetstream is None:
+            partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
+        else:
+            indexer = select_indexer(self._config, polled)
+            partitions = {name: self._check_replicated_partition(name, indexer, now) for name in self._homes}
         for process, role in self._replicas:
             self._states.observe(role, find_decoder_status(polled[process].status, role))
         replicas = [(role, self._check_replica(process, role, polled, node, now)) for process, role in self._replicas]
@@ -112,8 +122,9 @@ class HealthEvaluator:
         can_execute = any(check.alive for role, check in replicas if role.kind == TRANSACTOR)
         ledgers = [self._check_ledger(name, polled, node, can_execute, now) for name in self._ledgers]
         committers = [self._check_committer(name, polled, node, now) for name in self._committers]
-        damaged = {name: _log_damage(name, polled) for name in (*self._homes.values(), *self._committers)}
-        checks = (*partitions.values(), *(check for _, check in replicas), *gateways, *ledgers, *committers)
+        damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
+        checks = (*self._check_nodes(polled, node), *partitions.values())
+        checks += (*(check for _, check in replicas), *gateways, *ledgers, *committers)
         checks += tuple(filter(None, damaged.values()))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
@@ -123,7 +134,7 @@ class HealthEvaluator:
         is_reachable = any(check.alive for check in servers)
         trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
-        if differing or not trading or any(damaged[name] for name in self._homes.values()):
+        if differing or not trading or any(damaged[name] for name in self._config.sequencers):
             return Health(FAILED, checks, states)
         return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
 
@@ -163,16 +174,46 @@ class HealthEvaluator:
         failed = log.failed
         is_sequencing = name in self._without_ticks or not tracker.stale(now)
         current = failed is None and is_sequencing and is_settling
-        silence = f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
         reasons = [
             f"the log failed: {failed}" if failed else "",
-            "" if is_sequencing or failed else silence,
+            "" if is_sequencing or failed else _describe_silence(tracker, now),
             "" if is_settling or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
             "" if caught_up else f"{self._settled} {settled.end} of {tracker.end}",
             f"the disk is nearly full: {log.free_bytes} bytes free" if log.free_bytes_low else "",
             *_differences(status, name),
         ]
         return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
+
+    def _check_replicated_partition(self, name: str, indexer: IndexerStatus | None, now: float) -> Check:
+        """Check a partition on JetStream, where every sequenced record is settled."""
+        tracker = self._tracker(name)
+        if indexer is None:
+            return _disconnected_check(name, tracker, NO_INDEXER, now)
+        replication = indexer.replication.get(name)
+        if replication is None or replication.leader is None:
+            return _disconnected_check(name, tracker, NO_LEADER, now)
+        tracker.observe(next((row.levels["sequenced"] for row in indexer.partitions if row.name == name), -1), now)
+        # Under load, a healthy follower is often a few messages behind.
+        self._behind_since[name] = behind = {
+            server: self._behind_since.get(name, {}).get(server, now)
+            for server, has_caught_up in replication.followers.items()
+            if not has_caught_up
+        }
+        lagging = [server for server, since in behind.items() if now - since > self._stale_after_s]
+        current = name in self._without_ticks or not tracker.stale(now)
+        reasons = [
+            "" if current else _describe_silence(tracker, now),
+            *(f"follower {server} has not caught up" for server in lagging),
+            *_differences(indexer, name),
+        ]
+        return Check(name, True, not lagging, current, tracker.age_s(now), _join_reasons(reasons))
+
+    def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Check]:
+        """Check the supervisor and the indexer of each node of a cluster."""
+        for name, entry in self._config.nodes.items():
+            supervisor = name_supervisor(name)
+            yield _connection_check(supervisor, polled[supervisor].reason)
+            yield _connection_check(entry.indexer, self._disconnect_reason(entry.indexer, polled, node))
 
     def _check_replica(
         self, process: str, role: Role, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
@@ -290,6 +331,15 @@ def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: 
     return Check(name, False, False, False, tracker.age_s(now), reason)
 
 
+def _connection_check(name: str, reason: str) -> Check:
+    """Return the check of a component that has no position."""
+    return Check(name, not reason, not reason, not reason, 0.0, reason)
+
+
+def _describe_silence(tracker: _PositionTracker, now: float) -> str:
+    return f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
+
+
 def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     """Return a failing check that names the damaged files in a process's log, if there are any."""
     status = polled[process].status
@@ -310,27 +360,27 @@ def find_decoder_status(status: ProcessStatus | None, role: Role) -> DecoderStat
     return next((decoder for decoder in decoders if (decoder.kind, decoder.partition, decoder.tag) == wanted), None)
 
 
-def _node_reasons(status: ProcessStatus | None) -> dict[str, str]:
+def _node_reasons(supervisors: Iterable[NodeStatus]) -> dict[str, str]:
     """Return the supervisor's reason for each process that is down. Empty in containers, which have no supervisor."""
-    processes = status.processes if isinstance(status, NodeStatus) else []
     return {
         process.name: f"{process.name} is {process.state}: {process.last_death}"
-        for process in processes
+        for supervisor in supervisors
+        for process in supervisor.processes
         if process.state in (ProcessState.RESTARTING, ProcessState.FAILED)
     }
 
 
-def _differences(sequencer: SequencerStatus, partition: str) -> list[str]:
-    """Describe where replicas wrote different bytes at one position. The sequencer cannot tell which is wrong."""
+def _differences(status: SequencerStatus | IndexerStatus, partition: str) -> list[str]:
+    """Describe where replicas wrote different bytes at one position. The engine cannot tell which is wrong."""
     return [
         f"replicas differ at {entry.stream} {entry.stream_position}"
-        for entry in sequencer.replica_differences
+        for entry in status.replica_differences
         if entry.partition == partition
     ]
 
 
 def _reports_mismatch(status: ProcessStatus | None) -> bool:
-    """Whether a sequencer reports a replica mismatch or an auditor reports an audit mismatch."""
+    """Whether the engine reports a replica mismatch or an auditor reports an audit mismatch."""
     if isinstance(status, DecoderHostStatus):
         return any(decoder.difference for decoder in status.decoders)
-    return isinstance(status, SequencerStatus) and bool(status.replica_differences)
+    return isinstance(status, SequencerStatus | IndexerStatus) and bool(status.replica_differences)

@@ -1,16 +1,20 @@
 """Prometheus metrics from polled status. Labels come from config and code, never traffic, to bound cardinality."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 
 from msgspec.structs import asdict
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from exchange.decoding.spec import DecoderSpec
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.address import JETSTREAM
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Health
 from exchange.telemetry.status import (
     DecoderHostStatus,
     GatewayStatus,
+    IndexerStatus,
     LedgerStatus,
     NodeStatus,
     ProcessStatus,
@@ -19,21 +23,22 @@ from exchange.telemetry.status import (
 )
 from gateway.messages.order_rejects import CODES
 from operations.config.venue import AUDITOR
-from operations.monitoring.health import NODE
+from operations.monitoring.cluster import list_indexers, list_nodes, list_supervisors, select_indexer
 from operations.monitoring.status_poller import PollResult, select_statuses
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECONDS = 1_000_000
+_REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."
 
 Samples = Iterable[tuple[tuple[str, ...], float | None]]
 """Label values and the value of each series. A series is left out while its value is None."""
 
 
 class VenueCollector(Collector):
-    """Exports the latest poll results. A scrape does not contact any process."""
+    """Exports the latest poll results. A scrape does not contact any process. `config` is the monitor's."""
 
-    def __init__(self, decoders: Mapping[str, DecoderSpec]) -> None:
-        self.decoders = decoders
+    def __init__(self, config: ProcessConfig) -> None:
+        self.config = config
         self._polled: Mapping[str, PollResult] = {}
         self._health: Health | None = None
 
@@ -46,10 +51,15 @@ class VenueCollector(Collector):
         if self._health is None:
             return
         yield from _health_metrics(self._health)
-        yield from _process_metrics(self._polled)
-        sequencers = select_statuses(self._polled, SequencerStatus)
-        yield from _partition_metrics(sequencers, self.decoders)
-        yield from _log_metrics(sequencers)
+        yield from _process_metrics(self._polled, list_supervisors(self.config))
+        decoders = decoder_specs(self.config.projections)
+        if self.config.jetstream is None:
+            sequencers = select_statuses(self._polled, SequencerStatus)
+            yield from _partition_metrics(sequencers.values())
+            yield from _record_metrics(sequencers.values(), decoders)
+            yield from _log_metrics(sequencers)
+        else:
+            yield from _cluster_metrics(self.config, self._polled, decoders)
         yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
         yield from _gateway_metrics(select_statuses(self._polled, GatewayStatus))
         if ledgers := select_statuses(self._polled, LedgerStatus):
@@ -87,12 +97,13 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _process_metrics(polled: Mapping[str, PollResult]) -> Iterator[Metric]:
-    processes = {name: status for name, status in select_statuses(polled, ProcessStatus).items() if name != NODE}
+def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[str]) -> Iterator[Metric]:
+    results = {name: result for name, result in polled.items() if name not in supervisors}
+    processes = select_statuses(results, ProcessStatus)
     label = ("process",)
     yield _gauge(
         "process_up", "1 for a process that answered the last poll.", label,
-        (((name,), float(result.status is not None)) for name, result in polled.items() if name != NODE),
+        (((name,), float(result.status is not None)) for name, result in results.items()),
     )  # fmt: skip
     yield _gauge(
         "process_resident_bytes", "Resident memory.", label,
@@ -113,10 +124,44 @@ def _process_metrics(polled: Mapping[str, PollResult]) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _partition_metrics(
-    sequencers: Mapping[str, SequencerStatus], decoders: Mapping[str, DecoderSpec]
+def _cluster_metrics(
+    config: ProcessConfig, polled: Mapping[str, PollResult], decoders: Mapping[str, DecoderSpec]
 ) -> Iterator[Metric]:
-    partitions = [partition for status in sequencers.values() for partition in status.partitions]
+    """Export one indexer's view: every indexer sees the same records."""
+    yield _gauge(
+        "node_up", "1 for a node whose supervisor answered the last poll.", ("node",),
+        (((node.name,), node.running) for node in list_nodes(config, polled)),
+    )  # fmt: skip
+    indexer = select_indexer(config, polled)
+    if indexer is None:
+        return
+    yield from _partition_metrics([indexer])
+    if indexer.name == list_indexers(config)[0]:  # another indexer began to count at another time
+        yield from _record_metrics([indexer], decoders)
+    yield _counter(
+        "replica_differences", _REPLICA_DIFFERENCES, ("sequencer",), [((JETSTREAM,), len(indexer.replica_differences))]
+    )
+    rows, label = indexer.replication.items(), ("partition",)
+    yield _gauge(
+        "partition_has_leader", "1 if this node reaches the partition's leader.", label,
+        (((name,), row.leader is not None) for name, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "partition_leader", "1 for the NATS server that leads the partition.", (*label, "server"),
+        (((name, row.leader), 1) for name, row in rows if row.leader is not None),
+    )  # fmt: skip
+    yield _gauge(
+        "partition_follower_caught_up", "1 for a follower that has caught up with the leader.", (*label, "server"),
+        (((name, server), caught_up) for name, row in rows for server, caught_up in row.followers.items()),
+    )  # fmt: skip
+    yield _gauge(
+        "partition_bytes", "Bytes of the partition's log on each NATS server.", label,
+        (((name,), row.bytes) for name, row in rows),
+    )  # fmt: skip
+
+
+def _partition_metrics(statuses: Iterable[SequencerStatus | IndexerStatus]) -> Iterator[Metric]:
+    partitions = [partition for status in statuses for partition in status.partitions]
     label = ("partition",)
     yield _gauge(
         "position", "End of a partition at a level: a count of records.", ("partition", "level"),
@@ -124,9 +169,14 @@ def _partition_metrics(
     )  # fmt: skip
     yield _gauge("epoch", "The partition's current epoch.", label, (((p.name,), p.epoch) for p in partitions))
     yield _gauge("streams", "Streams in the partition.", label, (((p.name,), p.streams) for p in partitions))
+
+
+def _record_metrics(
+    statuses: Collection[SequencerStatus | IndexerStatus], decoders: Mapping[str, DecoderSpec]
+) -> Iterator[Metric]:
     labels = ("partition", "writer", "tag")
-    appended = _by_writer((status.appended for status in sequencers.values()), decoders)
-    absorbed = _by_writer((status.absorbed for status in sequencers.values()), decoders)
+    appended = _by_writer((status.appended for status in statuses), decoders)
+    absorbed = _by_writer((status.absorbed for status in statuses), decoders)
     yield _counter("records_appended", "Published records that were appended.", labels, appended.items())
     yield _counter("absorbed", "Published records that were absorbed as duplicates.", labels, absorbed.items())
 
@@ -182,7 +232,7 @@ def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
         (((name,), status.rejected_peers) for name, status in sequencers.items()),
     )  # fmt: skip
     yield _counter(
-        "replica_differences", "Streams whose replicas wrote different bytes at one position.", label,
+        "replica_differences", _REPLICA_DIFFERENCES, label,
         (((name,), len(status.replica_differences)) for name, status in sequencers.items()),
     )  # fmt: skip
 

@@ -10,13 +10,13 @@ from datetime import UTC, datetime
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.status_client import StatusClient
 from exchange.telemetry.health import OK, Health
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import MonitorStatus
-from operations.monitoring.health import NODE, HealthEvaluator
+from operations.monitoring.cluster import list_supervisors
+from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
 from operations.monitoring.pipeline import Pipeline, PipelineObserver
 from operations.monitoring.status_poller import INTERVAL_S, PollResult, StatusPoller
@@ -30,9 +30,9 @@ class Monitor:
     def __init__(self, config: ProcessConfig, client: StatusClient) -> None:
         assert config.monitor is not None
         self.config = config
-        self._poller = StatusPoller(client, (*config.monitor.processes, NODE))
+        self._poller = StatusPoller(client, (*config.monitor.processes, *list_supervisors(config)))
         self._evaluator = HealthEvaluator(config)
-        self._collector = VenueCollector(decoder_specs(config.projections))
+        self._collector = VenueCollector(config)
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
         self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
@@ -55,9 +55,9 @@ class Monitor:
         """Start monitoring the processes and partitions that a reloaded config adds."""
         assert config.monitor is not None
         self.config = config
-        self._poller.add(config.monitor.processes)
+        self._poller.add((*config.monitor.processes, *list_supervisors(config)))
         self._evaluator.expect(config)
-        self._collector.decoders = decoder_specs(config.projections)
+        self._collector.config = config
 
     async def _evaluate_forever(self) -> None:
         while True:

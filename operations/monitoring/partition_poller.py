@@ -2,8 +2,10 @@
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.status_client import StatusClient
-from exchange.telemetry.status import PartitionStatus, SequencerStatus
-from operations.monitoring.status_poller import StatusPoller, select_statuses
+from exchange.streams.address import JETSTREAM
+from exchange.telemetry.status import IndexerStatus, PartitionStatus, SequencerStatus
+from operations.monitoring.cluster import NO_INDEXER, NO_LEADER, list_indexers, list_leaderless
+from operations.monitoring.status_poller import StatusPoller, poll_statuses, select_statuses
 
 
 class PartitionPoller:
@@ -18,6 +20,9 @@ class PartitionPoller:
 
     async def poll(self) -> list[PartitionStatus] | None:
         """Return the status of every partition, or None if that of any is unknown."""
+        return await (self._poll_sequencers() if self._config.jetstream is None else self._poll_indexers())
+
+    async def _poll_sequencers(self) -> list[PartitionStatus] | None:
         poller = StatusPoller(self._client, self._config.sequencers)
         await poller.poll_once()
         statuses = select_statuses(poller.latest, SequencerStatus)
@@ -26,3 +31,15 @@ class PartitionPoller:
         if len(statuses) < len(poller.latest):
             return None
         return [entry for status in statuses.values() for entry in status.partitions]
+
+    async def _poll_indexers(self) -> list[PartitionStatus] | None:
+        """Ask one indexer after another, until one reaches every leader."""
+        reason, self.is_running = NO_INDEXER, False
+        for name in list_indexers(self._config):
+            for status in (await poll_statuses(self._client, (name,), IndexerStatus)).values():
+                reason, self.is_running = NO_LEADER, True
+                if status.ready and not list_leaderless(status):
+                    self.reasons = {JETSTREAM: ""}
+                    return status.partitions
+        self.reasons = {JETSTREAM: reason}
+        return None

@@ -15,7 +15,8 @@ from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import PartitionKind
 from exchange.telemetry.health import Health
-from exchange.telemetry.status import GatewayStatus, LedgerStatus, ProcessStatus, SequencerStatus
+from exchange.telemetry.status import GatewayStatus, IndexerStatus, LedgerStatus, ProcessStatus, SequencerStatus
+from operations.monitoring.cluster import NodeRow, list_indexers, list_nodes, select_indexer
 from operations.monitoring.events import Event, EventLog, ProcessRow
 from operations.monitoring.health import find_decoder_status
 from operations.monitoring.status_poller import PollResult, select_statuses
@@ -31,8 +32,8 @@ class Component(Struct, frozen=True):
     """A partition, replica or process. `name` is that of its health check, and `reason` is empty if it is healthy.
 
     `rate` is per second, and counts records, FIX messages (gateways), transactions (ledger services) or log bytes
-    (sequencers and committers). `lag` counts what is not yet applied, settled, answered or synced. Either is null if
-    it is unknown or does not apply.
+    (sequencers, committers and indexers). `lag` counts what is not yet applied, settled, answered or synced. Either is
+    null if it is unknown or does not apply.
     """
 
     name: str
@@ -54,8 +55,11 @@ class Stage(Struct, frozen=True):
     components: list[Component]
 
 
-class Pipeline(Struct, frozen=True):
-    """The state of the venue at the latest poll. `problems` has the reason of every failing health check, by name."""
+class Pipeline(Struct, frozen=True, omit_defaults=True):
+    """The state of the venue at the latest poll. `problems` has the reason of every failing health check, by name.
+
+    Only a cluster has `nodes` and `leaders`: by partition, the NATS server that leads it, or null if none is reachable.
+    """
 
     venue: str
     time: datetime
@@ -64,6 +68,8 @@ class Pipeline(Struct, frozen=True):
     stages: list[Stage]
     processes: list[ProcessRow]
     events: list[Event]
+    nodes: list[NodeRow] = []
+    leaders: dict[str, str | None] = {}
 
 
 class PipelineObserver:
@@ -82,12 +88,13 @@ class PipelineObserver:
         now: datetime,
     ) -> Pipeline:
         """Return the document for one round of polls."""
-        assert config.monitor is not None
-        self._events.observe(polled, health, config.monitor.decoder_roles, now)
+        self._events.observe(config, polled, health, now)
         stages = _StageBuilder(config, polled, health, self._samples).build(gateways)
         problems = {check.name: check.reason for check in health.checks if check.reason}
         processes, events = list(self._events.processes.values()), list(self._events.events)
-        return Pipeline(config.venue, now, health.status, problems, stages, processes, events)
+        indexer, nodes = select_indexer(config, polled), list_nodes(config, polled)
+        leaders = {} if indexer is None else {name: row.leader for name, row in indexer.replication.items()}
+        return Pipeline(config.venue, now, health.status, problems, stages, processes, events, nodes, leaders)
 
 
 class _StageBuilder:
@@ -105,6 +112,7 @@ class _StageBuilder:
         self._checks = {check.name: check for check in health.checks}
         self._samples = samples
         self._sequencers = select_statuses(polled, SequencerStatus)
+        self._indexer = select_indexer(config, polled)
 
     def build(self, gateways: Sequence[str]) -> list[Stage]:
         assert self._config.monitor is not None
@@ -153,7 +161,7 @@ class _StageBuilder:
     def _describe_partitions(self, kind: PartitionKind) -> Iterator[Component]:
         for home in self._config.partitions:
             if PartitionKind.of(home.name) is kind:
-                status = self._sequencers.get(home.sequencer)
+                status = self._indexer or self._sequencers.get(home.sequencer)
                 levels = next((row.levels for row in status.partitions if row.name == home.name), {}) if status else {}
                 end = levels.get("sequenced")
                 lag = None if end is None else end - levels.get(f"committed:{self._config.settle_level}", 0)
@@ -189,6 +197,11 @@ class _StageBuilder:
             link = status.committers.get(name) if status else None
             rate = self._measure_rate(name, status, link.position if link else None)
             yield self._describe(name, name, rate, max(0, link.end - link.position) if link else None)
+        for name in list_indexers(self._config):
+            indexer = self._polled[name].status
+            logs = indexer.replication.values() if isinstance(indexer, IndexerStatus) else ()
+            size = sum(row.bytes for row in logs) if logs else None
+            yield self._describe(name, name, self._measure_rate(name, indexer, size), None)
 
     def _describe(
         self, name: str, process: str, rate: float | None, lag: int | None, role: Role = _NO_ROLE

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.hosting.status_client import NODE
 from exchange.telemetry.health import Health
 from exchange.telemetry.status import (
     DecoderHostStatus,
@@ -20,7 +21,6 @@ from exchange.telemetry.status import (
     SessionStatus,
 )
 from operations.config.process_plan import plan_processes
-from operations.monitoring.health import NODE
 from operations.monitoring.status_poller import NOT_POLLED, PollResult
 from tests.operations.venues import demo_venue
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from msgspec import structs, to_builtins
 
 from exchange.hosting.process_config import CommitterEntry, Role
+from exchange.hosting.status_client import NODE
 from exchange.telemetry.health import Check, Health
 from exchange.telemetry.status import (
     CheckpointStatus,
@@ -20,7 +21,7 @@ from exchange.telemetry.status import (
     ReaderStatus,
     ReplicaDifference,
 )
-from operations.monitoring.health import NODE, HealthEvaluator
+from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.status_poller import PollResult
 from tests.operations.monitoring.demo_status import decoder_status, monitor_config, process_status, round_at
 

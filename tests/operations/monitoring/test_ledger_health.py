@@ -12,7 +12,7 @@ from operations.config.process_plan import plan_processes
 from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.metrics import VenueCollector
 from operations.monitoring.status_poller import PollResult
-from tests.operations.monitoring.demo_status import decoder_status, process_status, sequencer_status
+from tests.operations.monitoring.demo_status import decoder_status, monitor_config, process_status, sequencer_status
 from tests.operations.venues import CLEARING_DEMO, LEDGER
 
 STATUS = LedgerStatus("", LedgerIndexes(9, 8, 7), 0, 1, 0, 2, 3, 4, {"ok": 5}, {"overdraft": 6}, {}, 0, ready=True)
@@ -65,7 +65,7 @@ def test_each_condition_has_its_reason(
 
 @pytest.mark.parametrize(("ready", "alerts"), [(True, 6), (False, None)])
 def test_alert_counters_are_not_exported_while_catching_up(ready: bool, alerts: int | None) -> None:
-    collector = VenueCollector({})
+    collector = VenueCollector(monitor_config())
     collector.observe({"ledger": PollResult(replace(STATUS, ready=ready), "", 0)}, Health("ok", ()))
     samples = {
         (each.name, *each.labels.values()): each.value for family in collector.collect() for each in family.samples

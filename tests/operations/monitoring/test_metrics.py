@@ -2,7 +2,6 @@
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from exchange.hosting.decoders import decoder_specs
 from exchange.telemetry.status import (
     CheckpointStatus,
     RejectedLogon,
@@ -16,7 +15,7 @@ from tests.operations.monitoring.demo_status import monitor_config, round_at
 
 def scrape(results: dict[str, PollResult]) -> dict[str, float]:
     """Return the value of each sample after one round."""
-    collector = VenueCollector(decoder_specs({}))
+    collector = VenueCollector(monitor_config())
     collector.observe(results, HealthEvaluator(monitor_config()).evaluate(results, 1.0))
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)

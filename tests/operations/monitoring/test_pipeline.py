@@ -7,10 +7,11 @@ import msgspec
 from msgspec.structs import replace
 
 from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import NODE
 from exchange.telemetry.status import ChildStatus, NodeStatus, ProcessState
 from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes
-from operations.monitoring.health import NODE, HealthEvaluator
+from operations.monitoring.health import HealthEvaluator
 from operations.monitoring.pipeline import Component, Pipeline, PipelineObserver
 from operations.monitoring.status_poller import NOT_POLLED, PollResult
 from tests.operations.monitoring.demo_status import ACME_SESSION, monitor_config, round_at

@@ -67,7 +67,7 @@ export function showPipeline(root, _query, signal) {
     );
     patch(problems, problemList(pipeline.problems));
     patch(events, eventList(pipeline.events));
-    patch(processes, processTable(pipeline.processes));
+    patch(processes, [...(pipeline.nodes ? [nodeTable(pipeline)] : []), processTable(pipeline.processes)]);
   }
 
   poll(refresh, () => {}, 500, signal); // the page's banner shows an outage
@@ -95,6 +95,7 @@ function isRecent(event, pipeline) {
 
 function card(stage, pipeline) {
   const isPartition = PARTITION_STAGES.includes(stage.id);
+  const { leaders = {} } = pipeline;
   const hasLag = stage.components.some(({ lag }) => lag !== null);
   const name = ({ name, partition, tag }) => (partition ? [partition, tag && el("span.tag", tag)] : name);
   const components = stage.components.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
@@ -109,6 +110,7 @@ function card(stage, pipeline) {
         { scope: "row" },
         mark(HEALTH_SEVERITIES[component.state]),
         name(component),
+        isPartition && leaders[component.name] && el("span.tag", { title: "Leader" }, leaders[component.name]),
         restarts > 0 && el("span.restarts", { title: "Restarts" }, `↻${restarts}`),
       ),
       el("td.number", component.state === "down" ? "down" : compact(component.rate)),
@@ -187,6 +189,16 @@ function eventList(events) {
     el("li", el("time.muted", timeOfDay(time)), mark(EVENT_SEVERITIES[severity]), el("span", message)),
   );
   return rows.length ? el("ul.lines", rows) : notice("No events yet");
+}
+
+function nodeTable({ nodes, leaders = {} }) {
+  const led = (node) => Object.keys(leaders).filter((partition) => leaders[partition] === node.name);
+  const columns = [
+    ["Node", (node) => el("span", { title: node.processes.join(", ") }, node.name)],
+    ["State", (node) => (node.running ? status("ok", "Running") : status("error", "Down"))],
+    ["Leader of", (node) => led(node).join(", "), "muted"],
+  ];
+  return table(columns, nodes, "dense");
 }
 
 function processTable(processes) {
