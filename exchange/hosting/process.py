@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 import uvloop
@@ -19,6 +19,8 @@ from msgspec.structs import replace
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.parent_death import exit_with_supervisor
 from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.streams.access import AccessTable
+from exchange.streams.address import JETSTREAM
 from exchange.streams.api import LogError, StreamClient
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.client import LocalClient
@@ -27,6 +29,9 @@ from exchange.telemetry.log import last_error, logger, set_up_logging
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import LinkStatus, ProcessStatus
 from exchange.telemetry.status_socket import serve_status
+
+if TYPE_CHECKING:
+    from exchange.streams.jetstream.client import JetStreamClient
 
 log = logger()
 _libc = ctypes.CDLL(None)
@@ -185,6 +190,11 @@ def freeze_memory() -> None:
 def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
     """Create a client for each partition. Partitions on the same sequencer share one client and connection."""
     limits = config.limits.select(StreamLimits)
+    if config.jetstream is not None:
+        from exchange.streams.jetstream.client import JetStreamClient
+
+        client = JetStreamClient(config.jetstream, config.name, config.access, limits)
+        return {home.name: client for home in config.partitions}
     by_sequencer = {name: LocalClient(address, config.name, limits) for name, address in config.sequencers.items()}
     return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
@@ -202,6 +212,8 @@ def add_partitions(clients: dict[str, StreamClient], config: ProcessConfig) -> N
     by_sequencer = {home.sequencer: clients[home.name] for home in config.partitions if home.name in clients}
     for home in config.partitions:
         clients.setdefault(home.name, by_sequencer[home.sequencer])
+    if config.jetstream is not None:
+        cast("JetStreamClient", by_sequencer[JETSTREAM]).access = AccessTable(config.access)
 
 
 ReloadHandler = Callable[[ProcessConfig], Awaitable[None]]

@@ -8,8 +8,10 @@ from typing import Protocol
 
 from exchange.hosting.history import open_local_history
 from exchange.streams.api import History, StreamClient
+from exchange.streams.jetstream.client import JetStreamClient
 from exchange.streams.limits import StreamLimits
-from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, written_size
+from tests.exchange.streams.local.harness import ACCESS, HeldDisk, client, sequencer, written_size
+from tests.nats_cluster import NatsCluster
 
 
 class Engine(Protocol):
@@ -67,4 +69,39 @@ class LocalEngine:
         self._disk.may_sync.set()
 
 
-ENGINES: dict[str, Callable[[Path], Engine]] = {"local": LocalEngine}
+class JetStreamEngine:
+    """One server, which restarts quickly. `tests/exchange/streams/jetstream` covers a cluster."""
+
+    delivers_unsettled = False
+
+    def __init__(self, directory: Path) -> None:
+        self._cluster = NatsCluster(directory, 1, (entry.process for entry in ACCESS))
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        with self._cluster.running():
+            await self._cluster.create_log("sym-1")
+            yield
+
+    @asynccontextmanager
+    async def client(self, process: str) -> AsyncIterator[StreamClient]:
+        connected = JetStreamClient(self._cluster.address(), process, ACCESS, StreamLimits())
+        connected.start()
+        try:
+            yield connected
+        finally:
+            await connected.close()
+            if connected.failed.done():
+                connected.failed.exception()
+
+    def history(self) -> History:
+        raise NotImplementedError
+
+    def suspend_settling(self) -> None:
+        self._cluster.pause("n0")
+
+    def resume_settling(self) -> None:
+        self._cluster.resume("n0")
+
+
+ENGINES: dict[str, Callable[[Path], Engine]] = {"local": LocalEngine, "jetstream": JetStreamEngine}

@@ -1,0 +1,314 @@
+"""A process's connection to a NATS cluster, which fails over between its servers.
+
+It replaces the reconnect logic of nats-py, which waits for its send buffer to drain and so hangs on a paused server.
+Messages that are in flight during a failover are lost. Every user of the connection detects that and retries.
+"""
+
+import asyncio
+import gc
+import itertools
+import secrets
+import ssl
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from nats.errors import Error as NatsError
+from nats.errors import NoServersError
+
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import StreamClientError
+from exchange.streams.jetstream.subjects import Subjects
+from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
+
+OLDEST_SERVER = (2, 12)
+"""The oldest supported server release. Replicas of 2.9 diverged permanently after their leader was paused."""
+_CONNECT_TIMEOUT_S = 2
+_RETRY_S = 0.1
+_PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
+_CLOSE_TIMEOUT_S = 1.0
+_PENDING_BYTES = 64 * 1024 * 1024
+"""Received bytes that may wait for one subscription's handler. Further messages are dropped."""
+log = logger()
+
+MessageHandler = Callable[[Msg], Awaitable[None]]
+
+
+class NoRespondersError(ConnectionError):
+    """Nothing is subscribed to the subject of a request."""
+
+
+class _Request:
+    """Collects the replies to one request, up to the one for which `is_last` is true."""
+
+    def __init__(self, is_last: Callable[[Msg], bool]) -> None:
+        self.is_last = is_last
+        self.replies: list[Msg] = []
+        self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        """False if the connection was lost."""
+
+
+class Connection:
+    """Connects as the NATS user `process`. `instance` distinguishes this connection from all others of that user.
+
+    `failed` completes with a StreamClientError if a server is too old, or rejects the user or one of its subjects.
+    """
+
+    def __init__(self, address: JetStreamAddress, process: str) -> None:
+        self.address = address
+        self.process = process
+        self.instance = secrets.token_hex(8)
+        self.subjects = Subjects(address.venue)
+        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.reason = "not connected yet"
+        """The reason that there is no connection, or ""."""
+        self.generation = 0
+        """The number of connections made so far."""
+        self.max_payload = 0
+        """The server's limit on the size of a message, in bytes."""
+        self.inbox = f"{self.subjects.inbox(process)}.{self.instance}"
+        """The prefix of this connection's reply subjects."""
+        self._handlers: dict[str, MessageHandler] = {f"{self.inbox}.*": self._on_reply}
+        self._requests: dict[str, _Request] = {}
+        self._request_ids = itertools.count()
+        self._outgoing: list[tuple[str, bytes, str]] = []
+        self._has_work = asyncio.Event()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._socket_error: OSError | None = None
+        self._closing = False
+        self._connecting: asyncio.Task[None] | None = None
+
+    @property
+    def connected(self) -> bool:
+        """Whether a server is connected. It may not have a quorum."""
+        return not self.reason
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the connection has failed or is closed."""
+        return self._closing or self.failed.done()
+
+    def start(self) -> None:
+        """Connect, and fail over whenever the connection is lost."""
+        self._connecting = self.spawn(self._stay_connected())
+
+    async def close(self) -> None:
+        """Send the queued messages, cancel the tasks of `spawn` and disconnect."""
+        self._closing = True
+        self._has_work.set()
+        if self._connecting is not None and self.connected:
+            await asyncio.wait((self._connecting,), timeout=2 * _CLOSE_TIMEOUT_S)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self.reason = "closed"
+
+    def fail(self, error: BaseException) -> None:
+        """Complete `failed` with an error, and stop all work."""
+        if not self.failed.done():
+            self.failed.set_exception(error)
+        self.reason = reason_of(error)
+        for task in self._tasks:
+            task.cancel()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run a task until the connection is closed. Its exception fails the connection."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self.fail(error)
+
+    # --- messages
+
+    def publish(self, subject: str, payload: bytes, reply: str = "") -> None:
+        """Queue a message. It is dropped if there is no connection. The caller must bound what it has in flight."""
+        if not self.reason:
+            self._outgoing.append((subject, payload, reply))
+            self._has_work.set()
+
+    def subscribe(self, subject: str, handler: MessageHandler) -> None:
+        """Pass the messages on a subject to `handler`, on this and every later connection."""
+        self._handlers[subject] = handler
+        self._has_work.set()
+
+    def serve(self, subject: str, answer: Callable[[bytes], Awaitable[bytes]]) -> None:
+        """Answer the requests on a subject, concurrently."""
+
+        async def respond(request: Msg) -> None:
+            self.publish(request.reply, await answer(request.data))
+
+        async def on_request(request: Msg) -> None:
+            if request.reply:
+                self.spawn(respond(request))
+
+        self.subscribe(subject, on_request)
+
+    async def request(self, subject: str, payload: bytes, timeout_s: float) -> bytes:
+        """Return the reply to a request. Raises ConnectionError if there is none in time."""
+        (reply,) = await self.request_many(subject, payload, timeout_s, lambda _: True)
+        return reply.data
+
+    async def request_many(
+        self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
+    ) -> list[Msg]:
+        """Return the replies to a request up to the last one. Raises ConnectionError if that is not in time."""
+        if self.reason:
+            raise ConnectionError(self.reason)
+        inbox = f"{self.inbox}.{next(self._request_ids)}"
+        request = self._requests[inbox] = _Request(is_last)
+        self.publish(subject, payload, inbox)
+        try:
+            await asyncio.wait((request.complete,), timeout=timeout_s)
+        finally:
+            del self._requests[inbox]
+        if not request.complete.done():
+            raise ConnectionError(f"no reply within {timeout_s:g} s")
+        if not request.complete.result():
+            raise ConnectionError("connection lost")
+        if status_of(request.replies[-1]) == "503":
+            raise NoRespondersError("no responders")
+        return request.replies
+
+    async def _on_reply(self, reply: Msg) -> None:
+        request = self._requests.get(reply.subject)
+        if request is not None and not request.complete.done():
+            request.replies.append(reply)
+            if request.is_last(reply):
+                request.complete.set_result(True)
+
+    # --- failover
+
+    async def _stay_connected(self) -> None:
+        servers, logged = self.address.servers, ""
+        failures: dict[str, str] = {}
+        for url in itertools.cycle(servers):
+            client = Client()
+            try:
+                await self._connect(client, url)
+                failures, logged = {}, ""
+                await self._use(client, url)
+            except (OSError, NatsError, TimeoutError) as error:
+                failures[url] = self._explain_failure(url, error)
+                self.reason = f"no NATS server is reachable: {', '.join(failures.values())}"
+            finally:
+                await _disconnect(client)
+            if self.is_stopped:
+                return
+            if len(failures) == len(servers) and url == servers[-1]:
+                if self.reason != logged:
+                    log.warning("NATS unreachable", reason=self.reason)
+                    logged = self.reason
+                del client
+                gc.collect(0)  # each failed client is a reference cycle, and processes disable the collector
+                await asyncio.sleep(_RETRY_S)
+
+    def _explain_failure(self, url: str, error: Exception) -> str:
+        """Describe a failure to connect. Raises StreamClientError if retrying cannot succeed."""
+        if isinstance(error, NoServersError) and self._socket_error is not None:
+            error, self._socket_error = self._socket_error, None
+        if "authorization violation" in str(error).lower():
+            raise StreamClientError(
+                f"{url} rejected this process: process {self.process!r} is not configured, or has another password; "
+                "generate the server's config from the venue's config and credentials"
+            ) from error
+        if isinstance(error, ssl.SSLCertVerificationError):
+            raise StreamClientError(
+                f"{url}: certificate not trusted: {error.verify_message}; check jetstream.authorities"
+            ) from error
+        return f"{url} ({'connection refused' if isinstance(error, ConnectionRefusedError) else reason_of(error)})"
+
+    async def _connect(self, client: Client, url: str) -> None:
+        address = self.address
+
+        async def wake() -> None:
+            self._has_work.set()
+
+        # Rebuilt for each connection, to pick up renewed certificates.
+        tls = None if address.authorities is None else ssl.create_default_context(cafile=address.authorities)
+        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+            await client.connect(
+                url, self._on_error, closed_cb=wake, name=self.process, allow_reconnect=False, tls=tls,
+                max_reconnect_attempts=1, reconnect_time_wait=0, ping_interval=_PING_INTERVAL_S,  # type: ignore[arg-type]
+                max_outstanding_pings=_MISSED_PINGS, user=self.process, password=address.password or "",
+                skip_subject_validation=True,
+            )  # fmt: skip
+        version = client.connected_server_version
+        if (version.major, version.minor) < OLDEST_SERVER:
+            raise StreamClientError(
+                f"{url} runs nats-server {version.major}.{version.minor}.{version.patch}; "
+                f"upgrade it to {OLDEST_SERVER[0]}.{OLDEST_SERVER[1]} or newer"
+            )
+
+    async def _on_error(self, error: Exception) -> None:
+        if isinstance(error, OSError):
+            self._socket_error = error
+        elif "permissions violation" in str(error):
+            remedy = "generate the server's config from the venue's config"
+            self.fail(StreamClientError(f"NATS user {self.process}: {str(error).removeprefix('nats: ')}; {remedy}"))
+
+    async def _use(self, client: Client, url: str) -> None:
+        """Send through a connected client until it is lost."""
+        self.reason, self.max_payload = "", client.max_payload
+        self.generation += 1
+        log.info("NATS connected", server=url)
+        sending = self.spawn(self._send(client))
+        try:
+            # The client reports no event for a connection whose send buffer does not drain.
+            while client.is_connected and not sending.done():
+                await asyncio.wait((sending,), timeout=_PING_INTERVAL_S)
+        finally:
+            sending.cancel()
+            self.reason = self.reason or f"connection to {url} lost"
+            self._outgoing = []
+            for request in self._requests.values():
+                if not request.complete.done():
+                    request.complete.set_result(False)
+        if not self.is_stopped:
+            log.warning("NATS disconnected", reason=self.reason)
+
+    async def _send(self, client: Client) -> None:
+        subscribed: set[str] = set()
+        while client.is_connected:
+            self._has_work.clear()
+            try:
+                while len(subscribed) < len(self._handlers):
+                    subject = min(self._handlers.keys() - subscribed)
+                    handler = self._handlers[subject]
+                    await client.subscribe(subject, cb=handler, pending_bytes_limit=_PENDING_BYTES)
+                    subscribed.add(subject)
+                outgoing, self._outgoing = self._outgoing, []
+                for subject, payload, reply in outgoing:
+                    await client.publish(subject, payload, reply)
+            except (OSError, NatsError):
+                if client.is_connected:
+                    raise
+            # nats-py swallows a cancellation that arrives while it flushes.
+            if (self._closing and not self._outgoing) or self.failed.done():
+                return
+            await self._has_work.wait()
+
+
+def status_of(message: Msg) -> str:
+    """Return the code of a status message from the server, such as "404", or "" for any other message."""
+    return message.headers.get("Status", "") if message.headers else ""
+
+
+async def _disconnect(client: Client) -> None:
+    """Close a client, discarding what it cannot send in time."""
+    try:
+        with suppress(OSError, NatsError, TimeoutError):
+            async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+                await client.close()
+    finally:
+        # nats-py has no public way to abort, and leaves the socket open after some failures.
+        writer = getattr(client._transport, "_io_writer", None)
+        if writer is not None:
+            writer.transport.abort()

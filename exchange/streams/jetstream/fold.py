@@ -1,0 +1,143 @@
+"""The fold: derives a partition's records from the attempts in its log. Sans-I/O and deterministic.
+
+JetStream only orders the attempts. Every reader applies the positional rule and fencing to them, and so arrives at the
+same records, positions and owners (decision 69). Any change to these rules requires a new `messages.FORMAT`.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+import zstandard
+
+from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from exchange.streams.api import ReadRun
+from exchange.streams.jetstream.messages import Append, Attempt, Claim, LogEntry, Release, Share
+from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+from exchange.streams.positional_rule import absorbed_count
+
+EPOCH = Epoch(1)
+"""The only epoch. Readers see only committed messages, so a leader election never removes a record."""
+
+
+class StreamFold(msgspec.Struct, array_like=True, gc=False):
+    """The state of one stream. It depends only on that stream's attempts.
+
+    `owner` is the (process, instance) that holds `fencing_token`, or None after a release. `lead` is the tag of the
+    replica that appended last.
+    """
+
+    end: StreamEnd = StreamEnd(0)
+    fencing_token: int = 0
+    owner: tuple[str, str] | None = None
+    is_shared: bool = False
+    lead: str | None = None
+
+    def apply(self, attempt: Attempt) -> int:
+        """Apply an attempt, and return the number of its trailing records that are appended.
+
+        Records after a gap are skipped, not an error: a leader election can lose a message, and its writer resends.
+        """
+        if isinstance(attempt, Append):
+            if attempt.fencing_token != self.fencing_token:
+                return 0
+            count = Count(attempt.count)
+            absorbed = absorbed_count(self.end, attempt.first, count)
+            if absorbed is None or absorbed == count:
+                return 0
+            self.end, self.lead = StreamEnd(attempt.first + count), attempt.tag
+            return count - absorbed
+        if isinstance(attempt, Claim):
+            if attempt.fencing_token > self.fencing_token and not self.is_shared:
+                self.fencing_token, self.owner = attempt.fencing_token, (attempt.process, attempt.instance)
+        elif isinstance(attempt, Release):
+            if attempt.fencing_token == self.fencing_token:
+                self.owner = None
+        elif isinstance(attempt, Share) and not self.fencing_token:
+            self.is_shared = True
+        return 0
+
+
+class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The last `count` records of the message at `sequence` were appended from `position`, at `sequencing_time`."""
+
+    sequence: int
+    count: int
+    position: Position
+    sequencing_time: Nanoseconds
+
+
+class PartitionFold(msgspec.Struct, array_like=True):
+    """The state of a partition after the message at `sequence`, which the leader stored at `stored_at`.
+
+    `placements` locates the records of PERMANENT_STREAMS, so that they can be read without the rest of the log.
+    """
+
+    partition: str
+    sequence: int = 0
+    stored_at: Nanoseconds = Nanoseconds(0)
+    end: End = End(0)
+    sequencing_time: Nanoseconds = Nanoseconds(0)
+    streams: dict[str, StreamFold] = {}
+    placements: list[Placement] = []
+
+    def apply(self, entry: LogEntry) -> Sequence[ReadRun]:
+        """Apply the next entry of the log, and return the records that it appends."""
+        assert entry.sequence == self.sequence + 1, "the caller checks for missing messages"
+        self.sequence, self.stored_at = entry.sequence, entry.time
+        attempt = entry.attempt
+        if attempt is None:
+            return ()
+        stream = self.streams.get(attempt.stream)
+        if stream is None:
+            stream = self.streams[attempt.stream] = StreamFold()
+        count = stream.apply(attempt)
+        if not count:
+            return ()
+        assert isinstance(attempt, Append)
+        # A new leader's clock may be behind that of the previous one.
+        self.sequencing_time = max(self.sequencing_time, entry.time)
+        position, self.end = Position(self.end), End(self.end + count)
+        if attempt.stream in PERMANENT_STREAMS:
+            self.placements.append(Placement(entry.sequence, count, position, self.sequencing_time))
+        return place_records(attempt, count, position, self.sequencing_time)
+
+    def end_of(self, stream: str) -> StreamEnd:
+        """Return a stream's end, which is 0 if it does not exist."""
+        state = self.streams.get(stream)
+        return StreamEnd(0) if state is None else state.end
+
+
+def place_records(attempt: Append, count: int, position: Position, sequencing_time: Nanoseconds) -> list[ReadRun]:
+    """Return the last `count` records of an attempt as runs that start at `position`."""
+    runs = []
+    skip = attempt.count - count
+    first = attempt.first + skip
+    for event_time, payloads in attempt.runs:
+        if skip < len(payloads):
+            kept = payloads[skip:] if skip else payloads
+            runs.append(ReadRun(attempt.stream, position, StreamPosition(first), event_time, sequencing_time, kept))
+            position, first = Position(position + len(kept)), first + len(kept)
+        skip = max(0, skip - len(payloads))
+    return runs
+
+
+def trim_run(run: ReadRun, first: Position) -> ReadRun:
+    """Return the part of a run from partition position `first` on. It may have no payloads."""
+    skip = first - run.position
+    if skip <= 0:
+        return run
+    stream_position = StreamPosition(run.first + skip)
+    return ReadRun(run.stream, first, stream_position, run.event_time, run.sequencing_time, run.payloads[skip:])
+
+
+def encode_index_entry(fold: PartitionFold) -> bytes:
+    """Encode a fold's state as an index entry, from which a reader can resume."""
+    return zstandard.ZstdCompressor(write_checksum=True).compress(msgspec.msgpack.encode(fold))
+
+
+def decode_index_entry(data: bytes) -> PartitionFold | None:
+    """Decode an index entry, or return None if it is malformed."""
+    try:
+        return msgspec.msgpack.decode(zstandard.decompress(data), type=PartitionFold)
+    except (zstandard.ZstdError, msgspec.DecodeError):
+        return None

@@ -1,0 +1,212 @@
+"""Keeps the fold of one partition up to date.
+
+The leader republishes each committed message on a core NATS subject, which guarantees no delivery. The follower detects
+a loss from the sequence numbers, or by probing the leader after a silence, and fetches what it lacks (decision 70).
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from nats.aio.msg import Msg
+
+from exchange.streams.api import ReadRun
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold
+from exchange.streams.jetstream.log_reader import LogInfo, LogReader
+from exchange.streams.jetstream.messages import LogEntry
+from exchange.telemetry.log import logger
+
+_SILENCE_S = 1.25
+"""The time without a message after which the leader is probed. The default clock tick makes probes unnecessary."""
+RETRY_S = 0.1
+_EARLY_BYTES, _ENTRY_BYTES = 8 * 1024 * 1024, 512
+"""The limit on live messages that wait for earlier ones, and the overhead counted for each. The oldest are dropped."""
+log = logger()
+
+
+class FoldListener(Protocol):
+    """Receives what a follower applies. An exception fails the connection."""
+
+    def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
+        """Handle an entry that the fold has just applied, and the records that it appended."""
+
+    def on_batch_end(self) -> None:
+        """Handle the end of the entries that arrived together."""
+
+
+class PartitionFollower:
+    """Follows a log from its last index entry. `fold` is valid once `is_open`.
+
+    With `poll_s`, it fetches new messages at that interval instead of subscribing to them.
+    """
+
+    def __init__(self, connection: Connection, partition: str, listener: FoldListener, poll_s: float = 0) -> None:
+        self.log = LogReader(connection, partition)
+        self.fold = PartitionFold(partition)
+        self.is_open = False
+        self.info: LogInfo | None = None
+        """The leader's answer to the last probe, or None if it did not answer."""
+        self._connection = connection
+        self._listener = listener
+        self._loop = asyncio.get_running_loop()
+        self._leader_error = f"{partition} is not open yet"
+        self._read_error = ""
+        self._heard_at = float("-inf")
+        self._target = 0
+        """The highest sequence number that is known to exist."""
+        self._verified_on = 0
+        """The generation of the connection on which the fold was last checked against the log, or 0 if one is due."""
+        self._is_behind = asyncio.Event()
+        self._early: deque[LogEntry] = deque()
+        self._early_bytes = 0
+        self._is_batch_open = False
+        self._waiters: set[asyncio.Future[None]] = set()
+        if not poll_s:
+            connection.subscribe(connection.subjects.live(partition), self._on_live_message)
+        connection.spawn(self._probe_forever(poll_s or _SILENCE_S))
+        connection.spawn(self._catch_up_forever())
+
+    @property
+    def reason(self) -> str:
+        """The reason that the fold may be out of date, or ""."""
+        is_opening = not self.is_open and f"{self.log.partition} is not open yet"
+        return self._connection.reason or self._leader_error or self._read_error or is_opening or ""
+
+    async def sync(self) -> None:
+        """Wait until the fold has every message committed before this call. Raises ConnectionError or LogError."""
+        last = await self._probe()
+        while not self.is_open or self.fold.sequence < last:
+            await self.wait_for_change()
+            if self._read_error:
+                raise ConnectionError(self._read_error)
+
+    async def wait_for_change(self, timeout_s: float | None = None) -> None:
+        """Wait for the end of the next batch, for a failed read, or for `timeout_s`."""
+        waiter: asyncio.Future[None] = self._loop.create_future()
+        self._waiters.add(waiter)
+        try:
+            await (waiter if timeout_s is None else asyncio.wait((waiter,), timeout=timeout_s))
+        finally:
+            self._waiters.discard(waiter)
+
+    async def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
+        """Wait until a condition on the fold is true, or for `timeout_s`."""
+        deadline = self._loop.time() + timeout_s
+        while not condition() and self._loop.time() < deadline:
+            await self.wait_for_change(deadline - self._loop.time())
+
+    def wake_waiters(self) -> None:
+        """End every `wait_for_change`."""
+        for waiter in self._waiters:
+            if not waiter.done():
+                waiter.set_result(None)
+
+    # --- probing the leader
+
+    async def _probe_forever(self, interval_s: float) -> None:
+        while True:
+            if self._leader_error or self._needs_verifying or self._loop.time() >= self._heard_at + interval_s:
+                try:
+                    await self._probe()
+                except ConnectionError as error:
+                    self._on_probe_failed(str(error))
+            await asyncio.sleep(RETRY_S if self._leader_error else self._heard_at + interval_s - self._loop.time())
+
+    def _on_probe_failed(self, reason: str) -> None:
+        if not self._leader_error and self._connection.connected:
+            log.warning("partition unavailable", partition=self.log.partition, reason=reason)
+        self.info, self._leader_error = None, reason
+
+    async def _probe(self) -> int:
+        """Return the leader's last sequence number, and start to catch up with it."""
+        applied = self.fold.sequence
+        self.info = info = await self.log.fetch_info()
+        self._on_leader_heard(info.state.last_seq)
+        if info.state.last_seq < applied:  # a deposed leader has answered, or the log has been replaced
+            self._verified_on = 0
+        if self._needs_verifying or self.fold.sequence < self._target:
+            self._is_behind.set()
+        return info.state.last_seq
+
+    def _on_leader_heard(self, sequence: int) -> None:
+        if self._leader_error and self.is_open:
+            log.info("partition available", partition=self.log.partition)
+        self._heard_at, self._leader_error, self._target = self._loop.time(), "", max(self._target, sequence)
+
+    # --- applying entries
+
+    @property
+    def _needs_verifying(self) -> bool:
+        return not self._verified_on or self._verified_on != self._connection.generation
+
+    async def _on_live_message(self, message: Msg) -> None:
+        try:
+            entry = self.log.parse(message)
+            self._on_leader_heard(entry.sequence)
+            if entry.sequence == self.fold.sequence + 1 and not self._needs_verifying:
+                self._apply(entry)
+                return
+            if entry.sequence <= self.fold.sequence:  # fetched already, or the log has been replaced
+                self._verified_on = 0
+            self._keep_early(entry)
+            self._is_behind.set()
+        except Exception as error:  # nats-py would only log it
+            self._connection.fail(error)
+
+    def _keep_early(self, entry: LogEntry) -> None:
+        self._early.append(entry)
+        self._early_bytes += entry.size + _ENTRY_BYTES
+        while self._early_bytes > _EARLY_BYTES:
+            self._early_bytes -= self._early.popleft().size + _ENTRY_BYTES
+
+    async def _catch_up_forever(self) -> None:
+        while True:
+            await self._is_behind.wait()
+            try:
+                await self._catch_up()
+            except ConnectionError as error:
+                self._read_error = str(error)
+                self.wake_waiters()
+                await asyncio.sleep(RETRY_S)
+            else:
+                self._is_behind.clear()
+
+    async def _catch_up(self) -> None:
+        if not self.is_open and not self.fold.sequence:
+            self.fold = await self.log.find_fold()
+        while True:
+            if self._needs_verifying:
+                generation = self._connection.generation
+                await self.log.verify(self.fold)
+                self._verified_on = generation
+            self._read_error = ""
+            while self._early and self._early[0].sequence <= self.fold.sequence + 1:
+                self._early_bytes -= self._early[0].size + _ENTRY_BYTES
+                self._apply(self._early.popleft())
+            if self.fold.sequence >= self._target:
+                break
+            last = self._early[0].sequence - 1 if self._early else self._target
+            for entry in await self.log.fetch_next(self.fold.sequence, last):
+                self._apply(entry)
+        self.is_open = True
+        self.wake_waiters()
+
+    def _apply(self, entry: LogEntry) -> None:
+        if entry.sequence <= self.fold.sequence:
+            return
+        self._listener.on_entry(entry, self.fold.apply(entry))
+        if not self._is_batch_open:
+            self._is_batch_open = True
+            self._loop.call_soon(self._end_batch)
+
+    def _end_batch(self) -> None:
+        self._is_batch_open = False
+        if self._connection.is_stopped:
+            return
+        try:
+            self._listener.on_batch_end()
+        except Exception as error:
+            self._connection.fail(error)
+        self.wake_waiters()

@@ -1,0 +1,228 @@
+"""Reads a partition's log with direct gets, which any server that stores it can answer (decision 70)."""
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from functools import lru_cache, partial
+
+import msgspec
+from nats.aio.msg import Msg
+
+from exchange.records.positions import Nanoseconds, Position
+from exchange.streams.api import LogError, ReadRun
+from exchange.streams.jetstream.connection import Connection, status_of
+from exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
+from exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
+
+BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
+"""A batch ends with the message that reaches either limit."""
+_INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
+_LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
+"""A follower applies a message shortly after the leader has announced it."""
+_STREAM_NOT_FOUND = 10059
+_CACHED_SUBJECTS = 4096
+
+
+class LogMissingError(ConnectionError):
+    """The cluster has no JetStream stream for a partition. An indexer may be about to create it."""
+
+
+class _ApiError(msgspec.Struct):
+    description: str = ""
+    err_code: int = 0
+
+
+class _Config(msgspec.Struct):
+    metadata: dict[str, str] = {}
+
+
+class _State(msgspec.Struct):
+    first_seq: int = 0
+    last_seq: int = 0
+    bytes: int = 0
+
+
+class _Replica(msgspec.Struct):
+    name: str
+    current: bool
+
+
+class _Cluster(msgspec.Struct):
+    leader: str | None = None
+    replicas: list[_Replica] = []
+
+
+class LogInfo(msgspec.Struct):
+    """The fields of JetStream's stream info response that the engine uses."""
+
+    config: _Config = msgspec.field(default_factory=_Config)
+    state: _State = msgspec.field(default_factory=_State)
+    cluster: _Cluster | None = None
+    error: _ApiError | None = None
+
+
+def log_metadata(venue: str, partition: str) -> dict[str, str]:
+    """Return the metadata that identifies a JetStream stream as the log of a partition."""
+    return {"ordinal.venue": venue, "ordinal.partition": partition, "ordinal.format": FORMAT}
+
+
+class LogReader:
+    """Reads the log of one partition. All methods raise ConnectionError if the cluster does not answer."""
+
+    def __init__(self, connection: Connection, partition: str) -> None:
+        self.partition = partition
+        self.name = connection.subjects.log_name(partition)
+        self.subject_of = lru_cache(_CACHED_SUBJECTS)(partial(connection.subjects.stream, partition))
+        """Returns the subject of a stream."""
+        self._connection = connection
+        self._index_subject = connection.subjects.index(partition)
+
+    async def fetch_info(self) -> LogInfo:
+        """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
+        try:
+            reply = await self._connection.request(f"$JS.API.STREAM.INFO.{self.name}", b"", _INFO_TIMEOUT_S)
+        except ConnectionError as error:
+            raise ConnectionError(self._connection.reason or f"{self.partition} has no reachable leader") from error
+        info = msgspec.json.decode(reply, type=LogInfo)
+        if info.error is not None and info.error.err_code == _STREAM_NOT_FOUND:
+            raise LogMissingError(f"JetStream stream {self.name} does not exist")
+        # A follower answers if it knows of no leader.
+        if info.error is not None or (info.cluster is not None and not info.cluster.leader):
+            raise ConnectionError(f"{self.partition} has no reachable leader")
+        for key, expected in log_metadata(self._connection.address.venue, self.partition).items():
+            if (found := info.config.metadata.get(key)) != expected:
+                raise LogError(
+                    f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
+                    f"{found!r}, not {expected!r}; use another venue.name or another cluster"
+                )
+        return info
+
+    def parse(self, message: Msg) -> LogEntry:
+        """Convert a republished message, or the reply to a direct get, to an entry."""
+        headers = message.headers
+        assert headers is not None
+        subject = headers["Nats-Subject"]
+        is_index = subject == self._index_subject
+        attempt = None if is_index else decode_attempt(message.data)
+        # The server checks a writer's permission against the subject, so the content must agree with it.
+        if attempt is not None and (attempt.partition != self.partition or self.subject_of(attempt.stream) != subject):
+            attempt = None
+        time = parse_time(headers["Nats-Time-Stamp"])
+        return LogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index)
+
+    async def _get(self, **request: int | str) -> list[Msg]:
+        """Return the messages that a direct get selects, without the status message that ends a batch."""
+        is_last = (lambda reply: bool(status_of(reply))) if "batch" in request else (lambda _: True)
+        subject, payload = f"$JS.API.DIRECT.GET.{self.name}", msgspec.json.encode(request)
+        try:
+            replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last)
+        except ConnectionError as error:
+            raise ConnectionError(f"{self.partition} cannot be read: {error}") from error
+        status = status_of(replies[-1])
+        if status not in ("", "204", "404"):
+            raise ConnectionError(f"{self.partition} cannot be read: status {status}")
+        if "batch" in request:
+            # Each reply names its predecessor, which reveals replies that were dropped on the way.
+            sequences = ["0", *((reply.headers or {}).get("Nats-Sequence") for reply in replies[:-1])]
+            if [(reply.headers or {}).get("Nats-Last-Sequence", "0") for reply in replies] != sequences:
+                raise ConnectionError(f"{self.partition} cannot be read: a batch is incomplete")
+        return replies[:-1] if status else replies
+
+    async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
+        """Return a batch of entries from sequence number `first`, optionally only those on `subject`.
+
+        The caller must know that such an entry exists. Raises ConnectionError if the answering server lacks it.
+        """
+        subject = subject or self._connection.subjects.log(self.partition)
+        for _ in range(_LAG_RETRIES):
+            if found := await self._get(seq=first, next_by_subj=subject, batch=count, max_bytes=_BATCH_BYTES):
+                return [self.parse(message) for message in found]
+            await asyncio.sleep(_LAG_RETRY_S)
+        raise ConnectionError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
+
+    async def fetch_next(self, sequence: int, last: int) -> list[LogEntry]:
+        """Return a batch of the consecutive entries that follow `sequence`, up to `last`, which must exist.
+
+        Raises LogError if a message is missing (architecture, rule 13).
+        """
+        entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
+        for expected, entry in enumerate(entries, sequence + 1):
+            if entry.sequence != expected:
+                raise self._missing(expected, entry.sequence)
+        return entries
+
+    def _missing(self, first: int, end: int) -> LogError:
+        return LogError(
+            f"JetStream stream {self.name} is truncated: messages {first} to {end - 1} are missing; "
+            "restore it from a backup"
+        )
+
+    async def verify(self, fold: PartitionFold) -> None:
+        """Raise LogError unless the log still has the last message that `fold` has applied."""
+        if not fold.sequence:
+            return
+        (entry,) = await self.fetch(fold.sequence, count=1)
+        if entry.sequence != fold.sequence:
+            raise self._missing(fold.sequence, entry.sequence)
+        if entry.time != fold.stored_at:
+            raise LogError(
+                f"JetStream stream {self.name} has been replaced: message {fold.sequence} has changed; "
+                "restore it from a backup"
+            )
+
+    async def find_fold(self, accepts: Callable[[PartitionFold], bool] = lambda _: True) -> PartitionFold:
+        """Return the state in the last index entry that `accepts`, or the initial state if there is none.
+
+        This is a binary search, so `accepts` must be true up to some point in the log and false after it.
+        """
+        best, low, high = PartitionFold(self.partition), 1, 0
+        found = await self._get(last_by_subj=self._index_subject)
+        middle = _sequence_of(found[0]) if found else 0
+        while middle:
+            fold = decode_index_entry(found[0].data) if found else None
+            if fold is not None and fold.partition == self.partition and accepts(fold):
+                best, low = fold, _sequence_of(found[0]) + 1
+            else:
+                high = middle - 1
+            if low > high:
+                break
+            middle = (low + high) // 2
+            found = await self._get(seq=middle, next_by_subj=self._index_subject)
+        return best
+
+    async def read_permanent(self, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
+        """Return a batch of the permanent records from position `first` on, which `placements` locate.
+
+        The batch is empty if there are no more. Its first run may start before `first`.
+        """
+        start = bisect_right(placements, int(first), key=lambda placement: placement.position + placement.count)
+        if start == len(placements):
+            return []
+        subject = self._connection.subjects.log(self.partition, "permanent.>")
+        entries = await self.fetch(placements[start].sequence, subject)
+        attempts = {entry.sequence: entry.attempt for entry in entries}
+        runs: list[ReadRun] = []
+        for placement in placements[start : start + len(entries)]:
+            if placement.sequence > entries[-1].sequence:
+                break
+            attempt = attempts.get(placement.sequence)
+            if not isinstance(attempt, Append):
+                raise self._missing(placement.sequence, placement.sequence + 1)
+            runs += place_records(attempt, placement.count, placement.position, placement.sequencing_time)
+        return runs
+
+
+def _sequence_of(message: Msg) -> int:
+    assert message.headers is not None
+    return int(message.headers["Nats-Sequence"])
+
+
+def parse_time(text: str) -> Nanoseconds:
+    """Parse a UTC time in RFC 3339 format, with up to nine decimals."""
+    return Nanoseconds(_parse_seconds(text[:19]) + int(text[20:-1].ljust(9, "0")))
+
+
+@lru_cache(16)
+def _parse_seconds(text: str) -> int:
+    return int(datetime.fromisoformat(f"{text}Z").timestamp()) * 1_000_000_000

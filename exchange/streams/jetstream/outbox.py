@@ -1,0 +1,221 @@
+"""Sends the records of a process's publications in one partition, and resends them if they do not appear in the fold.
+
+Messages are not acknowledged individually. Records go out in rounds, in the order in which their streams were staged.
+While the window is full they accumulate, so messages grow with the load and their number does not.
+"""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+from nats.aio.msg import Msg
+
+from exchange.streams.api import ReadRun, StreamClientError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.follower import PartitionFollower
+from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
+from exchange.streams.jetstream.publication import JetStreamPublication
+from exchange.telemetry.log import logger
+
+RESEND_S = 0.5
+"""The time without progress after which a message counts as lost."""
+_WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
+"""The rounds in flight, and the size at which a round ends."""
+_STANDBY_DELAY_S = 0.1
+"""How long a standby replica waits for the lead to append a record before it sends its own copy."""
+_RESENDS_UNTIL_UNAVAILABLE = 4
+log = logger()
+
+
+class _Round(NamedTuple):
+    """The end that each publication had sent, once the round was sent."""
+
+    ends: dict[JetStreamPublication, int]
+
+    @property
+    def is_settled(self) -> bool:
+        return all(publication.is_settled_below(end) for publication, end in self.ends.items())
+
+
+class _PublishError(msgspec.Struct):
+    description: str = ""
+
+
+class _PublishReply(msgspec.Struct):
+    error: _PublishError | None = None
+
+
+class Outbox:
+    """The `Sender` of one partition. `publications` has the current publication of each stream."""
+
+    def __init__(self, connection: Connection, follower: PartitionFollower, record_bytes: int) -> None:
+        self.record_bytes = record_bytes
+        self.publications: dict[str, JetStreamPublication] = {}
+        self._connection = connection
+        self._follower = follower
+        self._loop = asyncio.get_running_loop()
+        self._unsent: dict[JetStreamPublication, None] = {}
+        self._progressed: dict[JetStreamPublication, None] = {}
+        self._rounds: deque[_Round] = deque()
+        self._progressed_at = 0.0
+        self._resends = 0
+        self._rejection = ""
+        self._is_flush_due = self._is_standby_timer_set = False
+        self._has_rounds = asyncio.Event()
+        self._reply_subject = f"{connection.inbox}.published.{follower.log.partition}"
+        connection.subscribe(self._reply_subject, self._on_publish_reply)
+        connection.spawn(self._resend_forever())
+
+    @property
+    def reason(self) -> str:
+        """The reason that records do not settle, or ""."""
+        if self._resends < _RESENDS_UNTIL_UNAVAILABLE:
+            return ""
+        return f"{self._follower.log.partition} does not accept records: {self._rejection or 'no quorum'}"
+
+    def send(self, attempt: Attempt) -> None:
+        """Publish an attempt once. It may be lost."""
+        self._connection.publish(self._follower.log.subject_of(attempt.stream), encode_attempt(attempt))
+
+    # --- for publications
+
+    def schedule(self, publication: JetStreamPublication) -> None:
+        """Send a publication's unsent records after this event loop iteration, if the window allows."""
+        self._unsent[publication] = None
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            self._loop.call_soon(self.flush)
+
+    def report_difference(self, publication: JetStreamPublication, position: int) -> None:
+        """Log a difference between replicas, and publish it for the indexers to report."""
+        log.error("replicas differ", partition=publication.partition, stream=publication.name, stream_position=position)
+        self.send(Difference(publication.partition, publication.name, position))
+
+    def fail(self, error: Exception) -> None:
+        """Fail the client."""
+        self._connection.fail(error)
+
+    async def wait_for_progress(self) -> None:
+        """Wait until the fold changes."""
+        await self._follower.wait_for_change()
+
+    # --- for the follower
+
+    def on_attempt(self, stream: str, runs: Sequence[ReadRun]) -> None:
+        """Update a stream's publication after the fold has applied an attempt to it."""
+        publication = self.publications.get(stream)
+        if publication is None or not publication.is_open:
+            return
+        state = self._follower.fold.streams[stream]
+        if state.fencing_token != publication.fencing_token:
+            publication.mark_lost()
+        elif runs:
+            publication.advance(state, runs)
+        else:
+            return
+        self._progressed[publication] = None
+
+    def on_batch_end(self) -> None:
+        """Notify the writers of the records that have settled, and send what has waited for them."""
+        progressed, self._progressed = self._progressed, {}
+        for publication in progressed:
+            if publication.lost and not publication.is_released:
+                log.warning("stream lost to another owner", partition=publication.partition, stream=publication.name)
+            if (notify := publication.on_lost if publication.lost else publication.on_appended) is not None:
+                notify()
+        while self._rounds and self._rounds[0].is_settled:
+            self._rounds.popleft()
+            self._progressed_at, self._resends = time.monotonic(), 0
+        if self._unsent:
+            self.flush()
+
+    # --- sending
+
+    def flush(self) -> None:
+        """Send as many rounds as the window allows. A standby replica's records go out only if they are overdue."""
+        self._is_flush_due = False
+        while len(self._rounds) < _WINDOW_ROUNDS and not self._connection.is_stopped:
+            waiting = {each: since for each in self._unsent if (since := each.unsent_since) is not None}
+            self._unsent = dict.fromkeys(waiting)
+            if not waiting:
+                return
+            now = time.monotonic()
+            if all(publication.is_standby for publication in waiting):
+                delay_s = min(waiting.values()) + _STANDBY_DELAY_S - now
+                if delay_s > 0:
+                    self._set_standby_timer(delay_s)
+                    return
+            if not self._rounds:
+                self._progressed_at = now
+                self._has_rounds.set()
+            self._rounds.append(self._send_round())
+
+    def _send_round(self) -> _Round:
+        ends, size = {}, 0
+        for publication in self._unsent:
+            subject = self._follower.log.subject_of(publication.name)
+            while size < _ROUND_BYTES and publication.unsent_since is not None:
+                message = publication.take_message()
+                data = encode_attempt(message)
+                # A resend asks for a reply, which gives the reason if the server rejects it.
+                self._connection.publish(subject, data, self._reply_subject if self._resends else "")
+                ends[publication], size = message.first + message.count, size + len(data)
+        return _Round(ends)
+
+    def _set_standby_timer(self, delay_s: float) -> None:
+        if not self._is_standby_timer_set:
+            self._is_standby_timer_set = True
+            self._loop.call_later(max(delay_s, 0.001), self._on_standby_timer)
+
+    def _on_standby_timer(self) -> None:
+        self._is_standby_timer_set = False
+        self.flush()
+
+    # --- resending
+
+    async def _resend_forever(self) -> None:
+        while True:
+            await self._has_rounds.wait()
+            await asyncio.sleep(max(0.001, self._progressed_at + RESEND_S - time.monotonic()))
+            if not self._rounds:
+                self._has_rounds.clear()
+            elif time.monotonic() >= self._progressed_at + RESEND_S:
+                await self._check_for_gaps()
+                self._resend()
+
+    async def _check_for_gaps(self) -> None:
+        """Raise StreamClientError if a writer has staged a record beyond the end of its stream."""
+        gaps = {each: each.gap_at for sent in self._rounds for each in sent.ends if each.gap_at is not None}
+        if not gaps:
+            return
+        with suppress(ConnectionError):
+            await self._follower.sync()  # the writer may know of records that the fold has not received yet
+            for publication, first in gaps.items():
+                publication.rewind()
+                if publication.gap_at == first:
+                    raise StreamClientError(
+                        f"published at {first} beyond the end {publication.end} of stream {publication.name} "
+                        f"of partition {publication.partition}"
+                    )
+
+    def _resend(self) -> None:
+        sent = {publication: None for each in self._rounds for publication in each.ends}
+        for publication in sent:
+            publication.rewind()
+        self._unsent = sent | self._unsent
+        self._rounds.clear()
+        self._resends += 1
+        self.flush()
+        if not self._rounds:
+            self._resends = 0
+
+    async def _on_publish_reply(self, reply: Msg) -> None:
+        error = msgspec.json.decode(reply.data, type=_PublishReply).error if reply.data else None
+        rejection = "" if error is None else error.description
+        if rejection and rejection != self._rejection:
+            log.error("records rejected by the server", partition=self._follower.log.partition, reason=rejection)
+        self._rejection = rejection

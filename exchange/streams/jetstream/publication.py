@@ -1,0 +1,233 @@
+"""The writer's side of a stream: retains records until the fold has appended them (architecture, rule 4)."""
+
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, Protocol
+
+from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, ReadRun, StreamClientError
+from exchange.streams.jetstream.fold import StreamFold
+from exchange.streams.jetstream.messages import Append
+
+MESSAGE_BYTES = 256 * 1024
+"""The size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""
+_RECORD_OVERHEAD_BYTES, _RUN_OVERHEAD_BYTES = 5, 16
+_RUN_RECORDS = 4096
+"""Maximum records per run, because a reader handles a whole run in one call."""
+_UNCOMPARED_BYTES = 256 * 1024
+"""The other replica's latest records that are kept until this replica has computed them, for the comparison."""
+
+
+class _Run(NamedTuple):
+    first: int
+    end: int
+    event_time: Nanoseconds
+    payloads: list[bytes]
+    size: int
+    staged_at: float
+
+
+class Sender(Protocol):
+    """Performs the I/O of a partition's publications."""
+
+    record_bytes: int
+
+    def schedule(self, publication: "JetStreamPublication") -> None:
+        """Send a publication's unsent records soon."""
+
+    def report_difference(self, publication: "JetStreamPublication", position: int) -> None:
+        """Report that the stream has other bytes at `position` than this replica has computed."""
+
+    def fail(self, error: Exception) -> None:
+        """Fail the client."""
+
+    async def wait_for_progress(self) -> None:
+        """Wait until any publication is opened or lost, or its end advances."""
+
+
+class JetStreamPublication:
+    """The JetStream engine's `Publication` and `ExclusivePublication`. Its three ends are always equal.
+
+    An untagged publication always owns its stream, and `fencing_token` is that of its claim.
+    """
+
+    def __init__(self, sender: Sender, partition: str, name: str, tag: str | None, from_end: bool) -> None:
+        self.partition = partition
+        self.name = name
+        self.tag = tag
+        self.next = StreamPosition(0)
+        self.end = self.appended = self.settled = StreamEnd(0)
+        self.retained_bytes = 0
+        self.fencing_token = 0
+        self.is_open = False
+        self.is_standby = False
+        """Whether the other replica appended the stream's last record."""
+        self.is_released = False
+        self.lost = False
+        self.on_appended: Callable[[], None] | None = None
+        self.on_lost: Callable[[], None] | None = None
+        self.on_wanted: Callable[[], None] | None = None
+        self.on_resumed: Callable[[ExclusivePublication], None] | None = None
+        """Never called, because no reconnect loses a record or a claim."""
+        self._sender = sender
+        self._from_end = from_end
+        self._identical_records = False
+        self._retained: deque[_Run] = deque()
+        self._unsent: deque[_Run] = deque()
+        self._uncompared: deque[tuple[ReadRun, int]] = deque()
+        self._uncompared_bytes = 0
+        self._has_differed = False
+
+    # --- the writer's interface
+
+    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
+        """Stage the next records, unless the stream is lost. Those that the stream already has are not sent."""
+        assert not self._from_end, "staged before the end was known"
+        if self.lost or not payloads:
+            return
+        first, self.next = self.next, StreamPosition(self.next + len(payloads))
+        if self._uncompared:
+            self._compare_staged(first, payloads)
+        if self.next > self.end:
+            self._retain(first, list(payloads), Nanoseconds(time.time_ns()) if event_time is None else event_time)
+            self._sender.schedule(self)
+
+    def _retain(self, first: int, payloads: list[bytes], event_time: Nanoseconds) -> None:
+        count = len(payloads)
+        size = sum(map(len, payloads)) + count * _RECORD_OVERHEAD_BYTES + _RUN_OVERHEAD_BYTES
+        if count > _RUN_RECORDS or (count > 1 and size > min(MESSAGE_BYTES, self._sender.record_bytes)):
+            self._retain(first, payloads[: count // 2], event_time)
+            self._retain(first + count // 2, payloads[count // 2 :], event_time)
+        elif len(payloads[0]) > self._sender.record_bytes:
+            reason = f"a record of {len(payloads[0])} bytes exceeds limits.record_bytes = {self._sender.record_bytes}"
+            self._sender.fail(StreamClientError(f"{self.partition} {self.name}: {reason}"))
+        elif first + count > self.end:
+            run = _Run(first, first + count, event_time, payloads, size, time.monotonic())
+            self._retained.append(run)
+            self._unsent.append(run)
+            self.retained_bytes += size
+
+    def restart(self, position: StreamPosition) -> None:
+        """Discard the staged records and continue at `position`."""
+        self.next = position
+        self._retained.clear()
+        self._unsent.clear()
+        self.retained_bytes = 0
+
+    def continue_from(self, position: StreamPosition) -> None:
+        """Discard the staged records and continue at `position`. For clocks, whose records are all identical."""
+        self.restart(position)
+        self._identical_records = True
+
+    async def wait_open(self) -> None:
+        """Wait until the stream is claimed or shared."""
+        while not self.is_open:
+            await self._sender.wait_for_progress()
+
+    async def wait_settled(self) -> None:
+        """Wait until all records staged so far are settled. Raises ClaimRejectedError if the stream is lost."""
+        end = self.next
+        while self.settled < end and not self.lost:
+            await self._sender.wait_for_progress()
+        if self.lost:
+            reason = f"{self.partition} {self.name} has been claimed by another owner"
+            raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
+
+    async def drain(self) -> None:
+        """Wait until no staged record is unsettled, or the stream is lost."""
+        while self.settled < self.next and not self.lost:
+            await self._sender.wait_for_progress()
+
+    def release(self) -> None:
+        """Answer later probes that the stream is free."""
+        self.is_released = True
+
+    # --- the engine's interface
+
+    def open(self, state: StreamFold) -> None:
+        """Start to write to a stream that this process has claimed or shared."""
+        self.is_open, self.fencing_token = True, state.fencing_token
+        if self._from_end:
+            self._from_end, self.next = False, StreamPosition(state.end)
+        self.advance(state, ())
+        self._sender.schedule(self)
+
+    def advance(self, state: StreamFold, appended: Sequence[ReadRun]) -> None:
+        """Release the records that the stream now has. `appended` are its newest ones."""
+        self.end = self.appended = self.settled = end = state.end
+        self.is_standby = state.lead is not None and state.lead != self.tag
+        if self.is_standby:
+            for run in appended:
+                self._compare_appended(run)
+        while self._retained and self._retained[0].end <= end:
+            self.retained_bytes -= self._retained.popleft().size
+        while self._unsent and self._unsent[0].end <= end:
+            self._unsent.popleft()
+
+    def mark_lost(self) -> None:
+        """Discard the staged records, because the stream has a higher fencing token."""
+        self.lost, self.is_open = True, False
+        self.restart(self.next)
+
+    @property
+    def unsent_since(self) -> float | None:
+        """The monotonic time at which the oldest unsent record was staged, or None if there is nothing to send."""
+        return self._unsent[0].staged_at if self._unsent and self.is_open else None
+
+    @property
+    def gap_at(self) -> int | None:
+        """The position of the first retained record if it is beyond the stream's end, so that it cannot be appended."""
+        return self._retained[0].first if self._retained and self._retained[0].first > self.end else None
+
+    def take_message(self) -> Append:
+        """Dequeue unsent records for one message."""
+        first, size = self._unsent[0].first, 0
+        runs: list[tuple[Nanoseconds, list[bytes]]] = []
+        while self._unsent and (not runs or size + self._unsent[0].size <= MESSAGE_BYTES):
+            run = self._unsent.popleft()
+            runs.append((run.event_time, run.payloads))
+            size += run.size
+        return Append(self.partition, self.name, StreamPosition(first), self.fencing_token, self.tag, runs)
+
+    def is_settled_below(self, end: int) -> bool:
+        """Return whether no record below `end` is retained."""
+        return not self._retained or self._retained[0].first >= end
+
+    def rewind(self) -> None:
+        """Queue all retained records again, because a message may have been lost."""
+        if self._identical_records and self.gap_at is not None:
+            self.restart(self.next)  # any later record replaces them
+        self._unsent = self._retained.copy()
+
+    # --- comparing replicas
+
+    def _compare_appended(self, run: ReadRun) -> None:
+        end = run.first + len(run.payloads)
+        for staged in self._retained:
+            if staged.first >= end:
+                break
+            self._compare(staged.first, staged.payloads, run)
+        if end > self.next:
+            size = sum(map(len, run.payloads)) + len(run.payloads) * _RUN_OVERHEAD_BYTES
+            self._uncompared.append((run, size))
+            self._uncompared_bytes += size
+            while self._uncompared_bytes > _UNCOMPARED_BYTES:
+                self._uncompared_bytes -= self._uncompared.popleft()[1]
+
+    def _compare_staged(self, first: int, payloads: Sequence[bytes]) -> None:
+        while self._uncompared and (run := self._uncompared[0][0]).first < self.next:
+            self._compare(first, payloads, run)
+            if run.first + len(run.payloads) > self.next:
+                break
+            self._uncompared_bytes -= self._uncompared.popleft()[1]
+
+    def _compare(self, first: int, payloads: Sequence[bytes], appended: ReadRun) -> None:
+        start = max(first, appended.first)
+        count = min(first + len(payloads), appended.first + len(appended.payloads)) - start
+        if count <= 0 or self._has_differed:
+            return
+        ours, theirs = payloads[start - first :][:count], appended.payloads[start - appended.first :][:count]
+        if list(ours) != theirs:
+            self._has_differed = True
+            self._sender.report_difference(self, start + next(i for i in range(count) if ours[i] != theirs[i]))

@@ -1,0 +1,123 @@
+"""A subscription: reads its backlog from the log, and then receives the records that the follower applies."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from exchange.records.positions import End, Position
+from exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
+from exchange.streams.jetstream.fold import trim_run
+from exchange.streams.jetstream.follower import PartitionFollower
+from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+
+_PENDING_BYTES, _ENTRY_BYTES = 4 * 1024 * 1024, 512
+"""The limit on the messages that wait for delivery, and the overhead counted for each.
+
+At the limit, a delivery interval ends early, and a subscription with a backlog reads these messages from the log too.
+"""
+
+
+class JetStreamSubscription:
+    """The JetStream engine's `Subscription`. The arguments are those of `StreamClient.subscribe`."""
+
+    def __init__(
+        self,
+        follower: PartitionFollower,
+        handler: SubscriptionHandler,
+        first: Position | None,
+        streams: tuple[str, ...] | None,
+        wants: Callable[[str], bool] | None,
+        interval_ms: int,
+    ) -> None:
+        self.end = End(first or 0)
+        self.is_confirmed = False
+        self._follower = follower
+        self._handler = handler
+        self._first = first
+        self._streams = streams
+        self._wants = wants
+        self._interval_s = interval_ms / 1000
+        self._has_backlog = True
+        self._pending: list[ReadRun] = []
+        self._pending_bytes = 0
+        self._pending_from = 0, End(0)
+        """The sequence number and the partition's end that the pending runs follow."""
+        self._is_due = asyncio.Event()
+
+    async def run(self) -> None:
+        """Deliver the backlog and, if there is a delivery interval, each later batch."""
+        await retry_until_connected(self._follower.sync)
+        fold = self._follower.fold
+        if self._first is None:
+            self.end = fold.end
+        elif self._first > fold.end:
+            raise StreamClientError(f"{fold.partition} ends at {fold.end}, before the requested position {self._first}")
+        self._discard_pending()
+        self.is_confirmed = True
+        names = fold.streams.keys() if self._streams is None else fold.streams.keys() & set(self._streams)
+        self._handler.on_subscribed({name: fold.end_of(name) for name in names})
+        if self._streams is not None and PERMANENT_STREAMS.issuperset(self._streams):
+            await self._read_permanent_backlog()
+        else:
+            await self._read_backlog()
+        self._has_backlog = False
+        self._deliver_pending()
+        while self._interval_s:
+            await self._is_due.wait()
+            await asyncio.sleep(self._interval_s)
+            self._deliver_pending()
+
+    async def _read_backlog(self) -> None:
+        if self.end == self._pending_from[1]:
+            return
+        log = self._follower.log
+        fold = await retry_until_connected(partial(log.find_fold, lambda fold: fold.end <= self.end))
+        while fold.sequence < self._pending_from[0]:
+            entries = await retry_until_connected(partial(log.fetch_next, fold.sequence, self._pending_from[0]))
+            runs = [run for entry in entries for run in fold.apply(entry)]
+            if fold.end > self.end:
+                self._deliver(runs, fold.end)
+
+    async def _read_permanent_backlog(self) -> None:
+        while self._streams and self.end < (end := self._pending_from[1]):
+            read = partial(self._follower.log.read_permanent, self._follower.fold.placements, Position(self.end))
+            runs = [run for run in await retry_until_connected(read) if run.position < end]
+            self._deliver(runs, End(runs[-1].position + len(runs[-1].payloads)) if runs else end)
+
+    def on_appended(self, runs: Sequence[ReadRun], size: int) -> None:
+        """Queue the records of a message of `size` bytes that the follower has applied."""
+        if self.is_confirmed and (self._streams is None or runs[0].stream in self._streams):
+            self._pending += runs
+            self._pending_bytes += size + _ENTRY_BYTES
+
+    def on_batch_end(self) -> None:
+        """Deliver the queued records, unless they must wait for the backlog or the delivery interval."""
+        is_full = self._pending_bytes > _PENDING_BYTES
+        if self._has_backlog:
+            if is_full:
+                self._discard_pending()
+        elif self._follower.fold.end > self.end:
+            if is_full or not self._interval_s:
+                self._deliver_pending()
+            else:
+                self._is_due.set()
+
+    def _discard_pending(self) -> None:
+        fold = self._follower.fold
+        self._pending, self._pending_bytes, self._pending_from = [], 0, (fold.sequence, fold.end)
+
+    def _deliver_pending(self) -> None:
+        runs, self._pending, self._pending_bytes = self._pending, [], 0
+        self._is_due.clear()
+        self._deliver(runs, self._follower.fold.end)
+
+    def _deliver(self, runs: list[ReadRun], end: End) -> None:
+        streams, wants, first = self._streams, self._wants, Position(self.end)
+        for run in runs:
+            if (streams is None or run.stream in streams) and (wants is None or wants(run.stream)):
+                if run.position >= first:
+                    self._handler.on_records(run)
+                elif run.position + len(run.payloads) > first:
+                    self._handler.on_records(trim_run(run, first))
+        self.end = end
+        self._handler.on_level(end)
