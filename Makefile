@@ -11,13 +11,19 @@ BOTS ?= $(shell grep -qs '^\[bots\]' $(CONFIG) && echo --bots)
 # One stamp file per dependency set: packages are reinstalled only when pyproject.toml changes.
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
+INSTALLED_CLUSTER := $(VENV)/.installed-cluster
 INSTALLED_BENCH := $(VENV)/.installed-bench
 JSPUREFIX := build/jspurefix/.installed
 
-.PHONY: run test test-long soak golden oracle simulate fuzz check bench vendor clean bytecode
+.PHONY: run run-cluster test test-long soak golden oracle simulate fuzz check bench vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
+
+# The same venue on three nodes and three NATS servers, all on this machine (docs/operators/cluster.md).
+run-cluster: CONFIG = config/cluster.toml
+run-cluster: $(INSTALLED_CLUSTER) bytecode
+	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)
 
 check: $(INSTALLED_TEST)
 	$(BIN)/ruff check .
@@ -87,6 +93,9 @@ $(INSTALLED): pyproject.toml | $(BIN)/pip
 
 $(INSTALLED_TEST): pyproject.toml | $(BIN)/pip
 	$(call install,.[test])
+
+$(INSTALLED_CLUSTER): pyproject.toml | $(BIN)/pip
+	$(call install,.[nats-server])
 
 $(INSTALLED_BENCH): pyproject.toml | $(BIN)/pip
 	$(call install,.[bench])

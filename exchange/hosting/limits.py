@@ -32,6 +32,8 @@ class SupervisionLimits:
     """Crashes within a minute after which a process is marked failed and no longer restarted."""
     hang_timeout_s: int = 15
     """Time without a status reply after which the supervisor kills and restarts a process."""
+    cluster_wait_s: int = 60
+    """Time for which a starting node waits for its NATS cluster before it exits."""
     stop_grace_ms: int = 10_000
     """Time for an orderly shutdown before a process is killed. A decoder may use half for its final checkpoint."""
     stale_after_ms: int = 2_000

@@ -331,9 +331,10 @@ class ChildStatus(Struct):
 
 
 class NodeStatus(ProcessStatus, tag="node"):
-    """The status of the supervisor."""
+    """The status of the supervisor. `open` is set once start-up is complete."""
 
     processes: list[ChildStatus]
+    open: bool = False
 
 
 class MonitorStatus(ProcessStatus, tag="monitor"):

@@ -29,6 +29,7 @@ from operations.audit.replay import (
 )
 from operations.cli import completion
 from operations.cli.admin_commands import admin_app
+from operations.cli.cluster_commands import nats_config, run_cluster
 from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
 from operations.cli.invocation import invoke
@@ -59,6 +60,7 @@ from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
 from operations.order_flow.bots import launch
 from operations.supervisor.child_process import command_line
+from operations.supervisor.data_directory import claim_data_dir
 from operations.supervisor.node import write_process_config
 from operations.supervisor.supervision import pid_of
 
@@ -88,6 +90,8 @@ def ordinal(
 
 
 app.command()(run)
+app.command()(run_cluster)
+app.command()(nats_config)
 
 
 @app.command()
@@ -112,7 +116,7 @@ def process(
     Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
     """
     venue = load_venue(config, port_base, host, plain_tcp)
-    data_dir = data or default_data_dir(config)
+    data_dir = claim_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
         set_up_logging(OPERATOR)
         uvloop.run(publish_reference_data(venue, data_dir))

@@ -28,3 +28,7 @@ def _reopen_standard_streams() -> None:
         if getattr(sys, name) is None:
             os.open(os.devnull, os.O_RDWR)  # returns the lowest free descriptor, which is this one
             setattr(sys, name, open(descriptor, mode))  # noqa: PTH123, SIM115 - it stays open
+
+
+if __name__ == "__main__":
+    main()

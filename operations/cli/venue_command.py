@@ -2,7 +2,6 @@
 
 import errno
 import sys
-from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -10,14 +9,14 @@ import uvloop
 
 from exchange.telemetry.log import set_up_logging
 from operations.cli.invocation import discard_stdout, invoke
-from operations.cli.parameters import Config, Data, Host, PlainTcp, PortBase
+from operations.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
-from operations.config.process_plan import default_data_dir
 from operations.config.venue import Venue
 from operations.errors import CommandError, UsageError
 from operations.history.record_text import printable
 from operations.order_flow.bots import launch
+from operations.supervisor.data_directory import check_node, claim_data_dir
 from operations.supervisor.node import NODE, run_venue
 
 
@@ -30,21 +29,26 @@ def run(
     echo: Annotated[
         bool, typer.Option("--echo", help="Echo orders back instead of trading. No passwords are checked.")
     ] = False,
-    bots: Annotated[bool, typer.Option("--bots", help="Also start the config's trading bots.")] = False,
+    bots: Bots = False,
+    node: Node = None,
 ) -> None:
     """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
-    A restart recovers all state, including the order books, from the data directory.
+    A restart recovers all state, including the order books, from the data directory. A JetStream venue needs --node,
+    and recovers from its NATS servers.
 
     Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
     """
-    data_dir = data or default_data_dir(config)
     try:
         venue = load_venue(config, port_base, host, plain_tcp)
         _check_echo(venue, echo)
-        bot_plan = launch.plan_bots(venue, data_dir) if bots else None
-        set_up_logging(NODE)
-        uvloop.run(run_venue(venue, data_dir, lambda venue: _announce(venue, data_dir, bots), bot_plan))
+        check_node(venue, node)
+        data_dir = claim_data_dir(venue, data, node)
+        bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
+        name = venue.name if node is None else f"node {node} of {venue.name}"
+        lines = [*list_endpoints(venue, node, bots), f"  data             {data_dir.resolve()}"]
+        set_up_logging(NODE if node is None else f"{NODE}-{node}")
+        uvloop.run(run_venue(venue, data_dir, lambda _: print_banner(name, lines), bot_plan, node))
     except CommandError as error:
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))
@@ -60,28 +64,32 @@ def _check_echo(venue: Venue, echo: bool) -> None:
         raise UsageError(f"{venue.file}: has no instruments and no decoders; add them, or pass --echo")
 
 
-def _announce(venue: Venue, data_dir: Path, bots: bool) -> None:
-    """Print the endpoints and the data directory once the venue is open."""
-    lines = [
-        f"  FIX {port.name.replace('_', ' '):<12} {venue.host}:{gateway.ports[port.name]}"
-        for port in FIX_PORTS
-        for gateway in venue.processes_in_family("gateway")
-        if port.name in gateway.ports
-    ]
-    lines = list(dict.fromkeys(lines))  # gateways share ports
+def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:
+    """Return the banner's lines for the ports of the venue, or of one node."""
+
+    def list_addresses(port: str) -> list[str]:
+        processes = (it for it in venue.processes.values() if port in it.ports and node in (None, it.node))
+        return list(dict.fromkeys(f"{venue.listen_host(it)}:{it.ports[port]}" for it in processes))  # may be shared
+
+    lines = [f"  FIX {port.name.replace('_', ' '):<12} {at}" for port in FIX_PORTS for at in list_addresses(port.name)]
     if lines:
         lines[0] += f"  (TargetCompID {venue.comp_id})"
-    origin = f"{'http' if venue.tls is None else 'https'}://{venue.host}"
-    lines += [f"  ledger           {origin}:{it.ports['ledger']}" for it in venue.processes_in_family("ledger")]
-    for monitor in venue.processes_in_family("monitor"):
-        address = f"{origin}:{monitor.ports['http']}"
-        lines += [f"  metrics          {address}/metrics", f"  health           {address}/health/ready"]
-        lines += [f"  console          {address}/"]
+    scheme = "http" if venue.tls is None else "https"
+    lines += [f"  ledger           {scheme}://{address}" for address in list_addresses("ledger")]
+    for address in list_addresses("http"):
+        origin = f"{scheme}://{address}"
+        if venue.jetstream is None or node is not None:  # keeps the banner of a whole cluster short
+            lines += [f"  metrics          {origin}/metrics", f"  health           {origin}/health/ready"]
+        lines += [f"  console          {origin}/"]
     if bots:
         lines += [f"  bots             trading {', '.join(table.symbol for table in venue.bot_instruments)}"]
-    lines += [f"  data             {data_dir.resolve()}"]
+    return lines
+
+
+def print_banner(name: str, lines: list[str]) -> None:
+    """Announce that a venue or node is open."""
     try:
-        print("\n".join([f"{venue.name} is open", *lines, "Ctrl-C stops it"]), flush=True)
+        print("\n".join([f"{name} is open", *lines, "Ctrl-C stops it"]), flush=True)
     except OSError as error:
         if error.errno != errno.EIO:  # EIO: the terminal was closed during the start
             raise

@@ -23,12 +23,15 @@ def command_line(module: str, config: Path) -> list[str]:
 class ChildProcess:
     """A running child. It inherits stdout and stderr, and must call `exit_with_supervisor` to die with its parent."""
 
-    def __init__(self, command: list[str]) -> None:
+    def __init__(self, command: list[str], discard_stdout: bool = False) -> None:
         """Start the process. Raise OSError on failure."""
         # Importing aiohttp loads the system's CA certificates, 2 MiB. A venue trusts only the CAs in its config.
         environment = os.environ | {SUPERVISOR_PID: str(os.getpid()), "SSL_CERT_FILE": os.devnull}
         # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.
-        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment, process_group=0)
+        stdout = subprocess.DEVNULL if discard_stdout else None
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=stdout, env=environment, process_group=0
+        )
         self.pid = self._process.pid
 
     async def exited(self) -> int:

@@ -5,6 +5,7 @@ import fcntl
 import os
 import signal
 import socket
+import time
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.streams.api import ForeignRecordsError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import system_reason_of
 from exchange.telemetry.status import NodeStatus, ProcessState
@@ -27,13 +29,14 @@ from operations.config.process_plan import (
     start_rank,
     stop_rank,
 )
-from operations.config.venue import BOTS, Venue
-from operations.errors import CheckFailedError, ConfigErrors, UsageError
+from operations.config.venue import BOTS, INDEXER, Venue
+from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
 from operations.order_flow.bots import launch
 from operations.order_flow.bots.plan import BotPlan
 from operations.supervisor.child_process import command_line
+from operations.supervisor.data_directory import write_private_file
 from operations.supervisor.restarts import RestartPolicy
-from operations.supervisor.supervision import SupervisedProcess
+from operations.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 NODE = "node"
 """The name of the supervisor's status socket."""
@@ -44,16 +47,21 @@ _POLL_S = 0.25
 
 
 async def run_venue(
-    venue: Venue, data_dir: Path, announce: Callable[[Venue], None], bots: BotPlan | None = None
+    venue: Venue,
+    data_dir: Path,
+    announce: Callable[[Venue], None],
+    bots: BotPlan | None = None,
+    node: str | None = None,
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
-    Raises UsageError if `data_dir` or a port is in use or the reference data was changed, and CheckFailedError if a
-    process fails during start-up. In every case, all started processes are stopped first.
+    On JetStream, run only the processes of `node`. Raises UsageError if `data_dir` or a port is in use or the reference
+    data was changed, CheckFailedError if a process fails during start-up, and UnreachableError if the NATS cluster is
+    unavailable for `cluster_wait_s`. In every case, all started processes are stopped first.
     """
-    plan = plan_processes(venue, data_dir)
+    plan = plan_processes(venue, data_dir, node)
     with lock_data_dir(data_dir):
-        check_ports_free(venue)
+        check_ports_free(venue, node=node)
         (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
         for config in plan.values():
             write_process_config(config)
@@ -82,39 +90,38 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def check_ports_free(venue: Venue, own: Container[int] = ()) -> None:
+def check_ports_free(venue: Venue, own: Container[int] = (), node: str | None = None, servers: bool = False) -> None:
     """Raise UsageError if a port is in use. `own` lists the ports that this venue has already bound.
 
+    `node` selects the processes of one node, and `servers` adds the ports of the NATS servers.
     Gateways use SO_REUSEPORT, so two venues would otherwise share a port unnoticed.
     """
     errors = ConfigErrors(venue.file)
-    for process in venue.processes.values():
-        for kind in PORTS:
-            key, port = kind.key, process.ports.get(kind.name)
-            if port is None or port in own:
-                continue
-            with socket.socket() as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                try:
-                    probe.bind((venue.host, port))
-                except OSError as error:
-                    message = f"{port} on {venue.host}: {system_reason_of(error).lower()}"
-                    errors.add(
-                        f"process.{process.name}.{key}", f"{message}; choose a free port, or shift all with --port-base"
-                    )
+    addresses = {
+        f"process.{process.name}.{kind.key}": (venue.listen_host(process), process.ports[kind.name])
+        for process in venue.processes.values()
+        for kind in PORTS
+        if kind.name in process.ports and node in (None, process.node)
+    }
+    for name, table in venue.nodes.items() if servers else ():
+        addresses |= {f"node.{name}.{key}": (table.host, port) for key, port in table.ports.items()}
+    for key, (host, port) in addresses.items():
+        if port in own:
+            continue
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((host, port))
+            except OSError as error:
+                message = f"{port} on {host}: {system_reason_of(error).lower()}"
+                errors.add(key, f"{message}; choose a free port, or shift all with --port-base")
     errors.raise_if_any()
 
 
 def write_process_config(config: ProcessConfig) -> Path:
     """Write a process's config file with mode 0600, because a gateway's config contains password hashes."""
-    path = config.path
-    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    temporary = path.with_suffix(".json.new")
-    temporary.unlink(missing_ok=True)
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(config.to_json())
-    temporary.replace(path)  # atomic, so a concurrent reader never sees a partial file
-    return path
+    write_private_file(config.path, config.to_json())
+    return config.path
 
 
 def start_processes(data_dir: Path, names: Iterable[str]) -> None:
@@ -145,6 +152,7 @@ class _Node:
         self._tasks: list[asyncio.Task[None]] = []
         self._stop_requested = asyncio.Event()
         self._force_stop = asyncio.Event()
+        self._is_open = False
 
     def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
         command = command_line(entry_module(config), config.path)
@@ -190,7 +198,9 @@ class _Node:
 
     @property
     def _status(self) -> NodeStatus:
-        return NodeStatus(ready=True, processes=[process.status for process in self._processes.values()])
+        return NodeStatus(
+            ready=True, processes=[process.status for process in self._processes.values()], open=self._is_open
+        )
 
     def _on_signal(self) -> None:
         if self._stop_requested.is_set():
@@ -199,14 +209,45 @@ class _Node:
 
     async def _open(self, announce: Callable[[Venue], None]) -> None:
         for group in self._group_by_rank(start_rank):
+            family = self._configs[group[0].name].family
+            if family == INDEXER:
+                await self._join_cluster(group[0])
+                continue
             await asyncio.gather(*(self._start(process) for process in group))
-            if self._venue.processes[group[0].name].family == "sequencer":
+            if family == "sequencer":
                 await publish_reference_data(self._venue, self._data_dir)
                 await activate_installed(self._venue, self._data_dir)
+        self._is_open = True
         self._log.info("venue open", data=str(self._data_dir))
         if self._bots is not None:
             self._tasks.append(asyncio.ensure_future(self._bots.keep_running()))
         announce(self._venue)
+
+    async def _join_cluster(self, indexer: SupervisedProcess) -> None:
+        """Wait for the logs, then publish the reference data and the activations that no other node has published."""
+        wait_s = self._venue.limits.select(SupervisionLimits).cluster_wait_s
+        try:
+            async with asyncio.timeout(wait_s):
+                await self._start(indexer)
+        except TimeoutError:
+            reason = await disconnect_reason(self._configs[indexer.name].status_path) or "the logs are not ready"
+            message = f"the NATS cluster is unavailable after {wait_s} s (cluster_wait_s): {reason}"
+            raise UnreachableError(f"{self._venue.file}: {message}; start its servers") from None
+        deadline = time.monotonic() + wait_s
+        while True:
+            try:
+                # Both steps claim their streams before reading them, so concurrent nodes take turns.
+                await publish_reference_data(self._venue, self._data_dir)
+                # A restarted node must not replace the version that the replicas on other nodes are running.
+                await activate_installed(self._venue, self._data_dir, only_new=True)
+            except (UnreachableError, CheckFailedError) as error:
+                interrupted = isinstance(error.__cause__, TimeoutError | ForeignRecordsError)
+                if time.monotonic() > deadline or not (interrupted or isinstance(error, UnreachableError)):
+                    raise
+                self._log.warning("start-up delayed", reason=error.lines[0])  # by an election, or by another node
+                await asyncio.sleep(_POLL_S)
+            else:
+                return
 
     async def _start_added_processes(self) -> None:
         """Start the processes that a reload adds, in the usual start order."""

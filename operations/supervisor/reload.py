@@ -37,7 +37,7 @@ from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import plan_processes, run_dir
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, ConfigErrors, UnreachableError
+from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
 from operations.monitoring.status_poller import poll_statuses
 from operations.supervisor.node import NODE, check_ports_free, start_processes, write_process_config
 
@@ -57,6 +57,9 @@ async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
     Raises ConfigError, before applying anything, for a change that a running venue cannot make. Raises UnreachableError
     if the venue is not running, and CheckFailedError if a process does not apply the reload in time.
     """
+    if load_venue(file).jetstream is not None:
+        remedy = "update the config on every node, and restart the nodes one at a time (docs/operators/cluster.md)"
+        raise UsageError(f"{file}: a JetStream venue cannot be reloaded; {remedy}")
     current = await _load_running_configs(data_dir)
     port_base = next(iter(current.values())).port_base
     listeners = [entry for config in current.values() if (entry := config.gateway or config.ledger or config.monitor)]

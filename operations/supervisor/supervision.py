@@ -153,6 +153,12 @@ async def pid_of(status_path: Path) -> int | None:
     return None if status is None else status.pid
 
 
+async def disconnect_reason(status_path: Path) -> str:
+    """Return why a process is not connected to its stream engine, or "" if it is, or does not respond."""
+    status = await _fetch_common_status(status_path)
+    return "" if status is None else next((link.reason for link in status.sequencers.values() if link.reason), "")
+
+
 async def _fetch_common_status(status_path: Path) -> ProcessStatus | None:
     """Decode only the common fields, because a restarted child may run a newer release than its supervisor."""
     try:

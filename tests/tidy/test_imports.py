@@ -81,6 +81,7 @@ ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoder
     "operations.console.run_monitor",
     "operations.order_flow.bots.run_bots",
     "operations.cli.console_script",
+    "operations.supervisor.run_program",
     "exchange.hosting.run_committer",
     "backoffice.database.migrations.env",  # Alembic loads these by path
     "backoffice.database.migrations.versions.initial_schema",

@@ -7,7 +7,7 @@ import msgspec
 
 from operations.config.process_plan import run_dir
 from operations.config.tables import BotInstrumentTable, InstrumentTable
-from operations.config.venue import BOTS, Venue
+from operations.config.venue import BOTS, Process, Venue
 from operations.errors import UsageError
 from operations.order_flow.bots.plan import BotInstrument, BotPlan
 
@@ -15,17 +15,24 @@ ENTRY_MODULE = "operations.order_flow.bots.run_bots"
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
-def plan_bots(venue: Venue, data_dir: Path) -> BotPlan:
-    """Derive the bots' plan. Raise UsageError if the config has no bots."""
+def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
+    """Derive the bots' plan. Raise UsageError if the config has no bots.
+
+    `data_dir` is the directory of `node` or, without `node`, has a subdirectory for each node of a cluster.
+    """
     bots = venue.bots
     if bots is None:
         raise UsageError(f"{venue.file}: has no bots; add a [bots] table, as in config/demo.toml, or omit --bots")
     instruments = {instrument.symbol: instrument for instrument in venue.instruments}
     sessions = (*bots.makers, *bots.takers)
-    ledgers = venue.processes_in_family("ledger")
+    ledger_sockets = (
+        run_dir(data_dir if ledger.node == node else data_dir / str(ledger.node)) / f"{ledger.name}.api"
+        for ledger in venue.processes_in_family("ledger")
+        if node in (None, ledger.node)
+    )
+    gateways = [process for process in venue.processes.values() if "order_entry" in process.ports]
     return BotPlan(
-        host=_LOOPBACK.get(venue.host, venue.host),
-        port=next(each.ports["order_entry"] for each in venue.processes.values() if "order_entry" in each.ports),
+        addresses=tuple((_find_host(venue, gateway, node), gateway.ports["order_entry"]) for gateway in gateways),
         target=venue.comp_id,
         password=bots.password,
         seed=bots.seed,
@@ -33,10 +40,15 @@ def plan_bots(venue: Venue, data_dir: Path) -> BotPlan:
         takers=tuple(bots.takers),
         participants=tuple(session.participant for session in venue.sessions if session.comp_id in sessions),
         instruments=tuple(_build_instrument(table, instruments[table.symbol]) for table in venue.bot_instruments),
-        ledger_socket=str(run_dir(data_dir) / f"{ledgers[0].name}.api") if ledgers else "",
+        ledger_socket=str(next(ledger_sockets, "")),
         status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
         state_file=str(data_dir / f"{BOTS}.json"),
     )
+
+
+def _find_host(venue: Venue, gateway: Process, node: str | None) -> str:
+    host = venue.listen_host(gateway) if gateway.node == node else venue.nodes[str(gateway.node)].host
+    return _LOOPBACK.get(host, host)
 
 
 def _build_instrument(table: BotInstrumentTable, instrument: InstrumentTable) -> BotInstrument:

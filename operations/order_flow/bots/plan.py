@@ -52,10 +52,10 @@ class BotPlan(Struct, frozen=True):
     """Everything that the bots' process needs.
 
     `makers` and `takers` are SenderCompIDs. `ledger_socket` is the operator's API socket, or "" without a ledger.
+    A bot tries the order-entry `addresses` in turn.
     """
 
-    host: str
-    port: int
+    addresses: tuple[tuple[str, int], ...]
     target: str
     password: str
     seed: int

@@ -5,6 +5,7 @@ import signal
 import sys
 import time
 from contextlib import suppress
+from itertools import cycle
 from pathlib import Path
 from random import Random
 
@@ -43,7 +44,8 @@ class _Bot:
 
     def __init__(self, plan: BotPlan, name: str, strategy: Strategy) -> None:
         self.trader = Trader(f"{time.time_ns() // 1_000_000:x}")
-        self._logon = LogonSettings(plan.host, plan.port, name, plan.target, plan.password)
+        self._name = name
+        self._logons = [LogonSettings(host, port, name, plan.target, plan.password) for host, port in plan.addresses]
         self._strategy = strategy
         self._random = Random(f"{plan.seed}/{name}")
         self._session: OrderSession | None = None
@@ -51,8 +53,8 @@ class _Bot:
 
     async def stay_connected(self) -> None:
         """Log on, and do so again whenever the session ends. When canceled, cancel all orders and log out."""
-        while True:
-            session = OrderSession(self._logon, self._on_message)
+        for logon in cycle(self._logons):
+            session = OrderSession(logon, self._on_message)
             try:
                 async with session.open(cancel_on_disconnect=True):
                     self._logged_problems.clear()
@@ -86,7 +88,7 @@ class _Bot:
     def _warn_once(self, event: str, reason: str) -> None:
         if reason not in self._logged_problems:
             self._logged_problems.add(reason)
-            log.warning(event, session=self._logon.session, reason=reason)
+            log.warning(event, session=self._name, reason=reason)
 
 
 async def run_bots(plan: BotPlan) -> None:

@@ -1,0 +1,65 @@
+"""The NATS subject permissions that correspond to a process's stream access.
+
+The server enforces writes per stream, but reads only per partition, because every reader folds the whole partition.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+
+from exchange.streams.access import Access
+from exchange.streams.jetstream.subjects import PERMANENT_STREAMS, Subjects, escape_token
+
+_STREAM_API = "$JS.API.STREAM"
+
+
+@dataclass(frozen=True, slots=True)
+class SubjectPermissions:
+    """The subjects on which a NATS user may publish and subscribe. It may also reply to the requests it receives."""
+
+    publish: tuple[str, ...]
+    subscribe: tuple[str, ...]
+
+
+def subject_permissions(
+    venue: str, process: str, access: Iterable[Access], *, indexes: bool, reads_status: bool, serves_status: bool
+) -> SubjectPermissions:
+    """Return the permissions that `process` needs for its rows of `access`.
+
+    With `indexes` it may also create, index and purge those partitions' logs. With `reads_status` it may request the
+    status of any node's processes, and with `serves_status` answer such requests.
+    """
+    subjects = Subjects(venue)
+    status = f"{subjects.root}.status.*"
+    publish = {f"{subjects.root}.owner.>"}
+    subscribe = {f"{subjects.inbox(process)}.>", subjects.owner(process, "*")}
+    for row in access:
+        if row.process != process:
+            continue
+        log = subjects.log_name(row.partition)
+        subscribe.add(subjects.live(row.partition))
+        publish |= {f"{_STREAM_API}.INFO.{log}", f"$JS.API.DIRECT.GET.{log}"}
+        for pattern in row.writes:
+            publish.update(_match_subjects(subjects, row.partition, pattern))
+        if indexes:
+            publish |= {"$JS.API.INFO", subjects.index(row.partition)}
+            publish |= {f"{_STREAM_API}.{action}.{log}" for action in ("CREATE", "UPDATE", "PURGE")}
+    if reads_status:
+        publish.add(status)
+    if serves_status:
+        subscribe.add(status)
+    return SubjectPermissions(tuple(sorted(publish)), tuple(sorted(subscribe)))
+
+
+def _match_subjects(subjects: Subjects, partition: str, pattern: str) -> list[str]:
+    """Return the subjects of the streams that match an access pattern.
+
+    A final `*` stands for the rest of the name, and any other for one part of it.
+    """
+    if "*" not in pattern:
+        return [subjects.stream(partition, pattern)]
+    tokens = ["*" if "*" in part else escape_token(part) for part in pattern.split("/")]
+    if pattern.endswith("*"):
+        tokens[-1] = ">"
+    permanent = [subjects.stream(partition, name) for name in PERMANENT_STREAMS if fnmatchcase(name, pattern)]
+    return [subjects.log(partition, ".".join(("data", *tokens))), *permanent]
