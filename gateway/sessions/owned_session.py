@@ -220,7 +220,8 @@ class OwnedSession:
 
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
-        if self._reset_unsettled:
+        # A lost journal discards new records, so their output would appear to be journalled.
+        if self._reset_unsettled or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
         if not self.store.held_bytes:

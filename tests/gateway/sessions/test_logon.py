@@ -396,3 +396,16 @@ async def test_change_of_participant_resets_the_session_and_hides_old_reports() 
         assert values(await client.frames(1), 11) == ["B1"]
         await client.send(client.frame("2", "7=1|16=0|"))
         assert values(await client.frames(2), 11) == ["B1"]
+
+
+@on_uvloop
+async def test_an_owner_sends_nothing_between_losing_its_journal_and_being_notified() -> None:
+    async with venue() as running:
+        client = await running.logged_on()
+        writer = running.session().owned.store.writer
+        notify, writer.on_lost = writer.on_lost, None  # the JetStream engine notifies at the end of a batch
+        writer.mark_lost()
+        await client.send(client.frame("1", "112=unjournalled|"))
+        await until(lambda: running.next_out() == 3)
+        notify()
+        assert await client.until_closed() == []
